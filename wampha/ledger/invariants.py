@@ -19,7 +19,8 @@ class Invariants:
         """Describe a violated invariant, or return None. After a violation, the node must discard its state."""
         engine = member.engine
         applied = engine.applied
-        before, self._applied = self._applied, applied
+        before = self._applied
+        self._applied = applied
         if applied < before:
             return f"the applied index fell from {before} to {applied} (invariant 1)"
         if engine.contradiction:

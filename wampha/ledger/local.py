@@ -112,7 +112,8 @@ class LocalLedger:
 
     def append_queued(self) -> tuple[Command, ...]:
         if (deferred := self._deferred) is not None:
-            self._stores, self._deferred = 0, None
+            self._stores = 0
+            self._deferred = None
             self.propose(*deferred)
         return ()
 

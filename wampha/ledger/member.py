@@ -93,7 +93,8 @@ class Proposals:
 
     def run_callbacks(self) -> None:
         """Call the callbacks of the proposals that have an outcome. A callback may propose again."""
-        decided, self._decided = self._decided, []
+        decided = self._decided
+        self._decided = []
         for proposal, outcome in decided:
             try:
                 proposal.callback(outcome)
@@ -186,7 +187,8 @@ class RaftMember:
 
         The earlier incarnations that this `Up` names are declared dead anyway.
         """
-        up, book = next((each for each in decode_readable(commands) if isinstance(each, Up)), None), self.book
+        up = next((each for each in decode_readable(commands) if isinstance(each, Up)), None)
+        book = self.book
         if up is None or book is None or book.has_caught_up(up.owner, self._now()):
             return False
         book.dying.update(self.tables.up.keys() & (Incarnation(up.owner.name, each) for each in up.succeeds))
@@ -237,7 +239,8 @@ class RaftMember:
 
         A new leader also proposes its `Lead` command here, until that is applied.
         """
-        engine, book = self.engine, self.book
+        engine = self.engine
+        book = self.book
         if not engine.is_leader:
             self.book = None
             return
@@ -273,7 +276,8 @@ class RaftMember:
 
         Also update `safe`, the log index that all lease holders have applied. Return True if it rose.
         """
-        book, now = self.book, self._now()
+        book = self.book
+        now = self._now()
         if book is None:
             return False
         self._leader_at = now
@@ -287,7 +291,8 @@ class RaftMember:
         """Update the cluster's time (rule 280). Voters of earlier releases report no clock, but lower the majority."""
         voters = self._context.voters
         walls = [self._walls[name] for name in voters if name in self._walls]
-        known, majority = [each for each in walls if each is not None], len(voters) // 2 + 1
+        known = [each for each in walls if each is not None]
+        majority = len(voters) // 2 + 1
         if 1 + len(walls) >= majority:
             self._time.agree(now, known, min(majority, 1 + len(known)))
 
@@ -316,7 +321,8 @@ class RaftMember:
         its quorum. With `wants_open`, a restarted voter also asks for its right to vote. With `quiet`, this node agrees
         to slower heartbeats (rule 19).
         """
-        term, now = self.engine.term, self._now()
+        term = self.engine.term
+        now = self._now()
         return Ping(
             cluster=self.cluster,
             term=term,
@@ -338,7 +344,8 @@ class RaftMember:
         Return True if the reply can be postponed until the leader's next heartbeat, because the sender's lease is long
         enough.
         """
-        book, now = self.book, self._now()
+        book = self.book
+        now = self._now()
         if book is None or ping.cluster != self.cluster:
             return False
         echo = ping.echo if ping.term == book.term and ping.echo is not None else -math.inf
@@ -354,10 +361,12 @@ class RaftMember:
 
     def answer(self, owner: Incarnation, ping: Ping, asked: float) -> Reply | None:
         """Build the reply to a ping that arrived at `asked` (protocol rule 13), or None unless this node leads."""
-        book, now = self.book, self._now()
+        book = self.book
+        now = self._now()
         if book is None:
             return None
-        left, opens = 0.0, None
+        left = 0.0
+        opens = None
         if ping.cluster == self.cluster and ping.term == book.term:
             left = book.grant(owner, ping.applied, self.tables, now, asked)
             opens = self._life_to_restore(book, owner.name, ping, now)

@@ -87,7 +87,8 @@ class MembershipProposals:
         self._ledger.propose(command, on_outcome)
 
     def _finish(self) -> None:
-        done, self._on_left = self._on_left, None
+        done = self._on_left
+        self._on_left = None
         if done:
             done()
 

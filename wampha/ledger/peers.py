@@ -100,7 +100,9 @@ class Peers:
     def _on_raft(self, name: str, frame: Raft) -> None:
         if frame.life != self.connected[name]:
             return
-        member, bootstrap, body = self._identity.member, self._identity.bootstrap, frame.body
+        member = self._identity.member
+        bootstrap = self._identity.bootstrap
+        body = frame.body
         if isinstance(body, _SNAPSHOT_MESSAGES) and body.term == FOUNDING_TERM:
             if bootstrap and name in self._voters and frame.cluster == bootstrap.pledge:
                 bootstrap.on_initial_data(name, body, self._now())
@@ -176,7 +178,8 @@ class Peers:
 
     def _on_listed(self, name: str, listed: Listed) -> None:
         """Record a peer's report, and adopt its list of voters if that is newer (protocol rule 92)."""
-        identity, member = self._identity, self._identity.member
+        identity = self._identity
+        member = self._identity.member
         self._roster.on_listed(name, listed)
         if self._roster.is_newer(listed.voters, identity.cluster):
             if member and member.engine.is_leader:

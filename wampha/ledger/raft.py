@@ -206,7 +206,8 @@ class RaftLedger:
 
         Call this only before this node has joined a cluster. Afterwards, the result includes this node.
         """
-        own, bootstrap = self._cluster_identity.storage.offer.position, self._bootstrap
+        own = self._cluster_identity.storage.offer.position
+        bootstrap = self._bootstrap
         states = bootstrap.voter_states(self._clock.now()) if bootstrap else {}
         return sorted(name for name, each in states.items() if each.cluster is not None or (each.position or own) > own)
 
@@ -358,7 +359,8 @@ class RaftLedger:
 
         Return False if the frame needs the normal handling.
         """
-        heartbeat, member = self._heartbeat, self._cluster_identity.member
+        heartbeat = self._heartbeat
+        member = self._cluster_identity.member
         if heartbeat is None or heartbeat[:2] != (name, data) or member is None or not self._ticks_with_leader():
             return False
         self.ticking = True
@@ -476,12 +478,14 @@ class RaftLedger:
         member = self._member
         if member is None or not self._reported_serving:
             return False
-        engine, within_s = member.engine, 1.5 * self._timing.quiet_s
+        engine = member.engine
+        within_s = 1.5 * self._timing.quiet_s
         return engine.is_fully_applied(member.tables.term, member.safe) and engine.has_live_leader(within_s)
 
     def _work(self) -> None:
         now = self._clock.now()
-        passed_s, self._worked_at = now - self._worked_at, now
+        passed_s = now - self._worked_at
+        self._worked_at = now
         # A healthy but busy leader may stall for up to the election timeout. Only the excess counts as a pause.
         paused_s = passed_s - self._timing.election_min_s
         if self._settled and self._idle and paused_s < 0 and self._renew_leases(now):
@@ -680,7 +684,8 @@ class RaftLedger:
 
     def status(self) -> NodeStatus:
         """Return the leader, term, log indexes, lease and members for status reports."""
-        member, now = self._member, self._clock.now()
+        member = self._member
+        now = self._clock.now()
         engine = member.engine if member else None
         origin = self._bootstrap.origin if self._bootstrap and member else None
         return {

@@ -96,7 +96,8 @@ class Encoder:
 
     def recipe(self) -> Callable[[], bytes] | None:
         """Return a function that encodes the next piece, any number of times. It shares the events with the tables."""
-        header, self._header = self._header, b""
+        header = self._header
+        self._header = b""
         if header:
             return partial(bytes, header)
         for section, part in self._parts:
@@ -117,7 +118,8 @@ class Encoder:
         return _PREFIX + _ENCODER.encode((section.piece.__struct_config__.tag, packed))
 
     def _owners(self, route: Route) -> list[tuple[int, int]]:
-        position, owners = self.position, route.owners or self._cleared[id(route.owners)][1]
+        position = self.position
+        owners = route.owners or self._cleared[id(route.owners)][1]
         # Skip owners that came up after the start. They only occur in routes that are new, saved or already encoded.
         return [(position[owner], route.id + place) for owner, place in owners.items() if owner in position]
 
@@ -208,17 +210,20 @@ def _all_parts(rows: list[Sequence[tuple[Any, Any]]]) -> Iterator[tuple[Section,
 
 
 def _parts(section: Section, rows: Iterator[tuple[str, Any]]) -> Iterator[list[tuple[str, Any]]]:
-    limit, weigh = min(_ROWS_MAX, section.rows_max), section.weigh
+    limit = min(_ROWS_MAX, section.rows_max)
+    weigh = section.weigh
     if weigh is None:
         while part := list(islice(rows, limit)):
             yield part
         return
-    part, room = [], limit
+    part = []
+    room = limit
     for realm, row in rows:
         room -= weigh(row)
         if room < 0 and part:
             yield part
-            part, room = [], limit - weigh(row)
+            part = []
+            room = limit - weigh(row)
         part.append((realm, row))
     if part:
         yield part

@@ -322,7 +322,8 @@ def share_events(rows: Sequence[Any], field: str, known: Sequence[Tables]) -> No
         if not (related or queued or any(archive.retained for archive in archives)):
             continue
         for row, stored in zip(same, events, strict=True):
-            topic, twins = stored.event.topic, [queued.events.get(row.number)] if queued else []
+            topic = stored.event.topic
+            twins = [queued.events.get(row.number)] if queued else []
             for archive in archives:
                 twins += archive.retained.of(topic)
             for history in related:
@@ -649,7 +650,8 @@ class _TableCopy:
         return 1 + len(self._events) + len(self._inboxes)
 
     def __iter__(self) -> Iterator[tuple[int, Any]]:
-        events, inboxes = zip(self._serials, self._events, strict=True), zip(self._ends, self._inboxes, strict=True)
+        events = zip(self._serials, self._events, strict=True)
+        inboxes = zip(self._ends, self._inboxes, strict=True)
         return chain((self._head,), events, inboxes)
 
 

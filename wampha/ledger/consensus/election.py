@@ -36,9 +36,11 @@ class Election:
             return
         engine.postpone(*self._timing.pre_vote_s)
         self._round += 1
-        now, earlier = self._now(), self._asked_at if self._term == engine.term else {}
+        now = self._now()
+        earlier = self._asked_at if self._term == engine.term else {}
         self._asked_at = {each: at for each, at in earlier.items() if now - at < self._timing.election_min_s}
-        self._asked_at[self._round], self._term = now, engine.term
+        self._asked_at[self._round] = now
+        self._term = engine.term
         self._granted = {self._name: engine.term}
         log_term, log_index = engine.log_end
         for voter in self._voters:
@@ -54,7 +56,8 @@ class Election:
         engine = self._engine
         if peer not in self._voters or not engine.may_vote or engine.has_live_leader(self._timing.election_min_s):
             return
-        theirs, ours = (request.last_term, request.last_index), engine.log_end
+        theirs = (request.last_term, request.last_index)
+        ours = engine.log_end
         if theirs < ours:
             return
         if theirs == ours and self._round_is_open() and self._name < peer:
@@ -68,7 +71,8 @@ class Election:
 
         It no longer counts once this node has entered another term or has heard a leader.
         """
-        engine, within_s = self._engine, self._timing.election_min_s
+        engine = self._engine
+        within_s = self._timing.election_min_s
         is_recent = self._now() - self._asked_at.get(answer.round, -math.inf) < within_s
         if peer in self._voters and is_recent and engine.term == self._term and not engine.has_live_leader(within_s):
             self._granted[peer] = answer.term

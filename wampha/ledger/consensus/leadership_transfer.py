@@ -87,5 +87,6 @@ class LeadershipTransfers:
         if self._attempt is not None and self._attempt.advance(book, now):
             return []
         self._attempt = None
-        callbacks, self.waiting = self.waiting, []
+        callbacks = self.waiting
+        self.waiting = []
         return callbacks

@@ -270,7 +270,8 @@ class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         self.place_commands()
 
     def _append(self, queue: Iterable[tuple[bytes, Proposer]]) -> None:
-        log, term = self._SyncObj__raftLog, self._SyncObj__raftCurrentTerm
+        log = self._SyncObj__raftLog
+        term = self._SyncObj__raftCurrentTerm
         waiting = self._SyncObj__commandsWaitingCommit
         index = log[-1][1]
         forwarded: list[tuple[int, Origin]] = []
@@ -296,11 +297,14 @@ class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
                 count += 1
                 continue
             self._engine.send(peer, Placed(request, None, index, term, count))
-            index, (peer, request), count = position, origin, 1
+            index = position
+            peer, request = origin
+            count = 1
         self._engine.send(peer, Placed(request, None, index, term, count))
 
     def _forward(self, leader: Peer, queue: Iterable[tuple[bytes, Proposer]]) -> None:
-        waiting, first = self._SyncObj__commandsWaitingReply, self._requests + 1
+        waiting = self._SyncObj__commandsWaitingReply
+        first = self._requests + 1
         own: list[bytes] = []
         for command, proposer in queue:
             if isinstance(proposer, Origin):
@@ -323,7 +327,8 @@ class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
             size += len(command)
             if group and size > GROUP_BYTES_MAX:
                 yield group
-                group, size = [], len(command)
+                group = []
+                size = len(command)
             group.append(command)
         if group:
             yield group
@@ -337,9 +342,11 @@ class Library(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         count = min(self._SyncObj__raftCommitIndex - applied, APPLIED_PER_TICK_MAX)
         if count <= 0 or not self._engine.may_apply():
             return
-        apply, waiting = self._engine.apply, self._SyncObj__commandsWaitingCommit
+        apply = self._engine.apply
+        waiting = self._SyncObj__commandsWaitingCommit
         has_many_changes = self._engine.has_many_changes
-        began, size = self._engine.seconds(), 0
+        began = self._engine.seconds()
+        size = 0
         offset = applied + 1 - self._SyncObj__raftLog[0][1]
         for command, index, term in self._SyncObj__raftLog[offset : offset + count]:
             result = apply(index, command)

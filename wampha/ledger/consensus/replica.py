@@ -131,7 +131,8 @@ class Replica:
 
     def committed_with(self, match_index: Mapping[Peer, int]) -> int:
         """Return this leader's commit index if its peers have the log up to these indexes (Raft 5.3 and 5.4.2)."""
-        lib, log = self._lib, self.log
+        lib = self._lib
+        log = self.log
         matched = sorted([log[-1][1], *map(match_index.__getitem__, lib._SyncObj__otherNodes)])
         index = matched[(len(matched) - 1) // 2]  # a majority has at least this index
         committed: int = lib._SyncObj__raftCommitIndex
@@ -145,7 +146,8 @@ class Replica:
     def set_voters(self, me: Peer | None, others: set[Peer], now: float) -> None:
         """Count these voters from now on, and treat all other connected peers as observers. `me` is None on one."""
         lib = self._lib
-        lib._SyncObj__selfNode, lib._SyncObj__otherNodes = me, others
+        lib._SyncObj__selfNode = me
+        lib._SyncObj__otherNodes = others
         lib._SyncObj__readonlyNodes = lib._SyncObj__connectedNodes - others
         for peer in others:
             self.match_index.setdefault(peer, 0)
@@ -177,7 +179,8 @@ class Replica:
 
     def lagging_peers(self) -> list[Peer]:
         """Return this leader's connected peers that need a snapshot, because the log lacks their next entries."""
-        next_index, first = self.next_index, self.log[0][1]
+        next_index = self.next_index
+        first = self.log[0][1]
         if not next_index or min(next_index.values()) > first:
             return []
         return sorted((peer for peer in self.receivers if next_index[peer] <= first), key=lambda peer: peer.name)
@@ -186,7 +189,8 @@ class Replica:
         """Return the oldest log index that this node, or a connected peer that needs no snapshot, still needs."""
         if not self.is_leader:
             return self.applied
-        next_index, first = self.next_index, self.log_begin
+        next_index = self.next_index
+        first = self.log_begin
         return min([self.applied, *(next_index[peer] - 1 for peer in self.receivers if next_index[peer] > first)])
 
     def send(self) -> None:
@@ -201,7 +205,8 @@ class Replica:
 
     def on_placed(self, placed: Placed) -> None:
         """Note the log positions that the leader gave to this node's forwarded commands, or report their failure."""
-        waiting, awaiting_commit = self._lib._SyncObj__commandsWaitingReply, self._lib._SyncObj__commandsWaitingCommit
+        waiting = self._lib._SyncObj__commandsWaitingReply
+        awaiting_commit = self._lib._SyncObj__commandsWaitingCommit
         requests: Iterable[int] = range(placed.request, placed.request + placed.count)
         if placed.count > len(waiting):  # some were abandoned, or the count is bogus: keep the loop short
             requests = [request for request in waiting if request in requests]
@@ -220,7 +225,8 @@ class Replica:
 
     def uncommitted(self) -> set[ResultCallback]:
         """Return the callbacks of this node's commands that got a log position in this term and are not applied yet."""
-        waiting, current = self._lib._SyncObj__commandsWaitingCommit, self.term
+        waiting = self._lib._SyncObj__commandsWaitingCommit
+        current = self.term
         return {on_result for callbacks in waiting.values() for term, on_result in callbacks if term == current}
 
     def fail_pending_up_to(self, index: int, code: int) -> None:

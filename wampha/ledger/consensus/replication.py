@@ -34,7 +34,9 @@ def contiguous(append: Append) -> bool:
 
 def connects(append: Append, log: Sequence[Entry]) -> bool:
     """Return True if the non-empty `log` has the entry just before those of `append`, with the term it states."""
-    previous, first, last = append.previous_index, log[0][1], log[-1][1]
+    previous = append.previous_index
+    first = log[0][1]
+    last = log[-1][1]
     return previous is not None and first <= previous <= last and log[previous - first][2] == append.previous_term
 
 
@@ -44,7 +46,8 @@ def first_conflicting_index(append: Append, log: Sequence[Entry], committed: int
     This is the first uncommitted entry of the conflicting term, because the leader has all committed entries. The
     library would go back one entry per round trip, for every command that a deposed leader had accepted (defect D19).
     """
-    previous, first = append.previous_index, log[0][1]
+    previous = append.previous_index
+    first = log[0][1]
     if previous is None or not first <= previous <= log[-1][1]:
         return None
     index = previous
@@ -127,7 +130,8 @@ class Leader:
 
     def send_entries(self) -> None:
         """Send each connected peer the entries that it lacks, or a heartbeat. Note if the time ran out first."""
-        replica, began = self._replica, self._now()
+        replica = self._replica
+        began = self._now()
         replica.append_due = began + replica.append_period_s
         self.has_unsent = False
         for peer in replica.receivers:
@@ -138,7 +142,8 @@ class Leader:
 
     def _send_to(self, peer: Peer) -> bool:
         """Send a peer its next entries, if any, and the commit index. Return True if more entries remain for it."""
-        replica, log = self._replica, self._replica.log
+        replica = self._replica
+        log = self._replica.log
         offset = replica.next_index[peer] - log[0][1]
         if offset <= 0:  # the peer needs a snapshot, so it only gets a heartbeat
             commit = self._told[peer.name] = replica.committed
@@ -271,7 +276,8 @@ class Follower:
 
     def _adjust_to(self, peer: Peer, append: Append) -> None:
         """Let pysyncobj handle a message from a new leader, or one that does not continue this node's log."""
-        log, committed = self._replica.log, self._replica.committed
+        log = self._replica.log
+        committed = self._replica.committed
         if "known" in self._repairs and connects(append, log):
             append = without_known(append, log)
             end = self._replica.log_end[1]

@@ -117,7 +117,8 @@ class SnapshotSender:
         # Any other fall of `count` answers a repeated piece. Resending from there would multiply the repetitions.
         if count == 0 < progress.taken or count > progress.sent:  # it has lost all pieces, or needs no repetition
             progress.sent = count
-        progress.taken, progress.progressed_at = count, now
+        progress.taken = count
+        progress.progressed_at = now
         return progress.offsets[count]
 
     def needed(self) -> int | None:
@@ -143,10 +144,13 @@ class SnapshotSender:
         return self.snapshot
 
     def _send_to(self, name: str, progress: _Progress, term: int, commit: int, now: float) -> None:
-        snapshot, offsets, taken = progress.snapshot, progress.offsets, progress.taken
+        snapshot = progress.snapshot
+        offsets = progress.offsets
+        taken = progress.taken
         awaited_bytes = offsets[min(taken + 1, progress.sent)] - offsets[taken]
         if now - progress.progressed_at > RESEND_S + awaited_bytes / _SLOW_BYTES_PER_S:
-            progress.sent, progress.progressed_at = taken, now
+            progress.sent = taken
+            progress.progressed_at = now
         for number in range(progress.sent, progress.sent + UNDER_WAY_MAX):
             is_full = number >= taken + UNDER_WAY_MAX and offsets[number] - offsets[taken] >= WINDOW_BYTES
             if is_full or (number and offsets[number] == offsets[number - 1]):  # only the final piece is empty
@@ -160,7 +164,9 @@ class SnapshotSender:
 
 class SnapshotReceiver:
     def __init__(self, leader: str, piece: Piece, sink: Sink) -> None:
-        self.leader, self.term, self._index = leader, piece.term, piece.snapshot
+        self.leader = leader
+        self.term = piece.term
+        self._index = piece.snapshot
         self.sink: Final = sink
         self.taken = self.percent = 0
 
@@ -207,7 +213,9 @@ class Snapshots:
 
         Above `LOG_TIMES_MAX` times the limit, drop those entries too.
         """
-        replica, entries_max, bytes_max = self._replica, self._options.log_entries_max, self._options.log_bytes_max
+        replica = self._replica
+        entries_max = self._options.log_entries_max
+        bytes_max = self._options.log_bytes_max
         length = len(replica.log)
         if length <= entries_max and self._log_bytes <= self._cut_at_bytes:
             return
@@ -258,7 +266,8 @@ class Snapshots:
         """Record a receiver's progress. Return True if the log grows too fast for its transfer (protocol rule 251)."""
         if taken.term != self._replica.term:
             return False
-        size, options = self._sending.on_taken(name, taken.snapshot, taken.pieces, self._now()), self._options
+        size = self._sending.on_taken(name, taken.snapshot, taken.pieces, self._now())
+        options = self._options
         bytes_max = options.log_bytes_max + min(size // 16, options.log_bytes_max)
         return size > 0 and (self._log_bytes > bytes_max or len(self._replica.log) > options.log_entries_max)
 

@@ -46,7 +46,9 @@ class VoterChange:
 
     def tick(self) -> bool:
         """Take the next step if it is due. Return True if this leader is to be removed, and must first step aside."""
-        roster, identity, member = self._roster, self._identity, self._identity.member
+        roster = self._roster
+        identity = self._identity
+        member = self._identity.member
         self._is_new = not identity.is_voter or (self._is_new and roster.wants_change)
         roster.set_ready(not roster.agreed and identity.is_prepared and not self._disk_fault())
         if roster.agreed or member is None or member.book is None or member.book.start is None:
@@ -67,7 +69,8 @@ class VoterChange:
 
         Only the leader hears all nodes. A node speaks for itself without a leader, and about its own disk.
         """
-        roster, member = self._roster, self._identity.member
+        roster = self._roster
+        member = self._identity.member
         in_effect = f"the voters are {_joined(roster.names)}"
         if fault := self._disk_fault():
             return f"{in_effect}; the change waits, because {fault}; repair that disk, or restore the old list"
@@ -110,7 +113,8 @@ class VoterChange:
 
     def _obstacle(self, target: Mapping[str, str]) -> str | None:
         """Return what the change to `target` waits for, as advice for the operator, or None (protocol rule 94)."""
-        reports, wanting = self._reports(), self._wanting(target)
+        reports = self._reports()
+        wanting = self._wanting(target)
         is_reachable = share_majority(self._roster.names, target)
         is_begun = any(name in self._roster.names for name in wanting)  # otherwise it may be a removed voter's old list
         if not any(name in target for name in wanting) or not (is_reachable or is_begun):

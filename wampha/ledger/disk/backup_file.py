@@ -69,7 +69,8 @@ def backup_parts(tables: Tables, origin: Origin) -> Iterator[bytes]:
 
 def sealed(lines: bytes, frames: Iterator[bytes]) -> Iterator[bytes]:
     """Yield a backup's first two lines, its frames, and the trailer for both."""
-    digest, length = hashlib.sha256(lines), len(lines)
+    digest = hashlib.sha256(lines)
+    length = len(lines)
     yield lines
     for frame in frames:
         digest.update(frame)

@@ -90,7 +90,8 @@ class DataDirectory:
 
     def is_copy(self, name: str, other_name: str) -> bool:
         """Return True if both files have the same content."""
-        path, other = self.path / name, self.path / other_name
+        path = self.path / name
+        other = self.path / other_name
         filecmp.clear_cache()
         return path.samefile(other) or filecmp.cmp(path, other, shallow=False)
 

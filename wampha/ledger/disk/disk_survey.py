@@ -50,7 +50,8 @@ class DiskSurvey(NamedTuple):
     def problems(self, directory: Path) -> Iterator[Problem]:
         """Yield a problem if the disk is nearly full, and one for each journal that only the operator removes."""
         if self.is_nearly_full():
-            free, needed = _size(self.free_bytes or 0), _size(self.needed_bytes)
+            free = _size(self.free_bytes or 0)
+            needed = _size(self.needed_bytes)
             yield Problem("disk_nearly_full", _NEARLY_FULL.format(path=directory, free=free, needed=needed))
         for name, size_bytes, written_s in self.kept:
             facts = {

@@ -213,11 +213,17 @@ class Journal:
         loaded = self.load.result if self.load else None
         if not isinstance(loaded, LoadedJournal):
             return None
-        data, self.load = loaded.data, None
+        data = loaded.data
+        self.load = None
         self.generation = self._writer.generation = loaded.generation
-        self.index, self.lineage, self._lineages = data.last_index, data.lineage, loaded.lineages
-        self.stored_position, self._writer.erased = data.position, data.erased
-        self.restored_ms, self._is_marked, self.emptied = loaded.restored_ms, loaded.marked, loaded.emptied
+        self.index = data.last_index
+        self.lineage = data.lineage
+        self._lineages = loaded.lineages
+        self.stored_position = data.position
+        self._writer.erased = data.erased
+        self.restored_ms = loaded.restored_ms
+        self._is_marked = loaded.marked
+        self.emptied = loaded.emptied
         self.stopped_ms = data.time_ms if loaded.marked else max(data.time_ms, self._directory.stopped_ms)
         is_worth_keeping = has_events(data.tables) and not loaded.damaged_as
         self._content = _Content(
@@ -232,10 +238,12 @@ class Journal:
         If one of several voters wrote the file, start a new generation and lineage, because the data now diverges from
         the cluster's (protocol rule 73).
         """
-        data, now_ms = self.take_loaded(), self._wall_ms()
+        data = self.take_loaded()
+        now_ms = self._wall_ms()
         assert data is not None
         self.tables = data.tables
-        seal, self.seal = self.seal, None
+        seal = self.seal
+        self.seal = None
         if seal and not data.damaged:
             self.index = max(self.index, seal.continue_in(data.tables, [seal.end], secrets.randbits(64)))
         expired = data.expire_cookies(now_ms)
@@ -277,13 +285,18 @@ class Journal:
                 generation=self.generation or 0,
             )
             self._writer.keep_as_unused()
-        self.lineage, self._switched_at, self.load = version.lineage, version.log_index, None
-        self._writer.marks_failure, self.seal = True, None
+        self.lineage = version.lineage
+        self._switched_at = version.log_index
+        self.load = None
+        self._writer.marks_failure = True
+        self.seal = None
         self.restart(tables, version.generation, version.log_index)
 
     def _passed_over_content(self, successor: Version) -> _Content | None:
         """Summarize the journal's content if it has events that `successor` may lack. Otherwise return None."""
-        own, tables, content = self.version, self.tables, self._content
+        own = self.version
+        tables = self.tables
+        content = self._content
         is_comparable = self.generation is not None  # all standalone nodes have generation 0
         if is_comparable and successor.contains(own.point):
             return None
@@ -307,7 +320,8 @@ class Journal:
     def end_restore(self) -> None:
         """Remove the mark of `wampha restore`, if there is one."""
         if self._is_marked:
-            self._is_marked, self.restored_ms = False, 0
+            self._is_marked = False
+            self.restored_ms = 0
             self._writer.remove(RESTORED)
 
     # ---- writing
@@ -352,7 +366,8 @@ class Journal:
 
     def _add_testaments(self, index: int, tables: Tables) -> None:
         """Queue the effects of an entry's testaments as a `StoreBatch`, since a replay has no sessions (rule 154)."""
-        requests, tables.kept.by_testaments = tables.kept.by_testaments, ()
+        requests = tables.kept.by_testaments
+        tables.kept.by_testaments = ()
         kind = InboxStoreBatch if Posted in map(type, requests) else StoreBatch
         command = encode(kind(REPLAY_OWNER, 0, _NO_LIMIT, _NO_LIMIT, requests))
         if len(command) > _TESTAMENTS_BYTES_MAX:
@@ -365,13 +380,17 @@ class Journal:
 
         `ticked` continues the work. The old file stays valid until the new one is complete (protocol rule 62).
         """
-        self.tables, self.generation, self.index, self._gap = tables, generation, index, True
+        self.tables = tables
+        self.generation = generation
+        self.index = index
+        self._gap = True
         self._restarts += 1
         self._begin_rewrite()
 
     def sync(self, index: int) -> bool:
         """Return True if the disk has all changes up to an applied log index. Otherwise start a sync, if none runs."""
-        writer, self._early_syncs = self._writer, _EARLY_SYNCS
+        writer = self._writer
+        self._early_syncs = _EARLY_SYNCS
         if writer.synced >= (self._restarts, min(index, self.index)):
             return True
         if not self._gap and writer.finished >= self._sync_awaited:
@@ -446,7 +465,8 @@ class Journal:
 
     def status(self) -> dict[str, Any]:
         """Return the journal's path, its position on the disk, its faults, and the paths of the kept journals."""
-        survey, (generation, index) = self._writer.survey, self.stored_position
+        survey = self._writer.survey
+        generation, index = self.stored_position
         return {
             "path": str(self.path),
             "position": [generation or 0, index],
@@ -470,7 +490,8 @@ class Journal:
 
     def _hangs(self, now: float) -> bool:
         writer = self._writer
-        gap_s, self._ticked_at = now - self._ticked_at, now
+        gap_s = now - self._ticked_at
+        self._ticked_at = now
         if gap_s > _PAUSED_S:  # the writer's thread may have been paused too, so that time says nothing about the disk
             self._moved = (self._moved[0], self._moved[1] + gap_s)
         if self.progress != self._moved[0] or not (writer.syncing or writer.finished < writer.submitted):
@@ -486,7 +507,8 @@ class Journal:
         assert self.tables is not None
         self._encoder = Encoder(persistent_part(self.tables))
         self._frames_since_snapshot = bytearray(self._end_frame())
-        self._snapshot_bytes, self._lag_bytes = len(HEADS[1]) + len(self._frames_since_snapshot), 0
+        self._snapshot_bytes = len(HEADS[1]) + len(self._frames_since_snapshot)
+        self._lag_bytes = 0
         self._has_room = not (self._writer.failure and self._writer.survey.is_nearly_full())
         self._snapshot_erased = self.tables.kept.erased
         self._writer.begin(HEADS[1 if self.generation is None else 2])
@@ -499,9 +521,11 @@ class Journal:
 
         Abandon the rewrite after a write error, or if it lags by `WAITING_BYTES_MAX`, as when the disk hangs.
         """
-        writer, newer = self._writer, self._frames_since_snapshot
+        writer = self._writer
+        newer = self._frames_since_snapshot
         if writer.failure or self._lag_bytes > WAITING_BYTES_MAX:
-            self._encoder, self._frames_since_snapshot = None, bytearray()
+            self._encoder = None
+            self._frames_since_snapshot = bytearray()
             return
         for _ in range(_URGENT_PIECES if self._gap or self._has_deleted_data or self.lags else 1):
             if writer.queued_bytes > _SNAPSHOT_QUEUE_BYTES:
@@ -510,12 +534,15 @@ class Journal:
                 data = pack(Frame(PIECE, self._wall_ms(), piece))
                 self._snapshot_bytes += len(data)
             else:  # in portions, because a full queue would cause another rewrite
-                data, newer[:MIB] = bytes(newer[:MIB]), b""
+                data = bytes(newer[:MIB])
+                newer[:MIB] = b""
             writer.fill(data)
             self._lag_bytes -= len(data) // _LEAD
             if not newer:
                 writer.replace(self.generation, self._snapshot_erased, self._snapshot_bytes)
-                self._encoder, self._gap, self._awaited = None, False, writer.submitted
+                self._encoder = None
+                self._gap = False
+                self._awaited = writer.submitted
                 return
 
     def _report(self, failure: str | None) -> None:

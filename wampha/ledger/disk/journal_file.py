@@ -72,7 +72,8 @@ class FrameReader:
 
     def __iter__(self) -> Iterator[Frame]:
         while frame := _read(self._file, file := BytesIO()):
-            before, self.offset = self.offset, self._file.tell()
+            before = self.offset
+            self.offset = self._file.tell()
             if before // _REPORTED_BYTES < self.offset // _REPORTED_BYTES:
                 self._report(self.offset // 10**6)
             yield frame
@@ -122,7 +123,8 @@ def _end_by_checksum(data: bytes, start: int) -> int | None:
 
     Return None if the checksum fits no possible end.
     """
-    offset, checksum = start + _LENGTH_AND_CRC.size, 0
+    offset = start + _LENGTH_AND_CRC.size
+    checksum = 0
     for match in _HEADER.finditer(data, start + _HEADER_BYTES, start + _FRAME_MAX):
         offset, checksum = match.start(), zlib.crc32(data[offset : match.start()], checksum)
         if checksum == _LENGTH_AND_CRC.unpack_from(data, start)[1]:

@@ -60,7 +60,8 @@ class LoadedJournal(NamedTuple):
 
     def report(self, path: Path, *, is_voter: bool) -> str | None:
         """Log the faults and the content of the journal at `path`. Return the message about its damage, if any."""
-        data, damage = self.data, None
+        data = self.data
+        damage = None
         if self.damaged_as:
             loss = "Some stored events may be missing or outdated, and all login cookies are forgotten"
             if is_voter:
@@ -137,7 +138,9 @@ class JournalLoad:
 
     def _describe(self, loaded: LoadedJournal) -> LoadedJournal:
         """Add what the other files say about the journal."""
-        directory, data, generation = self._directory, loaded.data, loaded.generation
+        directory = self._directory
+        data = loaded.data
+        generation = loaded.generation
         lineage = self._lineage(generation, loaded.lineages.lineages)
         restored_ms = read_restored_ms(directory)
         if restored_ms > lineage.restored_ms:

@@ -54,7 +54,8 @@ class Replay:
 
         If the file is damaged, all login cookies are dropped, because a lost record may be a logout.
         """
-        position, time_ms = Position(0, 0), 0
+        position = Position(0, 0)
+        time_ms = 0
         for frame in frames:
             time_ms = max(time_ms, frame.time_ms)  # the wall clock may have been wrong for a while
             if frames.damaged:
@@ -68,7 +69,8 @@ class Replay:
         if self._owner_is_up:
             self._machine.execute(self._index, Leave(REPLAY_OWNER))
         self._machine.take_changes()
-        tables, damaged = self._machine.tables, frames.damaged or lacks_snapshot
+        tables = self._machine.tables
+        damaged = frames.damaged or lacks_snapshot
         tables.dead.clear()
         tables.kept.cuts.clear()  # the earlier run has reported them
         tables.newest = tables.kept.inbox_version() if tables.kept.inboxes else min(tables.newest, STORED_VERSION)
@@ -98,7 +100,8 @@ class Replay:
         elif frame.kind == END and len(frame.content) == self._format * NUMBER_BYTES:
             if self._decoder:
                 self._machine.install(self._decoder.tables())
-                self._decoder, self.snapshot_ends = None, end_offset
+                self._decoder = None
+                self.snapshot_ends = end_offset
                 self._erased = self._machine.tables.kept.erased
             self._index = int.from_bytes(frame.content[:NUMBER_BYTES])
             self.generation = int.from_bytes(frame.content[NUMBER_BYTES:])
@@ -131,7 +134,8 @@ class Replay:
         """
         if self._decoder is None:
             return
-        tables, self._decoder = self._decoder.partial_tables(), None
+        tables = self._decoder.partial_tables()
+        self._decoder = None
         tables.kept.inboxes.clear()  # their rows refer to each other; the clients are told to subscribe again
         self._machine.install(tables)
         self._index = max(self._index, newest_event_index(tables))

@@ -129,7 +129,8 @@ class JournalWriter:
             self.syncing = True
             self._guarded(self._sync, b"")
             self.syncs += 1
-            self.syncing, self._unsynced_since = False, None
+            self.syncing = False
+            self._unsynced_since = None
             return True
         if self._surveyed_at is None or now - self._surveyed_at >= _SURVEY_S:
             self._surveyed_at = now
@@ -197,7 +198,8 @@ class JournalWriter:
     def _begin(self, data: _Data) -> None:
         if self._next is not None:  # an abandoned rewrite: its buffered data must not end up in the new file
             self._next.close()
-        self._next, self._next_synced = self._directory.open(_NEW, "wb"), 0
+        self._next = self._directory.open(_NEW, "wb")
+        self._next_synced = 0
         self._next.write(data)
 
     def _fill(self, data: _Data) -> None:
@@ -220,16 +222,20 @@ class JournalWriter:
         elif generation != self.generation and directory.exists(FILE):
             directory.keep(FILE, FORMER)
         directory.rename(_NEW, FILE)
-        self.generation, self._is_unused = generation, False
+        self.generation = generation
+        self._is_unused = False
         directory.sync_names()
         if directory.exists(INCOMPLETE):
             self._remove(INCOMPLETE, b"")
         self._survey()
         self.erased = erased
-        old, self._file, self._next = self._file, self._next, None
+        old = self._file
+        self._file = self._next
+        self._next = None
         if old is not None:
             old.close()
-        self.length, self.snapshot_bytes = self._file.tell(), snapshot_bytes
+        self.length = self._file.tell()
+        self.snapshot_bytes = snapshot_bytes
         self.failure = None
 
     def _store(self, name: str, data: _Data) -> None:

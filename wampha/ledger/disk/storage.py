@@ -166,12 +166,15 @@ class Storage:
 
     def _take_loaded(self) -> None:
         if self.journal and (data := self.journal.take_loaded()):
-            self.offer, self.loading, self._is_known = data, False, True
+            self.offer = data
+            self.loading = False
+            self._is_known = True
 
     def _watch_load(self, journal: Journal, now: float) -> None:
         load = journal.load
         if load is None:
-            self._load_progress, self.stalled = None, False
+            self._load_progress = None
+            self.stalled = False
             return
         offset = load.frames.offset if load.frames else 0
         if self._load_progress is None or self._load_progress[0] != offset:
@@ -255,7 +258,9 @@ class Storage:
             )
             self.release()
         journal.switch(tables, offer.version, is_own=tables is self.offer.tables)
-        self.offer, self.loading, self.stalled = offer, False, False
+        self.offer = offer
+        self.loading = False
+        self.stalled = False
 
     def offer_tables(self, member: RaftMember, lineage: Lineage, now_ms: int) -> None:
         """Keep the stored events and cookies of the cluster that this voter is leaving, for a new cluster (rule 66).

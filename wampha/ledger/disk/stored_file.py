@@ -50,7 +50,8 @@ class _Input(TrailerCheck):
 
     def __init__(self, file: IO[bytes], lines: bytes) -> None:
         super().__init__()
-        self._file, self._has_ended = file, False
+        self._file = file
+        self._has_ended = False
         self.add(lines)
 
     def read(self, size: int) -> bytes:
@@ -121,7 +122,8 @@ def _read_backup(line: bytes, check: _Input, frames: FrameReader) -> StoredFile:
 
 
 def _read_journal(source: _Input, frames: FrameReader, file_format: int) -> StoredFile:
-    data, fault = _load(frames, file_format), None
+    data = _load(frames, file_format)
+    fault = None
     if frames.damaged:
         fault = f"it is damaged after byte {frames.offset}"
     elif data.damaged:

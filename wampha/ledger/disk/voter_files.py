@@ -69,7 +69,8 @@ def read_voter(directory: DataDirectory, own: VoterRecord) -> VoterRecord:
 
     Raise StartError if it names another node or cluster than `own` does.
     """
-    found, path = _read(directory, VOTER_FILE, VoterRecord) or own, directory.path / VOTER_FILE
+    found = _read(directory, VOTER_FILE, VoterRecord) or own
+    path = directory.path / VOTER_FILE
     if (found.cluster, found.node) != (own.cluster, own.node):
         raise StartError(
             f"node.data_dir: {path.parent} belongs to node {found.node!r} of cluster {found.cluster!r}, but this "

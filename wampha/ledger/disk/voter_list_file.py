@@ -80,7 +80,8 @@ class VoterListFile:
 
     def _take_pending(self) -> bytes | None:
         with self._lock:
-            content, self._pending = self._pending, None
+            content = self._pending
+            self._pending = None
             if content is None:
                 self._writer = None
             return content

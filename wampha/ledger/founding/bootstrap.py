@@ -172,7 +172,8 @@ class Bootstrap:
 
     def _is_in_sync(self, voter: str, state: State) -> bool:
         """Return True if this voter and `voter` have told each other that they may vote in the same cluster."""
-        sent, (theirs, _) = self._sent_states.get(voter), self._received_states.get(voter, (None, 0.0))
+        sent = self._sent_states.get(voter)
+        theirs, _ = self._received_states.get(voter, (None, 0.0))
         if sent is None or theirs is None or sent.recovering or state.recovering or theirs.recovering:
             return False
         return sent.cluster == state.cluster == theirs.cluster
@@ -349,7 +350,8 @@ class Bootstrap:
 
         Time without links to a majority of the voters does not count, because an election after a partition needs time.
         """
-        passed_s, self._ticked_at = min(now - self._ticked_at, FRESH_PINGS * self._timing.ping_s), now
+        passed_s = min(now - self._ticked_at, FRESH_PINGS * self._timing.ping_s)
+        self._ticked_at = now
         connected = self._is_majority({self._name, *self._received_states})
         self._stuck_s = min(leaderless_s, self._stuck_s + (passed_s if connected else 0.0))
         return self._stuck_s > LONG_WAIT_S
@@ -430,7 +432,9 @@ class Bootstrap:
 
     def _join(self, grants_from: float) -> None:
         assert self.pledge is not None
-        data, self._data, self._receiver = self._data, None, None
+        data = self._data
+        self._data = None
+        self._receiver = None
         self.recovering = False
         if self._storage.growth:
             self._sender = None

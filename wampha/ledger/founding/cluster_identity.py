@@ -146,7 +146,8 @@ class ClusterIdentity:
             self.storage = Storage(journal)
         elif journal:
             journal.close()
-        current, changed = self.roster.current, wanted.keys() != self.roster.wanted.keys()
+        current = self.roster.current
+        changed = wanted.keys() != self.roster.wanted.keys()
         self.roster.want(wanted)
         if changed and not current.cluster:
             self.use_voters(VoterList(0, 0, current.number + 1, tuple(wanted.items())))
@@ -171,7 +172,8 @@ class ClusterIdentity:
         if stands == (self.bootstrap is not None):
             return
         if self.member:
-            self.member.engine.recovering, self.member.engine.on_applied = stands, None
+            self.member.engine.recovering = stands
+            self.member.engine.on_applied = None
         if self.storage.journal and not stands:
             self.storage.journal.close()
             self.storage = Storage(None)
@@ -195,7 +197,9 @@ class ClusterIdentity:
         Do nothing while this node hears a leader of its own cluster, is shutting down, still serves as a standalone
         node, or has promised to join a new cluster.
         """
-        member, bootstrap, timing = self.member, self.bootstrap, self._context.timing
+        member = self.member
+        bootstrap = self.bootstrap
+        timing = self._context.timing
         if self.leaving or not reply.quorate or (member and member.engine.heard_leader(timing.election_max_s)):
             return
         if not self.storage.may_join(bootstrap.lineage_of(reply.cluster) if bootstrap else None):
@@ -236,7 +240,9 @@ class ClusterIdentity:
 
         The journal records the cluster's tables only while this voter has the right to vote (protocol rule 62).
         """
-        storage, member, bootstrap = self.storage, self.member, self.bootstrap
+        storage = self.storage
+        member = self.member
+        bootstrap = self.bootstrap
         if storage.journal and bootstrap:
             if member and not self.recovering:
                 storage.follow(member, bootstrap.lineage)

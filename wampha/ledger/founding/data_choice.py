@@ -89,7 +89,8 @@ class DataChoice:
         A missing voter may have the only copy of the newest data, unless a majority has intact copies of the chosen
         data. Otherwise they wait for W. If they have no data at all, although one of them once had, they keep waiting.
         """
-        states, voters = self._states, self._voters
+        states = self._states
+        voters = self._voters
         if self.founder is None or not is_majority(states, voters):
             return False
         return (
@@ -109,7 +110,8 @@ class DataChoice:
         """True if a majority of the voters has intact journals from the history of the chosen data."""
         if self.founder is None:
             return False
-        founder, own_id = self.founder, self._version(self.founder).lineage.id
+        founder = self.founder
+        own_id = self._version(self.founder).lineage.id
         related = [
             voter
             for voter in self._ranked
@@ -161,7 +163,8 @@ class DataChoice:
     def next_lineage(self, cluster: int) -> Lineage:
         """Return the lineage of the new cluster with the id `cluster`, which starts with the chosen data (rule 73)."""
         assert self.founder is not None
-        founder, alone = self.founder, len(self._voters) == 1
+        founder = self.founder
+        alone = len(self._voters) == 1
         if not self._ranked or self._has_backup(founder):
             return Lineage(cluster, (), alone, self._states[founder].restored_ms)
         version = self._version(founder)

@@ -43,7 +43,8 @@ class Growth:
 
         The version's cluster number (generation) is 0, unless the node's journal comes from a cluster's voter.
         """
-        journal, index = self._local.journal, self._local.applied
+        journal = self._local.journal
+        index = self._local.applied
         generation, lineage = (journal.generation or 0, journal.lineage) if journal else (0, Lineage(alone=True))
         position = Position(generation, index)
         return StoredData(tables=self.machine.tables, position=position, last_index=index, lineage=lineage)
@@ -51,7 +52,8 @@ class Growth:
     def hand_over(self, now_ms: int) -> tuple[StoredData, Journal | None]:
         """Stop serving as a standalone node. Return its final tables and its journal, for the cluster's ledger."""
         self._local.flush()  # this can change the tables once more
-        data, journal = attrs.evolve(self.offer(), time_ms=now_ms), self._local.journal
+        data = attrs.evolve(self.offer(), time_ms=now_ms)
+        journal = self._local.journal
         if journal:
             journal.voter = self._voter
         nodes = self.machine.tables.nodes

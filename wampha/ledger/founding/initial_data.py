@@ -73,7 +73,8 @@ class InitialDataReceiver:
             self.percent = self._decoder.add(piece.data)
             self.pieces += 1
             return None
-        tables, position = self._decoder.tables(), Position(self._generation, piece.snapshot)
+        tables = self._decoder.tables()
+        position = Position(self._generation, piece.snapshot)
         self.pieces += 1
         return StoredData(
             tables=tables, position=position, last_index=piece.snapshot, time_ms=now_ms, lineage=self._lineage

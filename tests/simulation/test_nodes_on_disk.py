@@ -111,3 +111,22 @@ def test_the_setting_needs_a_directory(tmp_path: Path) -> None:
     path.write_text(Path("config/single.yaml").read_text() + "\nlimits: {acknowledge_on_disk: true}\n")
     with pytest.raises(ConfigError, match=r"acknowledge_on_disk.*needs node\.data_dir"):
         load(str(path))
+
+
+def test_a_publishers_window_does_not_grow_since_disks_can_hang() -> None:
+    with DiskSite() as site:
+        site.serve()
+        line, got = site.session("v0")
+        site.run(2)
+        filler = ["x" * 20_000]
+        for request in range(1, 101):  # enough for a larger window (protocol rule 266)
+            line.send([PUBLISH, request, STORED, "a", filler])
+        assert site.run(5, lambda: kinds(got) == [PUBLISHED] * 100)
+        for disk in site.disks.values():
+            disk.hanging = True
+        counters = site.hosts["v0"].node.counters
+        before = counters["events_kept"]
+        for request in range(101, 131):
+            line.send([PUBLISH, request, STORED, "a", filler])
+        site.run(1)
+        assert counters["events_kept"] - before == 4  # the first to exceed 64 KiB

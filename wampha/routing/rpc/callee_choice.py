@@ -22,7 +22,6 @@ from wampha.routing.sessions.callee_record import (
     CalleeRecord,
     ErrorRun,
     ProcedureNorm,
-    RunningCall,
 )
 from wampha.routing.sessions.session import PendingCall
 from wampha.state.apply_registrations import SINGLE
@@ -277,7 +276,7 @@ class CalleeChoice:
         ranks = []
         for callee in callees:
             record = self._records[callee.session]
-            load = max(record.load(row.id, now), self._away.long_calls(row, callee))
+            load = max(record.load(record.paces[row.id], now), self._away.long_calls(row, callee))
             ranks.append((load, record.running, record.slow_for_s(now)))
         best = min(ranks)
         return [callee for callee, rank in zip(callees, ranks, strict=True) if rank == best]
@@ -288,11 +287,7 @@ class CalleeChoice:
             self._begin(pending, row, callee, self._clock.now(), self._prefers_local(pending))
 
     def _begin(self, pending: PendingCall, row: Registration, callee: Callee, now: float, is_timed: bool) -> None:
-        record = self._records[callee.session]
-        record.begin(row.id, now)
-        running = pending.running = RunningCall(record, row.id, self._norms[row.id], now)
-        if is_timed:
-            record.paces[row.id].begin(running, record.running_of[row.id])
+        pending.running = self._records[callee.session].begin(row.id, self._norms[row.id], now, is_timed)
         if now >= self._prune_at:
             self._prune_at = now + MEMORY_S
             self._prune()

@@ -184,7 +184,7 @@ class Calls:
     def end_attempt(self, pending: PendingCall) -> None:
         """Stop counting a call as running at a callee that did not take it."""
         if pending.running is not None:
-            pending.running.record.withdraw(pending.running.registration)
+            pending.running.record.withdraw(pending.running)
             pending.running = None
 
     def _end(self, pending: PendingCall, answer: str | None) -> None:

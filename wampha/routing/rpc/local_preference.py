@@ -81,7 +81,7 @@ class LocalPreference:
     def _expected_s(self, row: Registration, callee: Callee, record: CalleeRecord, now: float) -> float:
         """Estimate the duration of a further call. An idle callee without recent calls gets 0, so that it is tried."""
         pace = record.paces[row.id]
-        load = record.load(row.id, now)
+        load = record.load(pace, now)
         if now < pace.ended_at + DOUBT_S:
             expected_s = (load + 1) * pace.call_s
         else:

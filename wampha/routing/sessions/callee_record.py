@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Container
 from typing import Final
 
@@ -61,8 +61,9 @@ class ErrorRun:
 
 @attrs.define(eq=False)
 class Pace:
-    """The recent speed of one registration's calls at one copy."""
+    """The number of one registration's running calls at one copy, and their recent speed for `balance: local`."""
 
+    running: int = 0
     call_s: float = 0.0  # the time that each running call adds to the duration of a new one
     ended_at: float = -math.inf  # its last call
     awaited_since: float = 0.0  # no call has ended since then, although one was running
@@ -71,23 +72,15 @@ class Pace:
     _took_s: float = 0.0  # the fading sum of the calls' durations
     _places: float = 0.0  # and of their places among the running calls
 
-    def begin(self, call: RunningCall, running: int) -> None:
-        """Let a new call count. `running` is the number of running calls, including this one."""
-        if running == 1:
-            self.awaited_since = call.sent_at
-            self.lag_s = 0.0
-        call.place = running
-
-    def end(self, call: RunningCall, now: float) -> None:
-        took_s = now - call.sent_at
+    def end(self, place: int, took_s: float, now: float) -> None:
         weight = _FADING ** (now - self.ended_at)
         self._took_s = weight * self._took_s + took_s
-        self._places = weight * self._places + call.place
+        self._places = weight * self._places + place
         self.call_s = self._took_s / self._places
         self.ended_at = now
         self.awaited_since = now
         self.lag_s = took_s
-        if call.place == 1:
+        if place == 1:
             self.first_s = took_s
 
 
@@ -97,8 +90,7 @@ class CalleeRecord:
 
     runs: dict[int, ErrorRun] = attrs.Factory(dict)  # registration id -> errors since that procedure's last result
     sent_at: dict[int, float] = attrs.Factory(dict)  # registration id -> time of its last call
-    running_of: Counter[int] = attrs.Factory(Counter)  # registration id -> running calls
-    paces: dict[int, Pace] = attrs.Factory(lambda: defaultdict(Pace))  # by registration id, for `balance: local`
+    paces: dict[int, Pace] = attrs.Factory(lambda: defaultdict(Pace))  # by registration id
     running: int = 0  # of all registrations
     owed: int = 0  # calls that it has got since its last result
     _run: ErrorRun | None = None  # errors since its last result of any procedure
@@ -129,32 +121,40 @@ class CalleeRecord:
         """Return how much longer the duration of the last call counts against this copy."""
         return max(0.0, self._ended_at + min(_SLOW_FACTOR * self._took_s, MEMORY_S) - now)
 
-    def load(self, registration: int, now: float) -> int:
-        """Count the running calls of a registration, and all calls whose handlers may hang."""
-        hanging = self._given_up if self._given_up and self.slow_for_s(now) else 0
-        return self.running_of[registration] + hanging
+    def load(self, pace: Pace, now: float) -> int:
+        """Count the running calls in one of this copy's paces, and all calls whose handlers may hang."""
+        if self._given_up and self.slow_for_s(now):
+            return pace.running + self._given_up
+        return pace.running
 
-    def begin(self, registration: int, now: float) -> None:
+    def begin(self, registration: int, norm: ProcedureNorm, now: float, is_timed: bool) -> RunningCall:
+        """Count a new call as running. With `is_timed`, its duration will count in its pace."""
+        pace = self.paces[registration]
+        pace.running += 1
         self.running += 1
-        self.running_of[registration] += 1
         self.owed += 1
         self.sent_at[registration] = now
+        place = pace.running if is_timed else 0
+        if place == 1:
+            pace.awaited_since = now
+            pace.lag_s = 0.0
+        return RunningCall(self, pace, registration, norm, now, place)
 
-    def withdraw(self, registration: int) -> None:
+    def withdraw(self, call: RunningCall) -> None:
         """Stop counting a call that the copy did not take."""
         self.running -= 1
-        self.running_of[registration] -= 1
+        call.pace.running -= 1
         self.owed = max(0, self.owed - 1)
 
     def end(self, call: RunningCall, answer: str | None, authid: str, now: float) -> None:
         """Record a call's end. `answer` is the copy's error URI, empty for a result, and None if it gave none."""
         self.running -= 1
-        self.running_of[call.registration] -= 1
+        call.pace.running -= 1
         self._took_s = now - call.sent_at
         self._ended_at = now
         self._given_up = self._given_up + 1 if answer is None else 0
         if call.place:
-            self.paces[call.registration].end(call, now)
+            call.pace.end(call.place, self._took_s, now)
         if answer:
             self._add_error(answer, call.registration, authid, now)
         elif answer is not None:
@@ -177,17 +177,18 @@ class CalleeRecord:
 
     def keep(self, registrations: Container[int]) -> None:
         """Forget all registrations except those with these ids."""
-        self.running_of = Counter({key: calls for key, calls in self.running_of.items() if calls})
         self.runs = {key: run for key, run in self.runs.items() if key in registrations}
         self.sent_at = {key: time for key, time in self.sent_at.items() if key in registrations}
-        self.paces = defaultdict(Pace, {key: pace for key, pace in self.paces.items() if key in registrations})
+        paces = {key: pace for key, pace in self.paces.items() if key in registrations or pace.running}
+        self.paces = defaultdict(Pace, paces)
 
 
 class RunningCall(msgspec.Struct):
     """A call that counts in a copy's record."""
 
     record: CalleeRecord
+    pace: Pace
     registration: int
     norm: ProcedureNorm
     sent_at: float
-    place: int = 0  # among the running calls of its registration, from 1; 0 if it does not count in a pace
+    place: int  # among the running calls of its registration, from 1; 0 if it is not timed

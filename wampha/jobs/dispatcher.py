@@ -109,7 +109,8 @@ class Dispatcher:
     # ---- starting jobs
 
     def _find_workers(self) -> _Route | None:
-        realm, ledger = self.queue.id.realm, self._host.ledger
+        realm = self.queue.id.realm
+        ledger = self._host.ledger
         if realm not in ledger.tables.registrations:  # a session would open the realm here
             return None
         session = self._host.router.internal_sessions.of(realm, self.queue.id.name)
@@ -167,7 +168,8 @@ class Dispatcher:
         return False
 
     def _call(self, route: _Route, job: Job, worker: Worker) -> None:
-        queue, parts = self.queue, self.queue.parts
+        queue = self.queue
+        parts = self.queue.parts
         try:
             payload = payload_of(job.event).preceded_by(job.describe(job.attempts + 1))
         except Untranscodable as error:
@@ -193,7 +195,8 @@ class Dispatcher:
     def ended(self, attempt: Attempt, ending: Ending) -> None:
         if self._is_closed:
             return
-        job, worker = attempt.job, self._worker_of[attempt]
+        job = attempt.job
+        worker = self._worker_of[attempt]
         del self.running[job.order]
         if attempt.is_overdue:
             worker.overdue += 1

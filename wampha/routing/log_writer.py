@@ -108,7 +108,9 @@ class LogWriter(Part, ABC, Generic[_Fact]):
     def settle(self) -> None:
         """If the tables show that the pending batch was applied, pass it to `_took_effect` and allow the next one."""
         if self._batch and self._applied_number() >= self._number:
-            batch, self._batch, self._proposed = self._batch, (), False
+            batch = self._batch
+            self._batch = ()
+            self._proposed = False
             self._took_effect(batch)
 
     def _decided(self, command: Command, _: Outcome) -> None:
@@ -123,7 +125,10 @@ class LogWriter(Part, ABC, Generic[_Fact]):
         Called when the cluster has declared this node dead (protocol rules 4, 28).
         """
         self._waiting.clear()
-        self._batch, self._command, self._proposed, self._number = (), None, False, 0
+        self._batch = ()
+        self._command = None
+        self._proposed = False
+        self._number = 0
 
     def stop(self) -> None:
         """Make this writer propose no more batches, since this node is leaving the cluster (protocol rules 5, 28)."""

@@ -38,4 +38,5 @@ class ProposalWindow:
         slow = proposed - in_flight < self._proposed  # a proposal has been in flight since the last adjustment
         size = self.size // 2 if slow else self.size + math.ceil(share / _GROWTH_STEPS)
         self.size = max(_FLIGHTS_MIN, min(size, share))
-        self._adjusted_at, self._proposed = now, proposed
+        self._adjusted_at = now
+        self._proposed = proposed

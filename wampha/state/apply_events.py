@@ -49,13 +49,17 @@ class EventRules:
         self._apply_context.tables.kept.handled.pop(owner, None)
 
     def _store_batch(self, index: int, batch: StoreBatch) -> Outcome:  # noqa: PLR0912 - helper calls would slow every stored event
-        context, kept = self._apply_context, self._apply_context.tables.kept
+        context = self._apply_context
+        kept = self._apply_context.tables.kept
         if batch.owner not in context.tables.up:
             return context.dead()
         if batch.number != kept.handled_of(batch.owner).number + 1:
             context.counters.add("commands_stale")
             return Outcome.STALE
-        refused, repeated, events, run = [], [], [], _Run(kept)
+        refused = []
+        repeated = []
+        events = []
+        run = _Run(kept)
         inbox_changes = InboxChanges() if type(batch) is InboxStoreBatch else None
         for place, item in enumerate(batch.requests):
             if type(item) is StoreEvent:
@@ -123,7 +127,8 @@ class _Run:
         self.finish()
         in_realm = self._kept.in_realm
         self._histories = [(in_realm(request.realm).history(spec.match, spec.topic), spec) for spec in request.specs]
-        self.realm, self.specs = request.realm, request.specs
+        self.realm = request.realm
+        self.specs = request.specs
 
     def finish(self) -> None:
         """Add the collected events to their histories."""
@@ -138,7 +143,8 @@ class _Run:
                 if history.topic_cuts:
                     self._note_cut(spec, "topic_limit", history.topic_cuts)
                     history.topic_cuts = 0
-            self.realm, self.events = None, []
+            self.realm = None
+            self.events = []
 
     def _add_and_cut(self, history: History, spec: HistorySpec, setting: str) -> None:
         """Add the events to a history that already exceeds a limit, which therefore was lowered."""

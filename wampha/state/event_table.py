@@ -84,7 +84,8 @@ class Archive:
         It replaces the topic's retained events, unless it has `exclude` or `eligible` lists: then it is added to them.
         Above `RESTRICTED_MAX` events with such lists, the oldest of those is dropped.
         """
-        event, retained = stored.event, self.retained
+        event = stored.event
+        retained = self.retained
         former = retained.of(event.topic)
         events: tuple[StoredEvent, ...] = (stored,)
         if event.lists:

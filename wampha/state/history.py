@@ -136,7 +136,8 @@ class History:
         """Remove the history's first events like `drop`, but leave `bytes` to the caller."""
         self.events.remove_oldest(len(oldest))
         for topic, same in groupby(oldest, _topic_of):
-            own, dropped = self.topics[topic], list(same)
+            own = self.topics[topic]
+            dropped = list(same)
             if isinstance(own, tuple) or own.size - len(dropped) <= _TUPLE_EVENTS // 2:
                 self._set_topic(topic, tuple(own)[len(dropped) :])
             else:
@@ -152,7 +153,8 @@ class History:
 
         A limit that was lowered by thousands of events takes effect over several log entries.
         """
-        events, size = self.events, weight(stored.event)
+        events = self.events
+        size = weight(stored.event)
         drops_left = 8 + size // OVERHEAD_BYTES
         if not events.size or events.parts[-1][-1].index != stored.index:
             drops_left += DROPS_MAX
@@ -252,7 +254,8 @@ class History:
 
         A founder begins two snapshots at once. A million events take 25 ms to copy, and as long in a collection.
         """
-        events, copy = self.events, self._copy() if self._copy else None
+        events = self.events
+        copy = self._copy() if self._copy else None
         if not copy or len(copy) != events.size or copy[-1] is not events[-1]:  # new events come only at the end
             copy = _Copy(events)
             self._copy = weakref.ref(copy)
@@ -267,7 +270,8 @@ class History:
         if not publication:
             topics = self._names.beginning_with(topic, DROPS_MAX) if is_prefix else [topic]
             return chain.from_iterable(self.topics.get(each, ()) for each in topics)
-        own, (index, place) = _sorted(self.topics.get(topic, ())), order_at(publication)
+        own = _sorted(self.topics.get(topic, ()))
+        index, place = order_at(publication)
         # A position needs no scan. Short forward loops over a part take half the time, because of the CPU's caches.
         parts = chain([list(own.between((index, place - 1), (index, place + 1)))], reversed(own.parts))
         hits = (part for part in parts if publication in [each.publication for each in [one.event for one in part[:]]])

@@ -127,7 +127,8 @@ class Machine:
 
     def take_changes(self) -> list[Change]:
         """Return and clear the changes since the previous call, in log order."""
-        changes, self._apply_context.changes = self._apply_context.changes, []
+        changes = self._apply_context.changes
+        self._apply_context.changes = []
         self._apply_context.unreported = 0
         return changes
 

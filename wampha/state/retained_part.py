@@ -107,7 +107,9 @@ class Part:
     def copy(self) -> Part:
         part = Part()
         part.absorb(self)
-        part.is_ordered, part._matches, part._text = self.is_ordered, self._matches, self._text
+        part.is_ordered = self.is_ordered
+        part._matches = self._matches
+        part._text = self._text
         return part
 
     def absorb(self, other: Part) -> None:
@@ -119,12 +121,15 @@ class Part:
         self.large_bytes += other.large_bytes
         self.largest, self.latest_ms = max(self.largest, other.largest), max(self.latest_ms, other.latest_ms)
         self.expires_ms = min(self.expires_ms, other.expires_ms)
-        self.is_ordered, self._matches, self._text = False, None, None
+        self.is_ordered = False
+        self._matches = None
+        self._text = None
 
     def split(self) -> tuple[str, Part]:
         """Move the second half of the topics to a new part. Return its first topic, and the new part."""
         self.put_in_order()
-        first, part = sorted(self.last)[len(self.last) // 2], Part()
+        first = sorted(self.last)[len(self.last) // 2]
+        part = Part()
         part.last = {topic: stored for topic, stored in self.last.items() if topic >= first}
         self.last = {topic: stored for topic, stored in self.last.items() if topic < first}
         part.earlier = {topic: self.earlier.pop(topic) for topic in list(self.earlier) if topic >= first}

@@ -133,7 +133,9 @@ class RetainedTable(Mapping[str, Events]):
         part = self._parts[at]
         if part.readers:
             part = self._parts[at] = part.copy()
-        count, size, large_size = len(part.last), part.bytes, part.large_bytes
+        count = len(part.last)
+        size = part.bytes
+        large_size = part.large_bytes
         part.put(topic, events)
         self._count += len(part.last) - count
         self.bytes += part.bytes - size

@@ -35,7 +35,9 @@ class BoundPort(unix.Port):
     def __init__(self, bound: socket.socket, factory: Any, reactor: Any) -> None:
         super().__init__(bound.getsockname(), factory, reactor=reactor)
         factory.doStart()
-        self.socket, self.connected, self.numberAccepts = bound, True, 100
+        self.socket = bound
+        self.connected = True
+        self.numberAccepts = 100
         self.fileno = bound.fileno  # type: ignore[method-assign]  # as Twisted does
         self.startReading()  # type: ignore[no-untyped-call]  # of Twisted
 

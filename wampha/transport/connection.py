@@ -202,7 +202,8 @@ class ClientConnection:
 
     def _note_input(self) -> None:
         if self._on_input is not None:
-            callback, self._on_input = self._on_input, None
+            callback = self._on_input
+            self._on_input = None
             callback()
 
     def timed_ping(self) -> float | None:
@@ -229,7 +230,8 @@ class ClientConnection:
         """
         if self.blocked and self.phase is Phase.OPEN:
             return 0
-        buffered, self._buffered = self._buffered, ()
+        buffered = self._buffered
+        self._buffered = ()
         if self.phase is Phase.GONE:
             return 0
         self.flowing = self.phase is Phase.OPEN
@@ -283,7 +285,8 @@ class ClientConnection:
             if self._missing > 0:
                 return
             surplus = -self._missing
-            whole, self._partial = b"".join(self._partial), None
+            whole = b"".join(self._partial)
+            self._partial = None
             self.consume(whole)
             if room <= 0 or not self._may_read_ahead(surplus):
                 return
@@ -376,7 +379,8 @@ class ClientConnection:
 
     def _retry_pending(self) -> bool:
         """Pass the pending message to the router again. Return True if the input after it may be handled now."""
-        message, self._kept = self._kept, None
+        message = self._kept
+        self._kept = None
         if self.phase is Phase.OPEN:
             assert self._client_handler is not None
             try:
@@ -527,7 +531,8 @@ class ClientConnection:
                 self.service.reactor.callLater(deadlines.step_s, self.on_probe_result, False)
                 return
             self._force_close_for("clients_cut_silent", NO_TCP_RESPONSE, reachable=False)
-        callbacks, self._probe_callbacks = self._probe_callbacks or [], None
+        callbacks = self._probe_callbacks or []
+        self._probe_callbacks = None
         if self.phase is Phase.OPEN:
             enable_keepalive(self.transport, interval_s=deadlines.ping_interval_s, timeout_s=deadlines.ping_timeout_s)
         else:
@@ -599,7 +604,8 @@ class ClientConnection:
 
     def ended(self) -> None:
         """Notify the router, once, that the client is gone. The TCP connection may still be closing."""
-        client_handler, self._client_handler = self._client_handler, None
+        client_handler = self._client_handler
+        self._client_handler = None
         if client_handler is not None:
             try:
                 client_handler.lost(self.ending)

@@ -114,7 +114,8 @@ class ConnectionLimit:
 
     def _refusal(self, address: str, proxy: bool) -> str | None:
         """Return an error message for the client if the counted connections exceed a limit, or else None."""
-        limit, connected = self._limits.connections_max, self._connected + self.shared.elsewhere(_ALL)
+        limit = self._limits.connections_max
+        connected = self._connected + self.shared.elsewhere(_ALL)
         if connected > limit:
             self._counters.add("connections_refused_max")
             self._warn_full(connected - 1)
@@ -171,9 +172,11 @@ class MemoryReserve:
 
     def admits(self, connected: int) -> bool:
         """Return True if the node has room for a new client, with which it has that many. If not, report a refusal."""
-        share, now = self._limits.memory_reserved_percent / 100, self._counters.seconds()
+        share = self._limits.memory_reserved_percent / 100
+        now = self._counters.seconds()
         if now >= self._read_at + _READING_S:
-            self._groups, self._read_at = list(self._read()), now
+            self._groups = list(self._read())
+            self._read_at = now
         unseen = connected * _SOCKET_BYTES + len(self.handshakes) * _HANDSHAKE_BYTES
         for limit, free in self._groups if share else ():
             reserve = limit * share * (1 if connected > self._most else _LAST_PART)

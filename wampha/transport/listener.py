@@ -104,7 +104,8 @@ class ProtocolDetector(OpeningConnection):
 
         Without TCP_NODELAY, an EVENT after a reply would wait 40 ms.
         """
-        transport, proxies = cast(Any, self.transport), self._service.proxies
+        transport = cast(Any, self.transport)
+        proxies = self._service.proxies
         self.refusal = self._connection_limit.enter(
             transport.getPeer(), proxy=proxies is not None and proxies.is_proxy(transport), shut=self._shut
         )
@@ -327,7 +328,8 @@ class Listener:
 
     def serve_http(self, choose: ChooseFactory, *, has_longpoll: bool = False) -> None:
         """Let `choose` decide on all HTTP connections, including WebSocket handshakes."""
-        self._factory.for_http, self._factory.has_longpoll = choose, has_longpoll
+        self._factory.for_http = choose
+        self._factory.has_longpoll = has_longpoll
 
     @property
     def is_bound(self) -> bool:
@@ -382,7 +384,8 @@ class Listener:
     @defer.inlineCallbacks
     def stop(self) -> Any:
         """Stop listening, but keep existing connections. The Deferred fires when the port is free."""
-        port, self._port = self._port, None
+        port = self._port
+        self._port = None
         if port is not None:
             yield stop_listening(port)
 
@@ -433,6 +436,7 @@ class Listener:
 
     def _notify_if_drained(self) -> None:
         if self._drained and not any(len(each.deadlines) for each in self._services):
-            waiting, self._drained = self._drained, []
+            waiting = self._drained
+            self._drained = []
             for drained in waiting:
                 drained.callback(None)

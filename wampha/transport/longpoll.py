@@ -129,7 +129,8 @@ class Mailbox:
         """Queue the last response's messages again if the waiting request is a browser's retry: it missed them."""
         if self._fetch is None or self._sending is not None:
             return
-        last_sent, self._last_sent = self._last_sent, []
+        last_sent = self._last_sent
+        self._last_sent = []
         if self.has_retry():
             self.repeated += 1
             self._messages.extendleft(reversed(last_sent))
@@ -150,7 +151,8 @@ class Mailbox:
             self._forget()
 
     def _forget(self) -> Fetch | None:
-        fetch, self._fetch = self._fetch, None
+        fetch = self._fetch
+        self._fetch = None
         if self._deadline is not None:
             if self._deadline.active():
                 self._deadline.cancel()
@@ -169,14 +171,16 @@ class Mailbox:
         if self._fetch is not None and self._messages:
             fetch = self._forget()
             assert fetch is not None
-            self._sending, self._mark = self._take(), fetch.mark
+            self._sending = self._take()
+            self._mark = fetch.mark
             fetch.answer(self._joined(self._sending), self._kind, self._finish_response)
         elif self._closed and not self._messages:
             fetch = self._forget()
             if fetch is not None:
                 fetch.end(ENDED)
             self._producer = None
-            lost, self.lost = self.lost, _nothing
+            lost = self.lost
+            self.lost = _nothing
             lost()
 
     def _take(self) -> list[bytes]:
@@ -195,7 +199,8 @@ class Mailbox:
 
     def _finish_response(self, delivered: bool) -> None:
         """Finish a response. If it was not delivered, queue its messages again for the next request."""
-        sending, self._sending = self._sending, None
+        sending = self._sending
+        self._sending = None
         if sending is None:
             return
         if delivered:
@@ -217,7 +222,8 @@ class Mailbox:
 
     def recall(self, unwanted: Unwanted) -> int:
         """Remove the queued messages that `unwanted` selects, except those queued for a retry. Return their number."""
-        before, again = len(self._messages), self._again - len(self._sending or ())
+        before = len(self._messages)
+        again = self._again - len(self._sending or ())
         for number in range(before):
             message = self._messages.popleft()
             header = read_header(self._kind, partial(_first_bytes, message))
@@ -252,7 +258,8 @@ class Mailbox:
         self._producer = producer
 
     def unregisterProducer(self) -> None:  # noqa: N802 - Twisted's name
-        self._producer, self._full = None, False
+        self._producer = None
+        self._full = False
 
     def loseWriteConnection(self) -> None:  # noqa: N802 - Twisted's name
         """Close once the client has fetched the queued messages."""
@@ -264,7 +271,8 @@ class Mailbox:
 
     def abortConnection(self) -> None:  # noqa: N802 - Twisted's name
         self._messages.clear()
-        self._sending, self._last_sent = None, []
+        self._sending = None
+        self._last_sent = []
         self.loseWriteConnection()
 
     def pauseProducing(self) -> None:  # noqa: N802 - Twisted's name
@@ -390,7 +398,8 @@ class LongPollConnection(ClientConnection):
 
     def _answer_handled(self) -> None:
         if self.transport.reading:
-            handled, self._handled = self._handled, []
+            handled = self._handled
+            self._handled = []
             for sent in handled:
                 sent(None)
 
@@ -483,7 +492,8 @@ class LongPollConnection(ClientConnection):
         for sent in waiting:
             sent(ENDED)
         self.transport.reading, self.transport.on_resume = True, _nothing  # answer late requests too
-        left, self.left = self.left, _nothing
+        left = self.left
+        self.left = _nothing
         left()
 
     def subprotocol(self) -> str:

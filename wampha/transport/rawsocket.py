@@ -88,7 +88,8 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
                 if length or kind not in _KINDS_WITH_25TH_BIT or self._receives_max < RAWSOCKET_16_MIB:
                     self._refuse_frame(kind, length)
                     return
-                kind, length = kind - RAWSOCKET_25TH_BIT, RAWSOCKET_16_MIB
+                kind = kind - RAWSOCKET_25TH_BIT
+                length = RAWSOCKET_16_MIB
             body = at + _PREFIX
             at = body + length
             if at > end:

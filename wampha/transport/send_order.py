@@ -54,7 +54,8 @@ class SendOrder:
         """Pass the HTTP `request` with this WAMP `message` to the receiver, in request id order. Skip a duplicate."""
         numbered = _NUMBERED.match(message)
         if numbered is not None:
-            number, new_id = int(numbered[2]), numbered[1] != _CANCEL
+            number = int(numbered[2])
+            new_id = numbered[1] != _CANCEL
             if new_id and self._is_duplicate(number, message):
                 self._receiver.skip_duplicate(request)
             else:
@@ -71,7 +72,8 @@ class SendOrder:
         """Record the message. Return True if it repeats one of the last 100 and is not part of a progressive call."""
         if _PROGRESS.search(message, 0, _OPTIONS_BYTES):
             return False
-        previous, self._known[number] = self._known.get(number), hash(message)
+        previous = self._known.get(number)
+        self._known[number] = hash(message)
         if len(self._known) > _AHEAD_MAX:
             del self._known[next(iter(self._known))]
         return previous == self._known.get(number)

@@ -125,10 +125,16 @@ class Certificates:
 
     def prepare(self, tls: ListenerTls) -> Callable[[], None]:
         """Load the files that the `tls` settings name; return a function to activate them. Raises CertificateError."""
-        fresh, end, content, trust = context_of(tls), files.expires(tls), files.digests(tls), Trust(tls)
+        fresh = context_of(tls)
+        end = files.expires(tls)
+        content = files.digests(tls)
+        trust = Trust(tls)
 
         def use() -> None:
-            self._context, self.expires, self.digests, self.trust = fresh, end, content, trust
+            self._context = fresh
+            self.expires = end
+            self.digests = content
+            self.trust = trust
             self.on_reload()
 
         return use

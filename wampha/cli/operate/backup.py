@@ -106,7 +106,8 @@ def _standard_output() -> Iterator[IO[bytes]]:
 @contextmanager
 def _new_file(name: str) -> Iterator[IO[bytes]]:
     """Yield a private temporary file. If the `with` block succeeds, sync the file and rename it to `name`."""
-    target, temporary = Path(os.path.realpath(name)), None
+    target = Path(os.path.realpath(name))
+    temporary = None
     on_sigterm = signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the file is removed
     try:
         _check_replaceable(target)

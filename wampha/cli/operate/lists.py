@@ -275,7 +275,8 @@ def _show(
 
 
 def _session_row(session: Json) -> Sequence[str]:
-    since_ms, queued = session["since_ms"], session["waiting_bytes"]
+    since_ms = session["since_ms"]
+    queued = session["waiting_bytes"]
     return (
         str(session["session"]),
         session["authid"],
@@ -302,7 +303,8 @@ def _topic_row(topic: Json) -> Sequence[str]:
 
 
 def _procedure_row(procedure: Json) -> Sequence[str]:
-    count, callees = procedure["count"], procedure["callees"]
+    count = procedure["count"]
+    callees = procedure["callees"]
     return *(procedure[key] for key in ("uri", "match", "realm", "policy")), str(count), _name_sessions(callees, count)
 
 

@@ -104,8 +104,10 @@ def _read_target(config: Path) -> _Target:
     def values(*path: str) -> list[str]:
         return [str(value) for _, value in select(document.data, *path) if value not in (None, "")]
 
-    (name,), directories = values("node", "name") or [NodeSettings().name], values("node", "data_dir")
-    cluster, voters = next(iter(values("cluster", "name")), None), values("cluster", "voters", EACH, "name")
+    (name,) = values("node", "name") or [NodeSettings().name]
+    directories = values("node", "data_dir")
+    cluster = next(iter(values("cluster", "name")), None)
+    voters = values("cluster", "voters", EACH, "name")
     if not directories:
         raise _RefusedError(f"{config}: node.data_dir is not set, so this node stores nothing; set it first")
     if cluster and name not in voters:
@@ -171,7 +173,8 @@ def _as_owner(directory: Path) -> Iterator[None]:
     if known is None or os.geteuid() != 0:
         yield
         return
-    owner, group = known.stat() if known == directory else known.lstat(), os.getegid()
+    owner = known.stat() if known == directory else known.lstat()
+    group = os.getegid()
     os.setegid(owner.st_gid)
     os.seteuid(owner.st_uid)
     try:

@@ -68,7 +68,8 @@ def _refuse_other_options() -> None:
 
 
 def facts_of(stored: StoredFile) -> dict[str, Any]:
-    data, origin = stored.data, stored.origin
+    data = stored.data
+    origin = stored.origin
     archives = data.tables.kept.archives
     return {
         "whole": stored.fault is None,

@@ -50,7 +50,8 @@ def trace(where: str | Path, login: OperatorLogin, as_json: bool, slower_than: f
     interrupts: list[int] = []
     signal.signal(signal.SIGINT, lambda number, _: interrupts.append(number))  # the last fetch ends the trace
     print_note(f"Tracing for {query['seconds']} s. Ctrl-C stops earlier.")
-    printer, warning = Printer(), ""
+    printer = Printer()
+    warning = ""
     while True:
         if found["warning"] not in ("", warning):
             print_note(found["warning"])

@@ -150,7 +150,8 @@ def _parse_query(request: HttpRequest, sorts: tuple[str, ...]) -> ListQuery:
     holding = _number(query.get("holding", ""))
     if query.get("holding") and not holding:
         raise ValueError("holding must be the ID of a subscription or registration.")
-    search, rates = query.get("search", "").casefold(), request.flag("rates") or sort in ("rate", "time")
+    search = query.get("search", "").casefold()
+    rates = request.flag("rates") or sort in ("rate", "time")
     return ListQuery(search, query.get("realm") or None, sort, limit, rates, query.get("node") or None, holding)
 
 

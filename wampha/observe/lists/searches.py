@@ -101,7 +101,8 @@ def _scan(get_rows: Callable[[], Iterable[_Row]], key: Callable[[_Row], tuple[An
 
     A row whose key is None does not match.
     """
-    rows, total = iter(get_rows()), 0
+    rows = iter(get_rows())
+    total = 0
     first: list[tuple[tuple[Any, ...], _Row]] = []
     worst: tuple[Any, ...] | None = None  # a row needs a lower key than this to be among the first
     while True:

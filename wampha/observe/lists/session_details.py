@@ -115,7 +115,8 @@ class SessionDetails:
         )
 
     def _to_json(self, node: str, details: Details, rates: Rates) -> dict[str, Any]:
-        tables, realm = self._ledger.tables, details.listed.realm
+        tables = self._ledger.tables
+        realm = details.listed.realm
 
         def rows(kind: str, uris: dict[int, str], find: Callable[[str, int], Any]) -> list[dict[str, Any]]:
             return [

@@ -188,10 +188,12 @@ class SessionList:
 
         def done(found: SearchResult[Session]) -> None:
             traits = [self.traits(session, with_rates=with_rates) for session in found.rows]
-            listed, extras = list(map(self.describe, found.rows)), list(map(self.extras, found.rows))
+            listed = list(map(self.describe, found.rows))
+            extras = list(map(self.extras, found.rows))
             answer(ListedSessions(found.total, listed, traits, extras))
 
-        limit, wanted = min(question.limit, ROWS_MAX), self._searches.within(self._router.cluster_queries.timeout_s)
+        limit = min(question.limit, ROWS_MAX)
+        wanted = self._searches.within(self._router.cluster_queries.timeout_s)
         self._searches.run(self._router.open_sessions, key=key, limit=limit, wanted=wanted, done=done)
 
     def _by_rate(self, session: Session) -> float:
@@ -221,9 +223,11 @@ class SessionList:
     def offline(self, realm: str, inbox: Inbox) -> _NodeSession:
         """Describe an inbox as its last session, on no node. Its queue includes those of its groups."""
         groups = (self._router.inboxes.find(realm, group_name(each)) for each in inbox.filters if each.group)
-        size, count = inbox.event_bytes, inbox.count
+        size = inbox.event_bytes
+        count = inbox.count
         for group in filter(None, groups):
-            size, count = size + group.event_bytes, count + group.count
+            size = size + group.event_bytes
+            count = count + group.count
         own = (inbox.holder, truncate(realm), truncate(inbox.user[0]), truncate(inbox.user[1]))
         listed = Listed(*own, "offline", "durable", "", inbox.closed_ms or None, size, len(inbox.filters), 0)
         return _NodeSession("-", listed, Traits(""), Extras(truncate(inbox.name), count))

@@ -103,7 +103,8 @@ class TopicList:
 
     def ask(self, query: ListQuery, callback: Callable[[dict[str, Any]], None], rates: Rates) -> None:
         """Call `callback` with the matching topics and their subscriber counts, at once or later."""
-        sort, search = TOPIC_SORTS[query.sort], query.search
+        sort = TOPIC_SORTS[query.sort]
+        search = query.search
         busiest = rates.by_kind[TOPICS] if query.sort == "rate" and rates.by_kind else ()
         rank = {route_id: _rank(query, rates, TOPICS, route_id) for route_id in busiest}.get
 
@@ -229,7 +230,8 @@ class ProcedureList:
     def _search(
         self, query: ListQuery, callback: Callable[[dict[str, Any]], None], rates: Rates, result: QueryResult
     ) -> None:
-        sort, counts = PROCEDURE_SORTS[query.sort], dict[ProcedureKey, CallCount]()
+        sort = PROCEDURE_SORTS[query.sort]
+        counts = dict[ProcedureKey, CallCount]()
         silent = {session for _, sessions in result.answers.values() for session in sessions}
         for each in chain.from_iterable(found for found, _ in result.answers.values()):
             each.add_to(counts)

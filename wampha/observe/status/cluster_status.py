@@ -108,6 +108,7 @@ class ClusterStatus:
         runs_workers = any("workers" in each for each in self._reports.values())  # the others may all be dead
         self.latest = merge_cluster_status(status) if runs_workers or has_workers(names) else status
         self._latest_at = self._clock.now()
-        callbacks, self._callbacks[:] = list(self._callbacks), []
+        callbacks = list(self._callbacks)
+        self._callbacks[:] = []
         for callback in callbacks:
             callback(self.latest)

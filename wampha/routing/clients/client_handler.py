@@ -226,7 +226,8 @@ class ClientHandler:
             self._session.pipeline.flush()
         if self._state in (State.CLOSED, State.EXPELLED):
             return lambda: None
-        welcomed, clean = self.established, self._may_end_cleanly()
+        welcomed = self.established
+        clean = self._may_end_cleanly()
         if self._session is not None:
             self._session_manager.caller_dismissed(self._session)
             self._flush()
@@ -300,7 +301,8 @@ class ClientHandler:
 
     def welcome(self, session: Session, details: Options) -> None:
         self._login = None
-        self._realm, self._session = self._session_manager.realm_of(session), session
+        self._realm = self._session_manager.realm_of(session)
+        self._session = session
         self._state = State.OPEN
         self._roles = NO_OPTIONS
         self.client.send(Welcome(session.id, details))
@@ -334,7 +336,8 @@ class ClientHandler:
         """Attach a resumed session and send WELCOME. Return False if the client has left meanwhile."""
         if self._state is not State.RESUMING:
             return False
-        self._realm, self._session = self._session_manager.realm_of(session), session
+        self._realm = self._session_manager.realm_of(session)
+        self._session = session
         self._state = State.RESUMED
         self._roles = NO_OPTIONS
         self.client.send(Welcome(session.id, details))

@@ -72,7 +72,9 @@ class Confirmations:
 
         For a node without a link, wait only until all serving nodes have applied as much.
         """
-        index, own, up = self._ledger.applied, self._ledger.owner, self._ledger.tables.up
+        index = self._ledger.applied
+        own = self._ledger.owner
+        up = self._ledger.tables.up
         alive = [owner for owner in nodes if owner in up]
         others = [owner for owner in alive if owner != own]
         asked = [owner for owner in others if self._node.is_linked(owner.name)]

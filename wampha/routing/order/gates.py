@@ -61,7 +61,8 @@ class Gates:
     def holds(self, gate: Gate) -> bool:
         """Return True while the events behind this gate must wait. Call this when it is first in the queue."""
         if gate is self._next:
-            self._next, self._is_asking = None, True
+            self._next = None
+            self._is_asking = True
             try:
                 self._confirmations.ask(gate.nodes, partial(self._open, gate))
             finally:

@@ -121,7 +121,8 @@ class LinkOrder(Part):
         self._mark(self._ledger.tables.up, self._ledger.applied)
 
     def _mark(self, owners: Iterable[Incarnation], index: int) -> None:
-        own, markers = self._ledger.owner, self._markers
+        own = self._ledger.owner
+        markers = self._markers
         for owner in owners:
             if owner != own:
                 markers[owner] = max(position_at(index), markers.get(owner, 0))
@@ -177,7 +178,8 @@ class LinkOrder(Part):
 
         It never runs if this node stops or is declared dead first.
         """
-        own, up = self._ledger.owner, self._ledger.tables.up
+        own = self._ledger.owner
+        up = self._ledger.tables.up
         left = 1
 
         def confirmed() -> None:

@@ -171,8 +171,13 @@ class LogDelivery(Part):
         self.advance()
 
     def _deliver_portion(self) -> None:
-        backlog, waits, now, deliver = self._backlog, self._waits, self._clock.now, self._subscribers.deliver_stored
-        until, left, turns = now() + _PORTION_S, _PORTION_EVENTS_MAX, self.turns
+        backlog = self._backlog
+        waits = self._waits
+        now = self._clock.now
+        deliver = self._subscribers.deliver_stored
+        until = now() + _PORTION_S
+        left = _PORTION_EVENTS_MAX
+        turns = self.turns
         self._awaits_turn = False
         while True:
             if waits:
@@ -190,7 +195,8 @@ class LogDelivery(Part):
 
     def _take_alike(self, realm: str, first: StoredEvent, count_max: int) -> Iterator[StoredEvent]:
         """Remove and yield the next events, as long as they have the same log entry and receivers as `first`."""
-        backlog, model = self._backlog, first.event
+        backlog = self._backlog
+        model = first.event
         audience = (realm, first.index, model.topic, model.publisher, model.to_publisher, model.lists)
         for _ in range(count_max):
             if not backlog:

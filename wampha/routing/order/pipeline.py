@@ -93,7 +93,8 @@ class Step:
 
     def run(self) -> None:
         """Handle the message in its turn. Raises RetryLater, without any effect, if it must wait longer."""
-        action, self.action = self.action, None
+        action = self.action
+        self.action = None
         if action is not None:
             action()
 
@@ -225,14 +226,16 @@ class Pipeline:
         was_waiting = step.pipeline is not None
         self._enter_window(step)
         step.pipeline, step.started, step.since = self, True, self.now()
-        self.early, started = step, False
+        self.early = step
+        started = False
         try:
             started = step.start()
         finally:
             self.early = None
             if not started:
                 self._leave_window(self._window.pop())
-                step.pipeline, step.started = self if was_waiting else None, False
+                step.pipeline = self if was_waiting else None
+                step.started = False
         if started and was_waiting:
             self.messages -= 1
         if started and step.pipeline is not None and (step.size or step.action):
@@ -264,7 +267,8 @@ class Pipeline:
         self._window_kinds[step.kind] = self._window_kinds.get(step.kind, 0) + 1
 
     def _leave_window(self, step: Step) -> None:
-        kinds, kind = self._window_kinds, step.kind
+        kinds = self._window_kinds
+        kind = step.kind
         if kinds[kind] > 1:
             kinds[kind] -= 1
         else:
@@ -324,7 +328,8 @@ class Pipeline:
                 del self._ahead[step.kind]
 
     def _take_action(self, step: Step) -> Callable[[], None] | None:
-        action, step.action = step.action, None
+        action = step.action
+        step.action = None
         if action is not None:
             self._postponed -= 1
             self._pipelines.postponed.pop(step, None)
@@ -395,7 +400,8 @@ class Pipeline:
                 return True
         if not self._intake:
             return False
-        step, admitted = self._intake.popleft(), True
+        step = self._intake.popleft()
+        admitted = True
         try:
             admitted = step.pipeline is None or self._admit(step)
         except RetryLater:

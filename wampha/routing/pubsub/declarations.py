@@ -91,7 +91,8 @@ class Declarations:
 
     def reset(self) -> None:
         """Forget the pending proposal. Called when the cluster has declared this node dead."""
-        self._proposed, self._since = None, {}
+        self._proposed = None
+        self._since = {}
         self._exchange.reset()
 
     @property
@@ -136,7 +137,8 @@ class Declarations:
             self._events.order_ended(frozenset(history for history, _ in former.items() & since.items()))
 
     def _propose(self) -> None:
-        ledger, wanted = self._ledger, self._wanted
+        ledger = self._ledger
+        wanted = self._wanted
         if self._proposed is not None or not ledger.serving():
             return
         epoch = f"{self.origin()}-{digest_of(ledger.owner).hex()}"  # an incarnation is random, and knows only one log

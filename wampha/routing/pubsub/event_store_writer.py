@@ -100,7 +100,8 @@ class EventStoreWriter(LogWriter[Write]):
         An event gets here after its session's `Pipeline` and `PublisherQueue` have let it start (rules 81, 82, 102).
         `new` has the requests that have just arrived, if any.
         """
-        ledger, log_delivery = self._ledger, self._log_delivery
+        ledger = self._ledger
+        log_delivery = self._log_delivery
         if new is (unconfirmed := self._unconfirmed.current):
             yield self._await_links  # the log could overtake this node's earlier messages (rule 102)
             self._unconfirmed.end(unconfirmed, self._waiting.append)
@@ -143,7 +144,8 @@ class EventStoreWriter(LogWriter[Write]):
         writes = [Write(request, callback, size, has_turn, condition)]
         if deletions:
             writes[:0] = (Write(each, ignore, _weight(each)) for each in deletions)
-            writes[-2].joins_next, writes[-2].condition = True, Condition.NEW_KEY
+            writes[-2].joins_next = True
+            writes[-2].condition = Condition.NEW_KEY
             size = sum(map(_size_of, writes))
         self._waiting_bytes += size
         self._queue(writes)
@@ -255,7 +257,8 @@ class EventStoreWriter(LogWriter[Write]):
                     self._begin()
 
     def _took_effect(self, batch: Sequence[Write]) -> None:
-        route, self._writing = self._writing, None
+        route = self._writing
+        self._writing = None
         assert route is not None, "`_await_commit` has proposed the batch"
         route.send((self._entry, batch))(route)
 
@@ -274,7 +277,8 @@ class EventStoreWriter(LogWriter[Write]):
         log_delivery = self._log_delivery
         early = {position_at(index, place): write.has_turn for place, write in enumerate(batch) if write.has_turn}
         self._turns.own.update(early)
-        link_order, last = self._link_order, max(early)
+        link_order = self._link_order
+        last = max(early)
         for position in early:
             log_delivery.when_passed(position - 1, self.notify_confirmed)
             log_delivery.when_passed(
@@ -290,7 +294,8 @@ class EventStoreWriter(LogWriter[Write]):
 
     def _notify_some(self) -> None:
         self._scheduled = False
-        applied, left = self._applied, _SENT_MAX
+        applied = self._applied
+        left = _SENT_MAX
         while applied and self._ledger.serving():
             for step in (route := applied[0]):
                 if step is None:
@@ -371,7 +376,9 @@ class EventStoreWriter(LogWriter[Write]):
 
         Return a stand-in for each, since the tables may lack the event. It has no realm, so no subscriber gets it.
         """
-        own, turns, stand_ins = self._ledger.owner, self._log_delivery.turns, []
+        own = self._ledger.owner
+        turns = self._log_delivery.turns
+        stand_ins = []
         handled = self._ledger.tables.kept.handled_of(own)
         for place, write in enumerate(self._batch if handled.number == self._number else ()):
             if write.has_turn and isinstance(write.request, StoreEvent):
@@ -397,7 +404,8 @@ class EventStoreWriter(LogWriter[Write]):
 
     def _results_of(self, entry: EventsStored, batch: Sequence[Write]) -> tuple[int, deque[_Result]]:
         """Count a committed batch. Return the index that must be `safe` before it finishes, and its results."""
-        index, refused = entry.index, frozenset(entry.refused)
+        index = entry.index
+        refused = frozenset(entry.refused)
         if _is_fitted(batch):
             refused |= {place for place, write in enumerate(batch) if write.is_refused}
         repeated = self._ledger.tables.kept.handled_of(entry.owner).repeated
@@ -414,15 +422,19 @@ class EventStoreWriter(LogWriter[Write]):
         results: deque[_Result] = deque()
         safe = 0
         for place, write in enumerate(batch):
-            request, callback = write.request, write.callback
+            request = write.request
+            callback = write.callback
             if type(request) in _OF_INBOXES and not _needs_all_nodes(request):
                 result = stored
             elif not isinstance(request, StoreEvent):
-                safe, result = index, deleted
+                safe = index
+                result = deleted
             elif (stored_id := ids.get(place, request.event.publication)) == request.event.publication:
-                safe, result = index, stored
+                safe = index
+                result = stored
             else:  # a numbered event: a client that continues from its id can tell if a node lags
-                safe, result = index if request.retain else safe, Kept(index, stored_id, True)
+                safe = index if request.retain else safe
+                result = Kept(index, stored_id, True)
             if callback is not ignore:
                 results.append((place, callback, None if place in refused else result))
         return safe, results
@@ -448,7 +460,10 @@ class EventStoreWriter(LogWriter[Write]):
         self.gathering.reset()
         self._unconfirmed.clear()
         self._applied.clear()
-        self._writing, self._entry, self._waiting_bytes, self._full = None, None, 0, False
+        self._writing = None
+        self._entry = None
+        self._waiting_bytes = 0
+        self._full = False
 
 
 def _is_fitted(batch: Sequence[Write]) -> bool:

@@ -70,7 +70,8 @@ class LinkFlush:
             return
 
         def answered(result: QueryResult) -> None:
-            up, lost = self._ledger.tables.up, skipped + result.unreachable
+            up = self._ledger.tables.up
+            lost = skipped + result.unreachable
             passed = {*result.answers, *result.unable, *lost}
             behind = tuple(owner for owner in nodes if owner in up and owner not in passed)
             if behind:
@@ -202,8 +203,10 @@ class HandOffs:
         return TakeSessionAnswer(session_state=hand_off.session_state)
 
     def _state_of(self, resumption: Resumption, used: Key) -> SessionState:
-        session, session_outbox = resumption.session, resumption.session_outbox
-        realm, unsent = self._realms[session.realm], session_outbox.unsent_invocations()
+        session = resumption.session
+        session_outbox = resumption.session_outbox
+        realm = self._realms[session.realm]
+        unsent = session_outbox.unsent_invocations()
         return SessionState(
             grant=msgspec.structs.replace(session.grant.portable(), proved=None),
             subscriptions=realm.subscriptions.followed(session),
@@ -231,7 +234,8 @@ class HandOffs:
             self._restart_timer(hand_off)
         if hand_off is None or hand_off.stage is not _Stage.CUT:
             return WaitingPiece(ready=False, last=hand_off is None)
-        session_outbox, out = hand_off.resumption.session_outbox, hand_off.out
+        session_outbox = hand_off.resumption.session_outbox
+        out = hand_off.out
         del out[: ask.start - hand_off.start]
         hand_off.start = ask.start
         while len(out) < _PIECE_BYTES_MAX and session_outbox.queued:
@@ -275,7 +279,8 @@ class HandOffs:
         if hand_off.taker in skipped:
             self._give_up(hand_off)
             return
-        session, own = hand_off.resumption.session, node_of(self._ledger.owner.name)
+        session = hand_off.resumption.session
+        own = node_of(self._ledger.owner.name)
         for owner in skipped:  # this node announces the gap when the link returns, but the session has left by then
             gap = Payload.of([node_of(owner.name), own], {"frames": None, "noticed_by": own})
             self._realms[session.realm].broker.publish_here(
@@ -305,7 +310,8 @@ class HandOffs:
         A session that has not left yet can be resumed here again. It ends instead if one of its registrations is
         already gone from this node.
         """
-        stage, resumption = hand_off.stage, hand_off.resumption
+        stage = hand_off.stage
+        resumption = hand_off.resumption
         self._forget(hand_off)
         session = resumption.session
         if stage is _Stage.CUT:  # the new node needs time to report the session, or to be declared dead

@@ -103,7 +103,9 @@ class Recoveries:
         self._session_updates.report_now(revive, partial(self._decided, recovery))
 
     def _admit(self, recovery: Recovery) -> tuple[Grant, ListenerAuth | None, Rights]:
-        lost, connection, realm = recovery.lost, recovery.connection, recovery.realm
+        lost = recovery.lost
+        connection = recovery.connection
+        realm = recovery.realm
         token = recovery.hello.resume_token
         portable = PortableGrant(lost.authid, lost.authrole, lost.authmethod, lost.authprovider)
         grant, listener_auth = readmit(portable, realm.name, token, lost.evidence, connection)
@@ -137,7 +139,9 @@ class Recoveries:
         self._session_updates.report(End(lost.id))
 
     def _decided(self, recovery: Recovery, met: tuple[int, ...] | None) -> None:
-        lost, connection, realm = recovery.lost, recovery.connection, recovery.realm
+        lost = recovery.lost
+        connection = recovery.connection
+        realm = recovery.realm
         realm.resuming -= 1
         if met is None:
             self._decline(lost)

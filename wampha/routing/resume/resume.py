@@ -111,7 +111,8 @@ class ResumeCoordinator:
 
         Raises SessionRefused, or calls the connection's `resumed`, `refused` or `resume_later`, now or later.
         """
-        session, realm = self._sessions.get(hello.resume_session), self._all_realms.find(hello.realm)
+        session = self._sessions.get(hello.resume_session)
+        realm = self._all_realms.find(hello.realm)
         if session is None and realm is not None and realm.rules.resumption is not None:
             if self._ending(hello) is not None:
                 self._counters.add("resumptions_refused")
@@ -312,7 +313,8 @@ class ResumeCoordinator:
 
     def on_migrated(self, takeover: Takeover, used: Key) -> None:
         """Make a migrated session a local one and resume it. If it was killed or logged out meanwhile, end it."""
-        session, connection = takeover.resumption.session, takeover.connection
+        session = takeover.resumption.session
+        connection = takeover.connection
         self._resumptions.begin(takeover.resumption, session)
         self._sessions[session.id] = session
         self._hand_offs.arrived(session.id)

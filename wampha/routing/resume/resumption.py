@@ -163,7 +163,8 @@ class Resumptions:
             authenticator_digest(session),
             verified=session.grant.verified,
         )
-        session_outbox, evidence = resumption.session_outbox, evidence_of(session.grant, token)
+        session_outbox = resumption.session_outbox
+        evidence = evidence_of(session.grant, token)
         resumption.key = Key(digest_of(token), session_outbox.sent, session_outbox.dropped, evidence)
         return {"resumable": True, "resume_token": token}
 
@@ -323,7 +324,8 @@ def _gap(resumption: Resumption, used: Key, lost: Sequence[int]) -> Options:
     It counts the messages sent and dropped since the client's token was issued, and those still queued. It also lists
     the ids of pending calls, unanswered invocations and lost registrations.
     """
-    session, session_outbox = resumption.session, resumption.session_outbox
+    session = resumption.session
+    session_outbox = resumption.session_outbox
     waiting = session_outbox.unsent_invocations()
     return {
         "sent": session_outbox.sent - used.sent,

@@ -366,11 +366,13 @@ class SessionOutbox:
         all.
         """
         if self._client is not None:
-            self._postponed, self._last_invocation = WaitingMessages(SlowPolicy.DISCONNECT), after
+            self._postponed = WaitingMessages(SlowPolicy.DISCONNECT)
+            self._last_invocation = after
 
     def release_invocations(self) -> None:
         """Send or queue the postponed INVOCATIONs, and postpone no more."""
-        postponed, self._postponed = self._postponed, None
+        postponed = self._postponed
+        self._postponed = None
         while postponed:
             self._put(postponed.take())
 
@@ -431,7 +433,8 @@ class SessionOutbox:
 
     def hold(self, is_held: bool) -> None:
         """Queue all messages even with a connection, or stop that and replay them. Start it only while detached."""
-        was_held, self._is_held = self._is_held, is_held
+        was_held = self._is_held
+        self._is_held = is_held
         if was_held and not is_held:
             self.flush()
             self._replay()

@@ -135,7 +135,8 @@ class SessionRegistry(Part):
         self.session_updates.notify_safe()
 
     def _expelled(self, changes: Iterable[Any]) -> dict[int, Ending]:
-        owner, expelled = self._ledger.owner, dict[int, Ending]()
+        owner = self._ledger.owner
+        expelled = dict[int, Ending]()
         if self._dead():
             return expelled
         for change in changes:

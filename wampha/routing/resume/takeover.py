@@ -75,7 +75,8 @@ class Takeovers:
     """Migrates resumable sessions from other nodes to this one, because their clients have reconnected here."""
 
     def __init__(self, ports: Ports, services: ResumeServices, coordinator: Coordinator) -> None:
-        self._ledger, self._is_linked = ports.ledger, ports.node.is_linked
+        self._ledger = ports.ledger
+        self._is_linked = ports.node.is_linked
         self._cluster_queries: Final = services.cluster_queries
         self._link_flush: Final = LinkFlush(ports.ledger, services.cluster_queries, ports.clock)
         self._clock: Final = ports.clock
@@ -94,7 +95,8 @@ class Takeovers:
         """Start to fetch the session from its node. Raise SessionRefused now, or resume or refuse the client later."""
         owner = self._find_node(home := home_of(hello.resume_token))
         if owner in (None, self._ledger.owner):  # prefer the token's node: it is newer than `moved_to`
-            owner, moved_to = moved_to, None
+            owner = moved_to
+            moved_to = None
         if owner is None:
             if self._may_be_new(home):
                 raise SessionUnavailable(Unavailable.uri, _TRY_AGAIN)
@@ -161,7 +163,8 @@ class Takeovers:
         once migrated from here. Refuse the client if no node is left, or after `_HOPS_MAX` nodes.
         """
         if owner in (None, self._ledger.owner):
-            owner, takeover.moved_to = takeover.moved_to, None
+            owner = takeover.moved_to
+            takeover.moved_to = None
         if owner is None or takeover.hops >= _HOPS_MAX:
             self._counters.add("resumptions_refused")
             self._refuse(takeover, no_such_session())
@@ -200,7 +203,9 @@ class Takeovers:
         if takeover.owner in skipped:
             self._fail(takeover)
             return
-        hello, realm, connection = takeover.hello, takeover.realm, takeover.connection
+        hello = takeover.hello
+        realm = takeover.realm
+        connection = takeover.connection
         try:
             grant, listener_auth = readmit(
                 session_state.grant, realm.name, hello.resume_token, session_state.evidence, connection
@@ -280,7 +285,8 @@ class Takeovers:
         return self._takeovers.get(takeover.hello.resume_session) is takeover
 
     def _complete(self, takeover: Takeover, piece: WaitingPiece) -> None:
-        used, session_outbox = takeover.resumption.former, takeover.resumption.session_outbox
+        used = takeover.resumption.former
+        session_outbox = takeover.resumption.session_outbox
         assert used is not None, "`arrive` sets the previous key"
         session_outbox.prepend(takeover.messages)
         if session_outbox.ended:  # the queue has overflowed

@@ -78,7 +78,8 @@ class AwayCallees(Part):
         callees: Sequence[Callee] = registration.callees
         safe = self._ledger.safe
         if callees[-1].index > safe:
-            own, is_last = self._ledger.owner, registration.policy == LAST
+            own = self._ledger.owner
+            is_last = registration.policy == LAST
             callees = [callee for callee in callees if callee.index <= safe or (is_last and callee.owner != own)]
         if not (self._local or self._remote):
             return callees
@@ -184,7 +185,8 @@ class AwayCallees(Part):
     def _report(self) -> None:
         self._scheduled = False
         self._repeat_at = self._clock.now() + _REPEAT_S
-        owner, sessions = self._ledger.owner, tuple(self._local)
+        owner = self._ledger.owner
+        sessions = tuple(self._local)
         others = [each for each in self._ledger.tables.up if each != owner]
         report = CalleesAway(owner, sessions, frozenset(self._unresponsive), self._long_calls, self._local_levels)
         with suppress(Unavailable):  # the list is repeated

@@ -69,7 +69,9 @@ class CallCounts:
         return [session.id for session in self._rpc.health.watched if self._rpc.health.is_unresponsive(session)]
 
     def _count(self) -> Steps:
-        counts, first, began = dict[ProcedureKey, CallCount](), list[CallCount](), self._ports.clock.now()
+        counts = dict[ProcedureKey, CallCount]()
+        first = list[CallCount]()
+        began = self._ports.clock.now()
         try:
             for found in (self._of_realms(counts), self._running(), self._at_callers()):
                 yield from in_steps(found, lambda each: each.add_to(counts) if each else None, 20)

@@ -508,7 +508,8 @@ class Calls:
 
         Each has the reason LOST, or UNREACHABLE if it never left this node.
         """
-        sent, unsent_from = list(self._outgoing.pop(owner, {}).values()), self._unsent_from.pop(owner, math.inf)
+        sent = list(self._outgoing.pop(owner, {}).values())
+        unsent_from = self._unsent_from.pop(owner, math.inf)
         for pending in sent:
             self._unload(pending)
         for each in _latest_first(self._incoming.pop(owner, {})):
@@ -565,7 +566,8 @@ def forget_attempt(pending: PendingCall, callee: Callee) -> None:
         pending.refusals.sent_in = None
         if callee.concurrency and pending.order > sent[0]:
             del sent[bisect_left(sent, pending.order)]
-    last_calls, before = pending.caller.last_calls, pending.preceded_by or _NEVER
+    last_calls = pending.caller.last_calls
+    before = pending.preceded_by or _NEVER
     if last_calls is None or not before[0] < pending.order <= (latest := last_calls.get(callee.session, _NEVER)[0]):
         return
     while (callee.session, before[0]) in last_calls:
@@ -578,7 +580,8 @@ def is_overtaken(pending: PendingCall, row: Registration, callees: Iterable[Call
 
     Calls of a callee's other registrations may pass a call that is queued for a slot.
     """
-    caller, attempts = pending.caller, pending.failed_attempts()
+    caller = pending.caller
+    attempts = pending.failed_attempts()
     for callee in callees if pending.attempts else ():
         is_late = caller.sent_calls.get((callee.session, row.procedure), (0,))[-1] > pending.order
         if attempts.queued_at is None or not callee.concurrency:

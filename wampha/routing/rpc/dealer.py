@@ -318,7 +318,9 @@ class Dealer:
 
         Return False if the call cannot take just any free slot.
         """
-        attempts, queue, policy = pending.failed_attempts(), self._queues.by_registration.get(row.id), self._queueing
+        attempts = pending.failed_attempts()
+        queue = self._queues.by_registration.get(row.id)
+        policy = self._queueing
         if not _may_wait(pending):
             if queue is None or len(queue.calls) < len(row.callees):
                 return False
@@ -510,7 +512,8 @@ class Dealer:
         listed: Sequence[Callee] = registration.callees
         avoids = self._outages and (self.waits.is_on(pending) or pending.caller.is_internal)
         if avoids and (reachable := self.failovers.reachable(listed)):
-            listed, present = reachable, self.failovers.reachable(present)
+            listed = reachable
+            present = self.failovers.reachable(present)
         if pending.refusals is not None and self.waits.may_wait(pending):  # these callees' outage has ended
             pending.refusals.forget(NotTaken.SUSPENDED, self.failovers.reachable(present))
         if self._full_callees:
@@ -597,7 +600,8 @@ class Dealer:
 
     def _has_successor(self, registration: Registration, callee: Callee, pending: PendingCall) -> bool:
         """Return True if this local callee has left, and the call waits or goes to a pattern once the table says so."""
-        procedure, session = pending.call.procedure, callee.session
+        procedure = pending.call.procedure
+        session = callee.session
         if (registration.id, session) in self._active or self.callees.unacknowledged(procedure, session):
             return False
         matches = self._ledger.tables.registrations[self._realm].match(procedure)
@@ -630,7 +634,8 @@ class Dealer:
     def _invoke_local(self, pending: PendingCall, local: LocalRegistration | None, waits: bool) -> NotTaken | None:
         if local is None:
             return NotTaken.ABSENT
-        details, payload = pending.details, pending.call.payload
+        details = pending.details
+        payload = pending.call.payload
         if details or not local.plain:
             try:
                 details = details_for_callee(details, local, pending.caller.originator, pending.call.procedure)
@@ -651,7 +656,8 @@ class Dealer:
     ) -> NotTaken | None:
         if target.owner in self._outbox.behind:
             return NotTaken.BEHIND
-        call, caller = pending.call, pending.caller
+        call = pending.call
+        caller = pending.caller
         number = self._calls.add_outgoing(pending, target.owner)
         invoke = Invoke(
             number,
@@ -723,7 +729,8 @@ class Dealer:
             return
         refusals = pending.failed_attempts()
         refusals.add(pending.target, reason)
-        serving, registration = self._ledger.serving(), self.registration(pending.call.procedure)
+        serving = self._ledger.serving()
+        registration = self.registration(pending.call.procedure)
         if self._wait(pending, registration) or self._delay(pending):
             return
         if reason is NotTaken.ABSENT and self._retry_later(pending, returned=True):
@@ -742,7 +749,8 @@ class Dealer:
 
     def _requeue(self, pending: PendingCall) -> None:
         """Put a call that a full callee has refused into its procedure's queue, or reroute it if there is none now."""
-        callee, row = pending.target, self.registration(pending.call.procedure)
+        callee = pending.target
+        row = self.registration(pending.call.procedure)
         assert callee is not None, "a refused call has a target"
         self._calls.end_attempt(pending)
         forget_attempt(pending, callee)

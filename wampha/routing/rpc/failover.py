@@ -203,7 +203,8 @@ class Failovers(Part):
 
         for owner in [owner for owner, is_asked in returning.items() if not is_asked]:
             returning[owner] = True
-            done, nodes = partial(answered, owner), () if self._ledger.tables.is_dead(owner) else (owner,)
+            done = partial(answered, owner)
+            nodes = () if self._ledger.tables.is_dead(owner) else (owner,)
             self._cluster_queries.ask(IsServing(), done, nodes=nodes, extra_s=SLOW_LINK_S, is_limited=False)
 
     # ---- drains
@@ -216,7 +217,8 @@ class Failovers(Part):
         """
         if len(self._ledger.tables.up) < 2 and not is_voluntary:
             return True  # the callee has no node to fail over to
-        now, drained = self._clock.now(), self._ledger.tables.vacancies.drained
+        now = self._clock.now()
+        drained = self._ledger.tables.vacancies.drained
         if session not in drained:
             self._announcing[session] = now + within_s
         if session not in drained or now >= drained[session] + _REPEAT_S:
@@ -263,7 +265,8 @@ class Failovers(Part):
         return self._ledger.tables.vacancies.drained.get(session)
 
     def _announce(self) -> None:
-        sessions, self._batch = tuple(self._batch), []
+        sessions = tuple(self._batch)
+        self._batch = []
         self._note_drained(CalleesDrained(sessions))
         done = partial(self._announced, sessions)
         try:
@@ -277,7 +280,9 @@ class Failovers(Part):
         self._remove_announced()
 
     def _note_drained(self, question: CalleesDrained) -> bool:
-        vacancies, now, sessions = self._ledger.tables.vacancies, self._clock.now(), set(question.sessions)
+        vacancies = self._ledger.tables.vacancies
+        now = self._clock.now()
+        sessions = set(question.sessions)
         vacancies.drained.update(dict.fromkeys(question.sessions, now))
         for loss in vacancies.losses:
             if not loss.sessions.isdisjoint(sessions):
@@ -292,7 +297,8 @@ class Failovers(Part):
 
     def ticked(self) -> None:
         """Forget expired vacancies and the outages of dead nodes, and ask suspended nodes if they serve again."""
-        tables, now = self._ledger.tables, self._clock.now()
+        tables = self._ledger.tables
+        now = self._clock.now()
         if tables is not self._tables:
             self._adopt(tables)
         if self._calls.held.returning:
@@ -318,7 +324,8 @@ class Failovers(Part):
 
     def on_serving(self) -> None:
         """Ask for the vacancies of the drains that were announced before this node joined."""
-        former, self._served_as = self._served_as, self._ledger.owner
+        former = self._served_as
+        self._served_as = self._ledger.owner
         if former == self._served_as:
             self._serving_since = self._clock.now()
             self._remove_announced()
@@ -339,7 +346,8 @@ class Failovers(Part):
 
     def _adopt(self, tables: Tables) -> None:
         """Carry the vacancies over to new tables, and add the procedures of the nodes that those no longer list."""
-        former, self._tables = self._tables, tables
+        former = self._tables
+        self._tables = tables
         if former is tables:
             return
         self.restarts.note_unseen()
@@ -363,7 +371,10 @@ class Failovers(Part):
             tables.vacancies.add(loss)
 
     def _report_vacancies(self, _: VacantProcedures) -> list[Reported]:
-        vacancies, now, left, reported = self._ledger.tables.vacancies, self._clock.now(), _VACANCIES_REPORTED_MAX, []
+        vacancies = self._ledger.tables.vacancies
+        now = self._clock.now()
+        left = _VACANCIES_REPORTED_MAX
+        reported = []
         for loss in reversed(vacancies.losses):
             if left and (procedures := list(islice(vacancies.of(loss), left))):
                 left -= len(procedures)

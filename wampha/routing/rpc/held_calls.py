@@ -61,7 +61,8 @@ class HeldCalls(Part):
         size limit, stop reading from the node that sent this call. The call itself stays held, so the limit can be
         exceeded by one call for each node, and no call is refused because of its size.
         """
-        now, size = self._clock.now(), _size(invoke)
+        now = self._clock.now()
+        size = _size(invoke)
         if self._deadline is None:
             self._deadline = now + self._limits.call_held_s
         if now >= self._deadline or source in self.returning:
@@ -87,8 +88,11 @@ class HeldCalls(Part):
 
     def release(self) -> None:
         """Deliver all held calls. Call this when the node has a lease again, and so may serve clients."""
-        waiting, slots = self._take_all(), self._free_slots
-        self._deadline, self._free_slots, self.is_busy = None, {}, False
+        waiting = self._take_all()
+        slots = self._free_slots
+        self._deadline = None
+        self._free_slots = {}
+        self.is_busy = False
         for each in slots:
             each.hand_out()  # calls that wait for a slot arrived before the held ones
         for (source, _), (invoke, deliver, _) in waiting.items():
@@ -136,8 +140,11 @@ class HeldCalls(Part):
         self._deadline = None
 
     def _take_all(self) -> dict[tuple[Incarnation, int], HeldCall]:
-        calls, self._calls, self._bytes = self._calls, {}, 0
-        paused, self._resume_reading = self._resume_reading, []
+        calls = self._calls
+        self._calls = {}
+        self._bytes = 0
+        paused = self._resume_reading
+        self._resume_reading = []
         for resume in paused:
             resume()
         return calls

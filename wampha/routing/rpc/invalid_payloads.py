@@ -22,7 +22,8 @@ class InvalidPayloadCalls:
         Return False for other messages. Raises ProtocolViolation if the message would also violate the protocol with a
         valid payload.
         """
-        message, error = invalid.message, invalid.error
+        message = invalid.message
+        error = invalid.error
         if isinstance(message, Cancel):  # WAMP has no ERROR for CANCEL, so cancel in the default mode
             self._dealer.cancel(session, message)
             return True

@@ -143,7 +143,8 @@ class Callees:
             is_away = self._calls.is_closed or self._dealer.waits.is_killed_component(invoke.callee)
             self._outbox.forward(source, not_delivered(invoke.call, Unavailable.uri if is_away else ""))
             return
-        details, payload = invoke.details, invoke.payload
+        details = invoke.details
+        payload = invoke.payload
         if details or not local.plain:
             if JOB in details and local.session.client.slow:  # the job can wait in its queue (rule 328)
                 self._outbox.forward(source, not_delivered(invoke.call, ConcurrencyReached.uri))
@@ -269,7 +270,8 @@ class Callees:
         """
         if len(slots.queue) < self.queue_max + slots.offered:
             return True
-        limits, vacancies = self._limits, self._ledger.tables.vacancies.by_realm.get(self._realm)
+        limits = self._limits
+        vacancies = self._ledger.tables.vacancies.by_realm.get(self._realm)
         has_failed_over = vacancies is not None and vacancies.get(local.key.match, local.key.uri) is not None
         is_small = len(slots.queue) < limits.calls_waiting_max and slots.bytes < limits.calls_waiting_bytes_max
         return is_small and (
@@ -325,7 +327,8 @@ class Callees:
 
         With `is_late`, there must be no other node at all, so that the calls cannot wait for a successor either.
         """
-        tables, demands = self._ledger.tables, self._free_slots.demands
+        tables = self._ledger.tables
+        demands = self._free_slots.demands
         queued = (each for each in session.registrations if any(one.since for one in demands.get(each, {}).values()))
         for row in filter(None, (tables.registered(session.realm, each) for each in queued)):
             owners = tables.up if is_late else [callee.owner for callee in row.callees]
@@ -453,7 +456,8 @@ class Callees:
 
         With `recall`, also reroute its INVOCATIONs that a resumable session's outbox has not sent yet.
         """
-        session, slots = local.session, local.slots
+        session = local.session
+        slots = local.slots
         queued = [] if slots is None else list(slots.queue)
         if slots is not None:
             for work in queued:
@@ -468,7 +472,8 @@ class Callees:
     @staticmethod
     def _recall(local: LocalRegistration) -> list[PendingCall | IncomingCall]:
         """Remove a registration's queued INVOCATIONs from a resumable session's outbox, and return their calls."""
-        session, recalled = local.session, list[PendingCall | IncomingCall]()
+        session = local.session
+        recalled = list[PendingCall | IncomingCall]()
 
         def unwanted(header: Header) -> bool:
             work = session.invocations.get(header.request)
@@ -559,7 +564,8 @@ class Callees:
             callee.release_slot(error.request)
 
     def _pass_error(self, callee: Session, work: PendingCall | IncomingCall, error: Error) -> None:
-        uri, payload = error.error, error.payload
+        uri = error.error
+        payload = error.payload
         if uri == Unavailable.uri and callee.features.callee_reroutes:
             if isinstance(work, IncomingCall):
                 self._reply(work, Reply(work.number, CallEnd.UNAVAILABLE, uri, NO_OPTIONS, NOTHING))
@@ -569,7 +575,8 @@ class Callees:
         try:
             self._uris.check_reason(uri)
         except InvalidUri as refused:
-            uri, payload = refused.uri, error_payload(refused)
+            uri = refused.uri
+            payload = error_payload(refused)
         if isinstance(work, IncomingCall):
             self._reply(work, Reply(work.number, CallEnd.ERROR, uri, error.details, payload))
         else:

@@ -52,7 +52,8 @@ class MetaCall:
         self._pending: Final = pending
         self.missing: tuple[str, ...] = ()  # names of the nodes whose data the answer may lack
         self.on_result: Callable[[], None] | None = None  # called after a RESULT
-        options, payload = pending.call.options, pending.call.payload
+        options = pending.call.options
+        payload = pending.call.payload
         if options.get("ppt_scheme") or "enc_algo" in options:
             raise FeatureNotSupported("Router procedures do not accept passthru or encrypted payloads.")
         try:

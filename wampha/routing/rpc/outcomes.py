@@ -75,7 +75,8 @@ class CallOutcomes:
         Return True if the application has made the call. An authenticator or authorizer that uses the error to refuse a
         client has not failed.
         """
-        caller, is_apart = pending.caller, pending.began is None
+        caller = pending.caller
+        is_apart = pending.began is None
         is_routers = caller.is_internal
         is_heartbeat = is_apart and pending.call.procedure == HISTORY_POSITION
         is_unsent_job = JOB in pending.details and isinstance(error, Unavailable)  # it waits for another worker

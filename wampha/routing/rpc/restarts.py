@@ -76,7 +76,8 @@ class Restarts:
         """Note that the last callee of a procedure or pattern has unregistered or left."""
         if not self._is_named(realm, match, procedure):
             return
-        key, now = (realm, match, procedure), self._clock.now()
+        key = (realm, match, procedure)
+        now = self._clock.now()
         if key in self._left:
             self._forget(*key)
         elif len(self._left) >= _LEFT_MAX:

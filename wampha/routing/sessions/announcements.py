@@ -84,7 +84,9 @@ class Announcements(Part):
             self._begin()
 
     def reset(self) -> None:
-        self._next, self._current, self._is_urgent = {}, None, False
+        self._next = {}
+        self._current = None
+        self._is_urgent = False
 
     stop = reset
 
@@ -96,7 +98,8 @@ class Announcements(Part):
 
     def _begin(self) -> None:
         current = self._current = self._next
-        self._next, self._is_urgent = {}, False
+        self._next = {}
+        self._is_urgent = False
         ask: Callback = partial(self._on_written, current)
         if any(kind == REMOVAL for _, kind in current):  # `on_delete` follows from removing the route
             ask = partial(self._order.rows.after_removals, ask)

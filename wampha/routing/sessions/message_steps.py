@@ -92,11 +92,13 @@ class MessageStep(Step):
         return weight_of(getattr(message, _URIS.get(type(message), "topic"), ""), options, payload)
 
     def ask_ahead(self) -> bool:
-        message, rights = self._message, self._session.permissions
+        message = self._message
+        rights = self._session.permissions
         if self._asked_in is rights.version or (action := _ACTIONS.get(type(message))) is None:
             return True
         with suppress(WampError):  # the message is refused in its turn
-            uri, options = getattr(message, _URIS.get(type(message), "topic")), message.options
+            uri = getattr(message, _URIS.get(type(message), "topic"))
+            options = message.options
             match = check_match(options.get("match", EXACT)) if action in ("register", "subscribe") else EXACT
             self._handlers.uris.check_pattern(match, uri)
             if action == "subscribe":
@@ -125,7 +127,8 @@ class MessageStep(Step):
 
     def _could_take_a_call(self) -> bool:
         """Return True if this REGISTER could change where one of the session's waiting calls goes."""
-        message, pipeline = self._message, self._session.pipeline
+        message = self._message
+        pipeline = self._session.pipeline
         is_pattern = message.options.get("match", EXACT) != EXACT
         return is_pattern or (pipeline is not None and message.procedure in pipeline.called)
 
@@ -178,7 +181,8 @@ class CallStep(MessageStep):
         return self._is_later_part or MessageStep.ask_ahead(self)
 
     def on_waiting(self, pipeline: Pipeline) -> None:
-        call, session = self._message, self._session
+        call = self._message
+        session = self._session
         pipeline.called[call.procedure] = pipeline.called.get(call.procedure, 0) + 1
         request = call.request
         self._is_later_part = request in session.calls or request in session.unfinished or request in pipeline.streams

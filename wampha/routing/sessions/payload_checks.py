@@ -84,7 +84,8 @@ class PayloadChecks:
         return check.payload
 
     def _ask(self, check: _Check, index: int, session: Session, request: tuple[str, str, Options]) -> None:
-        uri, grant = check.procedures[index], session.grant
+        uri = check.procedures[index]
+        grant = session.grant
         subject = {
             "realm": session.realm,
             "session": session.id,

@@ -38,7 +38,8 @@ class HttpChannel(PacedChannel):
 
     def ignore_input(self) -> None:
         """Drop all further input, and close the connection after the current response."""
-        self._ignores_input, self.persistent = True, False
+        self._ignores_input = True
+        self.persistent = False
 
     def force_close(self) -> None:
         self.transport.abortConnection()
@@ -46,7 +47,8 @@ class HttpChannel(PacedChannel):
     def lineReceived(self, line: bytes) -> None:  # noqa: N802 - Twisted's name
         if self._ignores_input:
             return
-        count_before, reduced = len(self.requests), origin_form(line)
+        count_before = len(self.requests)
+        reduced = origin_form(line)
         super().lineReceived(reduced)
         if len(self.requests) > count_before:
             self.request_line = reduced.split(b" ")
@@ -88,7 +90,8 @@ class HttpChannel(PacedChannel):
             status = HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE
             message = f"The request must not have more than {self.maxHeaders} headers, or {size} bytes of headers."
         else:
-            status, message = HTTPStatus.REQUEST_URI_TOO_LONG, f"The request line must not exceed {size} bytes."
+            status = HTTPStatus.REQUEST_URI_TOO_LONG
+            message = f"The request line must not exceed {size} bytes."
         self.factory.counters.add(self.requestFactory.REFUSED_COUNTER)
         self.transport.write(answer(status, message))
         self.ignore_input()

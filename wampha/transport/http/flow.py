@@ -63,7 +63,9 @@ class PacedChannel(http.HTTPChannel):
         self._limit_kernel_buffer(0)
         self.transport.unregisterProducer()
         self.transport.resumeProducing()
-        transport, self.transport, self.requests = self.transport, None, []
+        transport = self.transport
+        self.transport = None
+        self.requests = []
         return transport
 
     def _limit_kernel_buffer(self, size: int) -> None:
@@ -102,7 +104,8 @@ class PacedChannel(http.HTTPChannel):
         if self._waitingForTransport or self.transport.disconnecting:  # TLS passes small writes on with a delay
             return
         self.between_requests = self._handlingRequest = False
-        early, self._dataBuffer = b"".join(self._dataBuffer), []
+        early = b"".join(self._dataBuffer)
+        self._dataBuffer = []
         self._networkProducer.resumeProducing()
         super().setLineMode(early)
 

@@ -104,7 +104,8 @@ class Delivery:
     def deliver_all(self, receivers: Sequence[Any], events: Sequence[Any]) -> None:
         """Queue unordered events like `deliver`. That is faster if all are plain connections with one wire format."""
         clients = [session.client for session in receivers]
-        frames, group = None, clients[0].group
+        frames = None
+        group = clients[0].group
         if group is not None and all(type(client) is ClientOutbox and client.group is group for client in clients):
             with suppress(Exception):  # `deliver` then reports it
                 frames = [group.frame(event) for event in events]

@@ -268,7 +268,8 @@ class ClientOutbox:
         backlog = self._backlog
         if backlog is None:
             return False
-        before, backlog.unacknowledged = backlog.unacknowledged, self._unacknowledged()
+        before = backlog.unacknowledged
+        backlog.unacknowledged = self._unacknowledged()
         return backlog.unacknowledged < before
 
     def _unacknowledged(self) -> int:
@@ -302,7 +303,8 @@ class ClientOutbox:
 
     def _end_backlog(self) -> None:
         """Discard the backlog and stop treating the client as slow. Call this when it has caught up or is dropped."""
-        backlog, self._backlog = self._backlog, None
+        backlog = self._backlog
+        self._backlog = None
         if backlog is not None:
             self.queue = []
             self._slow.leave(self)

@@ -103,7 +103,8 @@ class SlowClients:
 
     def _shed(self) -> None:
         self.counters.add("clients_queue_full")
-        before, clients = self.total_bytes, len(self._clients)
+        before = self.total_bytes
+        clients = len(self._clients)
         # Leave room, so that this does not run for every frame.
         enough = self._total_bytes_max - self._total_bytes_max // 8
         while self._clients and self.total_bytes > enough:
@@ -149,7 +150,8 @@ class SlowClients:
 
     def _take_unreported(self) -> dict[SlowClient, int]:
         """Return the number of dropped events per client that no meta event has reported yet, and reset the counts."""
-        backlogs, self._lossy = self._lossy, []
+        backlogs = self._lossy
+        self._lossy = []
         unreported: dict[SlowClient, int] = {}
         for backlog in backlogs:
             unreported[backlog.client] = unreported.get(backlog.client, 0) + backlog.unreported
@@ -340,7 +342,8 @@ class Backlog(deque[bytes]):
 
     def remove_frames(self, unwanted: Callable[[bytes], bool]) -> int:
         """Remove the unwanted frames, except those queued before the backlog began. Return how many were removed."""
-        events, required = list(self), list(self._required)
+        events = list(self)
+        required = list(self._required)
         self.clear()
         self._required.clear()
         self.used_bytes = self._required_bytes = self.queued_call_bytes = done = 0
@@ -406,7 +409,8 @@ class DropNewest(Backlog):
         self.update_total()
 
     def drop(self, excess_bytes: int) -> None:
-        before, goal = len(self), self.used_bytes - excess_bytes
+        before = len(self)
+        goal = self.used_bytes - excess_bytes
         while self and self.used_bytes > goal:
             self.used_bytes -= len(self.pop()) + FRAME_OVERHEAD_BYTES
         self._renumber_required()
@@ -445,7 +449,8 @@ class DropOldest(Backlog):
             self.update_total()
 
     def drop(self, excess_bytes: int) -> None:
-        used, dropped = self.used_bytes, 0
+        used = self.used_bytes
+        dropped = 0
         goal = used - excess_bytes
         while self and used > goal:
             used -= len(self.popleft()) + FRAME_OVERHEAD_BYTES

@@ -78,7 +78,8 @@ class WriteBatcher:
         """Count an event's receivers. Above 20,000 for one read, pause the sender until that output is written."""
         self._reached += receivers
         if self._reached > _RECEIVERS_MAX and self._source is not None:
-            source, self._source = self._source, None
+            source = self._source
+            self._source = None
             self.end_portion(source)
 
     def has_few_clients(self) -> bool:
@@ -87,7 +88,8 @@ class WriteBatcher:
 
     def pause_source(self) -> Callable[[], None]:
         """Pause the connection whose input is being handled. Return a function that resumes it."""
-        source, self._source = self._source, None
+        source = self._source
+        self._source = None
         if source is None:  # it is already paused, or no chunk is being handled
             return lambda: None
         source.stop_flow()
@@ -111,7 +113,8 @@ class WriteBatcher:
         self.in_chunk = False
         self._source = None
         while self._dirty and not self._postponed:
-            dirty, self._dirty = self._dirty, []
+            dirty = self._dirty
+            self._dirty = []
             if self._written + len(dirty) > _CLIENTS_MAX:
                 self._write_some(dirty, max(0, _CLIENTS_MAX - self._written))
             else:
@@ -167,7 +170,8 @@ class WriteBatcher:
         self._written = 0
         self._room = _FRESH_MAX
         older = len(self._postponed)
-        dirty, self._dirty = self._dirty, []
+        dirty = self._dirty
+        self._dirty = []
         self._write(dirty[:_FRESH_MAX])
         self._postponed.extend(dirty[_FRESH_MAX:])
         portion = min(max(1, _CLIENTS_MAX - self._written), older or len(self._postponed))

@@ -77,7 +77,9 @@ def _read_line(data: bytes) -> tuple[ForwardedClient | None, int] | None:
 def _read_binary(data: bytes) -> tuple[ForwardedClient | None, int] | None:
     if len(data) < _FIXED:
         return None
-    command, kind, length = data[12], data[13], int.from_bytes(data[14:16], "big")
+    command = data[12]
+    kind = data[13]
+    length = int.from_bytes(data[14:16], "big")
     end = _FIXED + length
     if command not in (_LOCAL, _PROXY):
         raise ForwardingError(f"a PROXY header with unknown version and command 0x{command:02x}")

@@ -36,7 +36,8 @@ class BatchedWebSocketConnection(WebSocketConnection):
 
     def consume(self, data: bytes) -> None:
         """Route the rest of the current batch. Then handle `data`, or buffer it if input is paused again."""
-        rest, self._rest = self._rest, None
+        rest = self._rest
+        self._rest = None
         if rest is not None and self.phase is Phase.OPEN:
             self._route_messages(rest)
             if self.phase is Phase.OPEN and not self.flowing:

@@ -161,7 +161,8 @@ class CompressedWebSocketConnection(WebSocketConnection):
         """
         assert self._client_handler is not None
         body, exceeds, _ = deflated
-        limits, bytes_max = self._limits, self.maxMessagePayloadSize
+        limits = self._limits
+        bytes_max = self.maxMessagePayloadSize
         steps: tuple[tuple[int, InflationQueue | None], ...]
         if self._client_handler.established:
             steps = ((max(_PORTION_MAX, _RATIO * len(body)), None), (MIB, limits.medium), (bytes_max, limits.large))
@@ -215,7 +216,8 @@ class CompressedWebSocketConnection(WebSocketConnection):
 
     def _retry_pending(self) -> bool:
         if type(self._kept) is _Deflated and self.phase is OPEN:
-            deflated, self._kept = self._kept, None
+            deflated = self._kept
+            self._kept = None
             self._retry_deflated(deflated)
         else:
             super()._retry_pending()
@@ -258,7 +260,8 @@ class BatchedCompressedWebSocketConnection(CompressedWebSocketConnection, Batche
         If it exceeds 64 KiB and arrived compressed, discard `body` and inflate the original again, piece by piece. A
         paused client then holds little memory.
         """
-        source, self._source = self._source, None
+        source = self._source
+        self._source = None
         if source is None or len(body) <= _PORTION_MAX:
             return super()._split(body)
         return self._messages_of(source)

@@ -136,11 +136,13 @@ def inflated_prefix(data: bytes, bytes_max: int) -> bytes:
 
 def inflated_pieces(data: bytes) -> Iterator[bytes]:
     """Inflate a valid message lazily, in pieces of at most 16 KiB."""
-    inflating, window = _decompressor(b""), b""
+    inflating = _decompressor(b"")
+    window = b""
     for at in range(0, len(data), _PIECE_BYTES):
         rest = data[at : at + _PIECE_BYTES]
         while (piece := inflating.decompress(rest, _PIECE_BYTES)) or inflating.eof:
-            window, rest = (window + piece)[-_WINDOW_BYTES:], inflating.unconsumed_tail
+            window = (window + piece)[-_WINDOW_BYTES:]
+            rest = inflating.unconsumed_tail
             if inflating.eof:
                 inflating, rest = _decompressor(window), inflating.unused_data
             if piece:
@@ -175,7 +177,8 @@ class Compressor:
 
     def _deflate(self, data: memoryview) -> bytes:
         # If this fails, discard the compressor: the next message must not start with the rest of this one.
-        deflating, self._idle = self._idle, None
+        deflating = self._idle
+        self._idle = None
         if deflating is None:
             deflating = zlib.compressobj(_LEVEL, zlib.DEFLATED, -self._window_bits, _MEMORY_LEVEL)
         deflated = deflating.compress(data) + deflating.flush(zlib.Z_FULL_FLUSH)

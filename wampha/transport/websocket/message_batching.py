@@ -42,20 +42,24 @@ class Batching:
 
         While the generator is paused, it holds about one piece, and not the message that it yielded.
         """
-        pending, offset = bytearray(), 0
+        pending = bytearray()
+        offset = 0
         for piece in pieces:
             searched = len(pending)
             pending += piece
             while pending:
                 if self._separator:
-                    begin, end = 0, pending.find(self._separator, searched)
+                    begin = 0
+                    end = pending.find(self._separator, searched)
                 else:
-                    begin, end = PREFIX, PREFIX + int.from_bytes(pending[:PREFIX], "big")
+                    begin = PREFIX
+                    end = PREFIX + int.from_bytes(pending[:PREFIX], "big")
                 if not 0 <= end <= len(pending):
                     break
                 used = end + len(self._separator)
                 yield offset + begin, _cut(pending, begin, end, used)
-                offset, searched = offset + used, 0
+                offset = offset + used
+                searched = 0
         if pending:
             next(self.split(bytes(pending)))  # raises the violation
 
@@ -78,7 +82,8 @@ def joined(first: int, frames: Sequence[bytes]) -> bytes:
         body = frame[header_length(frame) :] if frame[0] == first else b""
         if batch and (not body or size + len(body) > _JOINED_MAX):
             pieces.append(websocket_frame(first, b"".join(batch)))
-            batch, size = [], 0
+            batch = []
+            size = 0
         if body:
             batch.append(body)
             size += len(body)

@@ -193,7 +193,8 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol, metacla
             raise denial(HTTPStatus.SERVICE_UNAVAILABLE, refusal)
 
     def _check_origin(self, request: ConnectionRequest) -> None:
-        service, client = self.service, self.forwarded_client
+        service = self.service
+        client = self.forwarded_client
         host = (client and client.host) or request.headers.get("host", "")
         origin = request.origin or request.headers.get("origin", "")  # protocol version 8 used another header name
         if service.origins.allow(origin, host):
@@ -256,9 +257,11 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol, metacla
         only_head = code == HTTPStatus.METHOD_NOT_ALLOWED and self.http_status_line.startswith("HEAD ")
         # Answer both like a GET, but HEAD without the body (RFC 9110, section 9.3.2).
         if only_head or self._is_health_check(code):
-            code, self.http_request_path = HTTPStatus.UPGRADE_REQUIRED, path_of(self.http_status_line)
+            code = HTTPStatus.UPGRADE_REQUIRED
+            self.http_request_path = path_of(self.http_status_line)
         if code == HTTPStatus.UPGRADE_REQUIRED:
-            here, status = self.factory.has(self.http_request_path), self.service.get_status
+            here = self.factory.has(self.http_request_path)
+            status = self.service.get_status
             code, reason = http_responses.greeting(here, self.factory.by_subprotocol, status)
             self._audit_stripped_upgrade(UPGRADE_HINT)
         elif code == HTTPStatus.HTTP_VERSION_NOT_SUPPORTED:
@@ -326,7 +329,8 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol, metacla
         Between messages, return to the fast path first.
         """
         if self.flowing and self.phase is OPEN and self.data and self.current_frame is None and not self.inside_message:
-            data, self.data = self.data, b""
+            data = self.data
+            self.data = b""
             self.data = data[self._route_frames(data, 0, range(self._frames_left, 0, -1)) :]
         if not self.flowing and self.phase is OPEN:
             return False
@@ -357,7 +361,8 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol, metacla
         An incomplete frame of that kind is kept for later and counts as handled. Each frame takes one item of
         `portion`. Input pauses when none is left.
         """
-        end, first = len(data), self._first
+        end = len(data)
+        first = self._first
         masked: bytes | memoryview = data
         for left in portion:  # noqa: B007 - read after the loop
             if end - at < MASKED_HEADER_MIN or data[at] != first or not self.flowing:

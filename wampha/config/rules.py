@@ -231,7 +231,9 @@ def _may_redirect(listener: schema.ListenerSettings) -> bool:
 def grants_of(roles: _Roles, action: str, uri: str) -> Iterator[tuple[str, Sequence[Permission]]]:
     """Yield the roles whose permissions allow an action on the URI, each with the permissions that decide it."""
     for name, role in roles.items():
-        for permissions in role.fixed.variants(EXACT, uri) if role.fixed else ():
+        if not role.fixed:
+            continue
+        for permissions in role.fixed.variants(EXACT, uri):
             allowed, deciding = permissions.judge(action, EXACT, uri)
             if allowed and REST not in deciding:
                 yield name, deciding

@@ -139,7 +139,8 @@ def _check_secrets(given: Any) -> Any:
     is_list = isinstance(given, (tuple, list))
     if is_list and not (any(given) and len(given) <= SECRETS_MAX):
         raise ValueError(f"should list 1 to {SECRETS_MAX} secrets")
-    for secret in given if is_list else (given,):
+    secrets = given if is_list else (given,)
+    for secret in secrets:
         if not isinstance(secret, str | None):
             raise ValueError("should be a string or a list of strings; write a number in quotes")
         if secret is not None and len(secret) < SECRET_LENGTH_MIN:

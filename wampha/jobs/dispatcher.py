@@ -75,8 +75,9 @@ class Dispatcher:
                 self.detached.lose(job, UNDELIVERED)
             else:
                 self._failed.add(job)
-        for job in self.detached.review(jobs, self.running) if is_reviewed else ():
-            self._give_up_run(job, job.loss or UNDELIVERED)
+        if is_reviewed:
+            for job in self.detached.review(jobs, self.running):
+                self._give_up_run(job, job.loss or UNDELIVERED)
         if not self.backlog.has_undelayed_jobs:
             self._note_progress()
         if not (self.backlog.has_due_jobs or self.detached.lost):

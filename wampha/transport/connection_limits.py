@@ -178,12 +178,13 @@ class MemoryReserve:
             self._groups = list(self._read())
             self._read_at = now
         unseen = connected * _SOCKET_BYTES + len(self.handshakes) * _HANDSHAKE_BYTES
-        for limit, free in self._groups if share else ():
-            reserve = limit * share * (1 if connected > self._most else _LAST_PART)
-            if free - unseen < reserve and connected > limit // MIB:  # fewer clients are not what fills the memory
-                self._refuse(connected - 1, limit)
-                self._refused_at = now
-                return False
+        if share:
+            for limit, free in self._groups:
+                reserve = limit * share * (1 if connected > self._most else _LAST_PART)
+                if free - unseen < reserve and connected > limit // MIB:  # fewer clients are not what fills the memory
+                    self._refuse(connected - 1, limit)
+                    self._refused_at = now
+                    return False
         self._most = max(self._most, connected - len(self.handshakes))
         return True
 

@@ -527,7 +527,9 @@ class Journal:
             self._encoder = None
             self._frames_since_snapshot = bytearray()
             return
-        for _ in range(_URGENT_PIECES if self._gap or self._has_deleted_data or self.lags else 1):
+        is_urgent = self._gap or self._has_deleted_data or self.lags
+        pieces = _URGENT_PIECES if is_urgent else 1
+        for _ in range(pieces):
             if writer.queued_bytes > _SNAPSHOT_QUEUE_BYTES:
                 return
             if piece := encoder.piece():

@@ -126,9 +126,10 @@ class Bootstrap:
         state = self._state(cluster, now)
         outdated = [voter for voter in self._voters if voter != self._name and not self._is_in_sync(voter, state)]
         self.settled = not outdated
-        for voter in () if self._storage.stalled else outdated:  # rule 75: a stalled voter counts as missing
-            if self._host.send(voter, state):
-                self._sent_states[voter] = state
+        if not self._storage.stalled:
+            for voter in outdated:  # rule 75: a stalled voter counts as missing
+                if self._host.send(voter, state):
+                    self._sent_states[voter] = state
         if self._name not in self._voters:
             return  # a future voter only learns the cluster's lineage (rule 97)
         if not self.recovering:
@@ -299,9 +300,10 @@ class Bootstrap:
 
         A majority with confirmed data does not wait, because it continues the cluster and leaves the others no quorum.
         """
-        for voter in () if choice.is_confirmed else choice.missing:
-            if refusal := self._host.refusal_by(voter):
-                return _REFUSED.format(voter=voter, refusal=refusal)
+        if not choice.is_confirmed:
+            for voter in choice.missing:
+                if refusal := self._host.refusal_by(voter):
+                    return _REFUSED.format(voter=voter, refusal=refusal)
         return None
 
     def _deciders(self, now: float) -> States:

@@ -303,7 +303,8 @@ def _iter_rows(tables: Mapping[str, PatternIndex[Any]], realm: str | None) -> It
 
     Copy a realm's entries only when the iteration reaches that realm.
     """
-    for name in list(tables) if realm is None else (realm,):
+    names = list(tables) if realm is None else [realm]
+    for name in names:
         for row in list(tables.get(name, ())):
             yield _RealmRow(name, row)
 

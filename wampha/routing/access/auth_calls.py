@@ -210,7 +210,9 @@ class AuthCalls(Part):
 
         With `serving`, this node has just regained its lease: retry the calls of all procedures that have any callee.
         """
-        for procedure, queue in list(self._by_procedure.items()) if self._by_procedure else ():
+        if not self._by_procedure:
+            return
+        for procedure, queue in list(self._by_procedure.items()):
             newest = self._newest_callee(procedure)
             if newest > queue.tried or (serving and newest):
                 queue.tried = newest

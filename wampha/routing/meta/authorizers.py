@@ -84,11 +84,13 @@ class AuthorizerApi:
 
     def _forget(self, ask: Forget) -> int:
         realm = self._realms.get(ask.realm)
+        if realm is None:
+            return 0
         purged = []
-        for session in realm.sessions if realm is not None else ():
+        for session in realm.sessions:
             if isinstance(session.permissions, Authorization) and ask.authid in (None, session.authid):
                 session.permissions.purge()
                 purged.append(session)
-        if realm is not None and ask.revoke:
+        if ask.revoke:
             self._policy_reload.ask_again(realm, purged, ask.authid, ask.uri)
         return len(purged)

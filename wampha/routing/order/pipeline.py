@@ -385,7 +385,8 @@ class Pipeline:
     def _ask_ahead(self) -> None:
         """Ask about the waiting messages, up to the first one that could change the authorizer's later answers."""
         has_started = self._window_kinds.keys() <= UNNOTICED | {STORE}  # then skip the window, which may be long
-        for step in list(islice(chain(() if has_started else self._window, self._intake), _LOOK_AHEAD)):
+        unstarted = () if has_started else self._window
+        for step in list(islice(chain(unstarted, self._intake), _LOOK_AHEAD)):
             if step.kind not in UNNOTICED:
                 return
             if step.pipeline is not None and not step.started and not step.ask_ahead():

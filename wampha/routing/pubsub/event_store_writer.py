@@ -380,7 +380,8 @@ class EventStoreWriter(LogWriter[Write]):
         turns = self._log_delivery.turns
         stand_ins = []
         handled = self._ledger.tables.kept.handled_of(own)
-        for place, write in enumerate(self._batch if handled.number == self._number else ()):
+        batch = self._batch if handled.number == self._number else ()
+        for place, write in enumerate(batch):
             if write.has_turn and isinstance(write.request, StoreEvent):
                 turns.waiting.append((position := position_at(handled.index, place), own))
                 turns.own[position] = write.has_turn

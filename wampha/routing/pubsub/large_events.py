@@ -65,11 +65,12 @@ def with_room(stores: Stores, archive: Archive | None, request: StoreEvent) -> t
     for spec in request.specs:
         history = (archive.histories.get((spec.match, spec.topic)) if archive else None) or History()
         large_bytes = history.large_bytes + added
-        for oldest in history.large if added else ():
-            if large_bytes <= spec.bytes_max:
-                break
-            large_bytes -= weight(oldest.event)
-            deletions.append(DropOldestLarge(spec.match, spec.topic).as_request(request.realm))
+        if added:
+            for oldest in history.large:
+                if large_bytes <= spec.bytes_max:
+                    break
+                large_bytes -= weight(oldest.event)
+                deletions.append(DropOldestLarge(spec.match, spec.topic).as_request(request.realm))
         specs.append(replace(spec, bytes_max=spec.bytes_max + large_bytes) if large_bytes else spec)
     return (*deletions, replace(request, specs=tuple(specs)))
 

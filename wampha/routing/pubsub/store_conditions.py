@@ -128,8 +128,9 @@ def _may_be_retained_by(commands: Iterable[Command], tables: Tables) -> Iterator
         elif isinstance(command, Report):
             added = (fact.testament for fact in command.facts if isinstance(fact, Bequeath | Claim))
             yield from (each.topic for each in added if each is not None)
-    for testaments in tables.session_table.all_testaments().values() if may_end_sessions else ():
-        yield from (each.topic for each in testaments.all())
+    if may_end_sessions:
+        for testaments in tables.session_table.all_testaments().values():
+            yield from (each.topic for each in testaments.all())
 
 
 # ---- room

@@ -145,7 +145,8 @@ class StoreUsers:
         is_estimate = count > _SAMPLE_EVENTS
         limits_count = fill.of_count > fill.of_bytes
         items: list[_Item] = []
-        for portion in _sampled(portions, _SAMPLE_EVENTS / count) if is_estimate else portions:
+        counted = _sampled(portions, _SAMPLE_EVENTS / count) if is_estimate else portions
+        for portion in counted:
             for stored in portion:
                 size = weight(stored.event)
                 publisher = self.publisher_of(realm, stored.event)

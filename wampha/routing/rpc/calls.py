@@ -582,7 +582,9 @@ def is_overtaken(pending: PendingCall, row: Registration, callees: Iterable[Call
     """
     caller = pending.caller
     attempts = pending.failed_attempts()
-    for callee in callees if pending.attempts else ():
+    if not pending.attempts:
+        return False
+    for callee in callees:
         is_late = caller.sent_calls.get((callee.session, row.procedure), (0,))[-1] > pending.order
         if attempts.queued_at is None or not callee.concurrency:
             is_late = _overtaken(pending, callee, caller.last_calls or {})

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import tracemalloc
 from types import SimpleNamespace
 
 import pytest
@@ -57,6 +58,27 @@ def test_jobs_wait_for_a_worker_which_learns_their_id_topic_and_attempt():
     worker.result(call.request)
     world.run(0.2)
     assert (world.counts("c"), world.problems(), calls(worker)) == ({"mail": (0, 0)}, {}, [])
+
+
+@pytest.mark.parametrize("node", ["a", "b"])
+def test_a_running_job_is_kept_only_in_the_store_and_repeated_from_there(node):
+    world = World("a", "b")
+    text = "x" * 60_000
+    for _ in range(20):
+        world.publish(world.client("a"), text)
+    tracemalloc.start()
+    try:
+        worker = world.worker(node, concurrency=20)
+        world.run(1)
+        requests = [call.request for call in calls(worker)]
+        copies = [each for each in tracemalloc.take_snapshot().traces if 0 <= each.size - len(text) < 1000]
+    finally:
+        tracemalloc.stop()
+    assert len(requests) == 20
+    assert len(copies) <= 1
+    worker.error(requests[0], "app.broken")
+    world.run(3)
+    assert [call.payload.args()[1] for call in calls(worker)] == [text]
 
 
 @pytest.mark.parametrize("options", [{}, {"eligible": [1]}, {"exclude_authid": ["worker"]}, {"retain": True}])

@@ -11,6 +11,8 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Final
 
+from msgspec.structs import replace
+
 from wampha.errors import (
     Canceled,
     ConcurrencyReached,
@@ -168,6 +170,7 @@ class Dealer:
             reason = NotTaken.FULL
         else:
             reason = self._invoke_local(pending, local, waits=False)
+        pending.call = replace(pending.call, payload=FREED)  # the dispatcher repeats a job from the stored event
         if reason is not None:
             self._job_declined(pending, reason)
 

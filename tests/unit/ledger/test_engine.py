@@ -481,6 +481,16 @@ class TestSentSnapshots:
             bench.append(1, (index - 1, 1 if index > 2 else 0), (index, 1), commit=index)
             assert len(bench.log()) <= 11
 
+    @pytest.mark.parametrize(("name", "bytes_max"), [("a", 800), ("observer", 100)])
+    def test_only_a_voter_keeps_a_long_log(self, name: str, bytes_max: int) -> None:
+        bench = Bench(name=name, log_bytes_max=800)
+        sizes = []
+        for index in range(2, 300):
+            bench.append(1, (index - 1, 1 if index > 2 else 0), (index, 1), commit=index)
+            sizes.append(sum(len(entry[0]) for entry in bench.engine.entries()))
+        assert bench.engine.applied == 299
+        assert max(sizes) == pytest.approx(bytes_max, rel=0.25)
+
     # the older half of the log is dropped; a node that needs it gets a snapshot
     @pytest.mark.limit("raft.log_bytes_max")
     def test_the_log_is_trimmed_by_its_size_in_bytes(self) -> None:

@@ -84,6 +84,10 @@ class Replica:
     def is_follower(self) -> bool:
         return bool(self._lib._SyncObj__raftState == FOLLOWER)
 
+    @property
+    def is_voter(self) -> bool:
+        return self._lib._SyncObj__selfNode is not None
+
     def become_follower(self) -> None:
         self._lib._SyncObj__setState(FOLLOWER)
         self._lib._SyncObj__raftLeader = None

@@ -23,6 +23,7 @@ RESEND_S: Final = 1.0  # unacknowledged pieces are sent again after this time, p
 _SLOW_BYTES_PER_S: Final = 1 << 18
 UNKNOWN_OUTCOME: Final = 7  # a result code of pysyncobj
 LOG_TIMES_MAX: Final = 4  # at this multiple of its limit, the log is cut even if a peer still needs the entries
+_OBSERVER_LOG_DIVISOR: Final = 8  # of `log_bytes_max`; an observer or further worker sends its entries to nobody
 
 
 class Source(Protocol):
@@ -196,7 +197,12 @@ class Snapshots:
         self.receiving: SnapshotReceiver | None = None
         self.installed = 0
         self._log_bytes = 0  # the log's size after the last trim, plus the entries applied since
-        self._cut_at_bytes = context.options.log_bytes_max
+        self._cut_at_bytes = self._log_bytes_max()
+
+    def _log_bytes_max(self) -> int:
+        if self._replica.is_voter:
+            return self._options.log_bytes_max
+        return self._options.log_bytes_max // _OBSERVER_LOG_DIVISOR
 
     def on_applied(self, size: int) -> None:
         """Add `size` bytes of applied entries to the estimated size of the log."""
@@ -215,10 +221,10 @@ class Snapshots:
         """
         replica = self._replica
         entries_max = self._options.log_entries_max
-        bytes_max = self._options.log_bytes_max
         length = len(replica.log)
         if length <= entries_max and self._log_bytes <= self._cut_at_bytes:
             return
+        bytes_max = self._log_bytes_max()
         keep = min(replica.applied - 1, replica.log_end[1] - self._newest_that_fit(entries_max // 2, bytes_max // 2))
         needed = min(replica.first_needed_index(), self._sending.needed() or replica.applied)
         overgrown = length > LOG_TIMES_MAX * entries_max or self._log_bytes > LOG_TIMES_MAX * bytes_max

@@ -11,6 +11,7 @@ _EARLIER_CALLS = "quicker subscriptions move the calls into the incident"
 _FEWER_QUESTIONS = "a slow authorizer gets fewer early questions, and so fewer repeats; in return, none is overloaded"
 _CALLS_IN_TURN = "a burst of calls is authorized one by one; in return, no approval outlives its withdrawal"
 _FROZEN_COPY = "a frozen copy keeps its share at first; in return, busy copies keep theirs"
+_NESTED_AT_BLOCKED = "nested calls also wait at other blocked copies; in return, a burst is spread over busy copies"
 
 # The release's version -> seed -> the kind of loss, and the gain that it pays for.
 ACCEPTED: dict[str, dict[int, str]] = {
@@ -26,5 +27,6 @@ ACCEPTED: dict[str, dict[int, str]] = {
         **dict.fromkeys((10219, 10579), _CALLS_IN_TURN),
         10970: _FROZEN_COPY,
         10973: _LONG_CALL_IS_CUT,
+        30079: _NESTED_AT_BLOCKED,
     },
 }

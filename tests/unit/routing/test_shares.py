@@ -260,6 +260,15 @@ def test_a_copy_that_stays_silent_gets_no_part_of_a_burst():
     assert burst(shop, 12) == [6, 0, 6]
 
 
+@pytest.mark.parametrize(("timeout_ms", "shares"), [(60_000, [5, 3, 4]), (2000, [6, 0, 6])])
+def test_a_silent_copy_keeps_its_share_until_one_of_its_calls_times_out(timeout_ms, shares):
+    shop = Shop()
+    shop.freeze(1)
+    shop.shares(3, "a", stuck={1}, timeout=timeout_ms)
+    shop.run(3)
+    assert burst(shop, 12) == shares
+
+
 def test_busy_copies_without_pings_leave_a_crashing_one_only_its_share():
     shop = Shop()
     for copy in shop.copies:

@@ -94,7 +94,11 @@ class CalleeChoice:
 
         def is_awake(callee: Callee) -> bool:
             silent_s = self._away.unresponsive_s(callee)
-            return silent_s is None or (silent_s < busy_s and self._records[callee.session].owed < most_owed)
+            if silent_s is None:
+                return True
+            record = self._records[callee.session]
+            may_be_busy = silent_s < busy_s and not record.has_missed_call()
+            return may_be_busy and record.owed < most_owed
 
         return [callee for callee in callees if is_awake(callee)]
 

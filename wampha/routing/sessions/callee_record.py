@@ -113,6 +113,10 @@ class CalleeRecord:
         """Count the latest calls that have failed or timed out."""
         return self.errors(registration) + self._given_up
 
+    def has_missed_call(self) -> bool:
+        """Return True if a call has timed out or was canceled since this copy's last answer."""
+        return self._given_up > 0
+
     def without_result(self, registration: int) -> int:
         """Count the latest calls that have failed or have no answer yet."""
         return max(self.owed, self.errors(registration))

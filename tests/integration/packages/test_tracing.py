@@ -16,6 +16,8 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
+from opentelemetry import propagate
+from opentelemetry.baggage.propagation import W3CBaggagePropagator
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
@@ -223,3 +225,16 @@ def test_pythons_spans_follow_the_conventions_for_messaging() -> None:
         assert span.parent.span_id == span.links[0].context.span_id == sent.context.span_id
     assert (failed.status.status_code, failed.attributes["error.type"]) == (StatusCode.ERROR, "KeyError")
     assert (postponed.status.status_code, postponed.attributes["messaging.message.id"]) == (StatusCode.UNSET, "7")
+
+
+def test_a_handler_does_not_join_the_trace_in_which_its_client_started(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Unlike the default propagator, that for baggage falls back to the current context."""
+    monkeypatch.setattr(propagate, "get_global_textmap", W3CBaggagePropagator)
+    provider = TracerProvider()
+    exporter = InMemorySpanExporter()
+    provider.add_span_processor(SimpleSpanProcessor(exporter))
+    hooks = tracing(provider)
+    with provider.get_tracer("app").start_as_current_span("start"), hooks.around_handler(Event("news", [], {})):
+        pass
+    handled, _ = exporter.get_finished_spans()
+    assert (handled.name, handled.parent) == ("process news", None)

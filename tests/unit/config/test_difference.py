@@ -93,6 +93,13 @@ def test_only_the_live_one_of_two_changes_is_applied() -> None:
     assert first.auth.ticket is None
 
 
+def test_a_reload_does_not_make_the_cluster_secret_optional() -> None:
+    secret = BEFORE["cluster"]["secret"]
+    rotating = changed(("cluster", "secret"), [secret, "the next secret of the cluster"])
+    assert merged(SETTINGS, rotating) == rotating
+    assert merged(SETTINGS, changed(("cluster", "secret"), [secret, None])) == SETTINGS
+
+
 def test_no_value_is_shown() -> None:
     for path, value, _ in (*LIVE_CHANGES, *CHANGES_FOR_A_RESTART):
         said = " ".join(map(str, differences(SETTINGS, changed(path, value))))

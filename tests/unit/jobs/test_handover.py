@@ -293,6 +293,23 @@ def test_an_overdue_job_keeps_its_slot_when_the_dispatcher_dies():
     assert [each.options["mode"] for each in worker.take()] == ["kill"]
 
 
+def test_a_job_goes_to_another_worker_each_time_the_link_to_its_worker_breaks():
+    world = World("a", "b")
+    remote = world.worker("b")
+    for _ in range(2):
+        fill(world, world.client("a"), 1)
+        world.run(0.5)
+        assert len(calls(remote)) == 1
+        local = world.worker("a")
+        world.cut("a", "b")
+        world["a"].router.link_changed(world["b"].owner, False)
+        assert finish(world, local, seconds=5) == [0]
+        local.goodbye()
+        world.heal(gap=False)
+        world["a"].router.link_changed(world["b"].owner, True)
+        world.run(0.5)
+
+
 def test_a_lost_link_gives_a_job_back_to_the_same_session():
     world = World("a", "b")
     worker, running = start(world, "b", 1, _job_runs=[])

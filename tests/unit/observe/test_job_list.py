@@ -123,6 +123,13 @@ def test_a_list_has_the_newest_failed_jobs_with_the_beginning_of_their_errors(mo
     assert failed == [(job, "app.broken: " + "é" * 144) for job in (jobs[2], jobs[1])]
 
 
+def test_a_search_for_queues_ignores_case():
+    world = World("a", realm=realm_with(QUEUE | {"name": "BulkMail"}, QUEUE | {"name": "post", "uri": "jobs.post"}))
+    world.publish(world.client("a"), "x")
+    world.publish(world.client("a"), "x", topic="jobs.post")
+    assert [queue["name"] for queue in listed(world, node="a", search="mAIL")["jobs"]] == ["BulkMail"]
+
+
 def test_larger_queues_do_not_hide_one_with_a_problem(monkeypatch):
     monkeypatch.setattr(job_list, "ROWS_MAX", 2)
     world = with_tenants(4)

@@ -26,6 +26,11 @@ def test_reading_needs_a_login_and_every_post_needs_the_right_to_act(port: Port)
     assert statuses(Port(RULES._replace(public_overview=True))) == [200, 200, 401, 401, 401]
 
 
+@pytest.mark.parametrize(("scheme", "status"), [("bearer", 200), ("BEARER", 200), ("Basic", 401)])
+def test_a_token_needs_the_bearer_scheme_in_any_case(port: Port, scheme: str, status: int) -> None:
+    assert port.ask("GET /sessions", Authorization=f"{scheme} {port.token('bob')}").status == status
+
+
 def test_a_trace_needs_a_login_but_no_right_to_act(port: Port) -> None:
     assert [port.ask("POST /trace", token).status for token in ("", port.token("bob"))] == [401, 200]
     assert [each["action"] for each in port.audited("operator_watch")] == ["trace"]

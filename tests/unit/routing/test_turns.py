@@ -157,6 +157,19 @@ def test_a_user_keeps_its_turns_after_the_death_of_a_node_with_its_calls():
     assert shop.work(shop.copies[0]).index(22) <= 2
 
 
+def test_a_queue_that_stays_full_names_its_largest_user_once_in_ten_seconds():
+    shop = Shop("b", invoke="single", concurrency=1, queue=2)
+    node = shop.cluster["b"]
+    careless = user(shop, "b", "careless")
+    counts = []
+    for pause_s in (0, 9, 2):
+        node.clock.advance(pause_s)
+        for _ in range(5):
+            shop.call(careless)
+        counts.append(sum(kind == "call_queue_full" for kind, _ in node.audit))
+    assert counts == [1, 1, 2]
+
+
 def test_the_oldest_call_is_first_while_a_node_names_no_users(monkeypatch):
     shop = Shop("b", concurrency=1, queue=100)
     waiting = CallQueues._waiting

@@ -630,3 +630,12 @@ def test_a_command_too_new_for_this_node_only_stops_its_machine(monkeypatch: pyt
 def test_an_up_command_without_a_version_means_version_1() -> None:
     before = b"\x01\x95\x02\x92\xa1a\x01\x90\xa3h:1\xa31.0"
     assert decode(before) == Up(Incarnation("a", 1), (), "h:1", "1.0", 1)
+
+
+def test_a_command_of_an_older_version_does_not_let_an_older_release_join() -> None:
+    log = Log()
+    log(commands.Up(A, (), "a:1", "1", reads=commands.VERSION))
+    log(commands.SetTime(1))  # version 4
+    log(commands.EndPeriod(A, 0))  # version 2
+    assert log(commands.Up(B, (), "b:1", "1", reads=3)) is Outcome.REFUSED
+    assert log(commands.Up(B, (), "b:1", "1", reads=4)) is Outcome.OK

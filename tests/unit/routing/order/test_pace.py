@@ -41,3 +41,12 @@ def test_the_leader_throttles_all_nodes_but_stops_none() -> None:
     assert not node.ledger.queue
     node.clock.advance(0.1)
     assert burst(node, publisher) == 4
+
+
+def test_a_node_that_was_declared_dead_forgets_how_far_it_was_ahead() -> None:
+    node = make(ORDERED)["a"]
+    pace = node.router._order.pace
+    burst(node, node.join())
+    assert pace.is_too_far_ahead()
+    node.router.fenced("the node was declared dead")
+    assert not pace.is_too_far_ahead()

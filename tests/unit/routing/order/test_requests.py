@@ -259,6 +259,18 @@ def test_messages_behind_a_violation_take_no_effect(cluster: Cluster) -> None:
     assert peer.session not in cluster["a"].router._sessions
 
 
+def test_a_lost_callee_gets_no_shared_calls_while_its_last_messages_wait(cluster: Cluster) -> None:
+    lost = callee_of(cluster, "a", "p", invoke="roundrobin")
+    other = callee_of(cluster, "a", "p", invoke="roundrobin")
+    caller = cluster["a"].join()
+    lost.publish("t", retain=True)
+    lost.client_leaves()
+    caller.call("p")
+    caller.call("p")
+    assert lost.session in cluster["a"].router._sessions
+    assert kinds(other) == [Invocation, Invocation]
+
+
 def test_a_client_that_returns_at_once_gets_its_procedure_again(cluster: Cluster) -> None:
     former, again = callee_of(cluster, "a", "p"), cluster["a"].join()
     former.publish("t", retain=True)

@@ -264,11 +264,12 @@ def framing(data: bytes) -> bool:
 
 
 def _enveloped(data: bytes) -> bytes:
-    """Wrap length-prefixed messages in stream frames."""
+    """Wrap each length-prefixed message in a batch."""
     frames = []
     while data:
         end = 1 + data[0]
-        frames.append(framed(b"\x94\x01\x01" + bytes((len(frames) + 1,)) + data[1:end]))
+        message: Any = msgspec.Raw(data[1:end])
+        frames.append(encode_batch(_INCARNATION, len(frames) + 1, [message]))
         data = data[end:]
     return b"".join(frames)
 

@@ -469,8 +469,9 @@ _replaced("37-revoked", Rows, "_revoke", _nothing)
 
 @_wrapped("38-cycle", RoundRobin, "choose")
 def _every_call_begins_a_cycle(original: Any, self: RoundRobin, *args: Any, **kwargs: Any) -> Any:
-    self._last.clear()
-    return original(self, *args, **kwargs)
+    chosen = original(self, *args, **kwargs)
+    self._last.clear()  # afterwards, so that `continued` finds no position either
+    return chosen
 
 
 # A callee gets a call twice.

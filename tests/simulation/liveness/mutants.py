@@ -15,6 +15,7 @@ from wampha.cluster.handshake import Channel
 from wampha.ledger.lease import LeaseBook
 from wampha.observe.status import cluster_status
 from wampha.routing.pubsub.event_store_writer import EventStoreWriter
+from wampha.routing.rpc import free_slots
 from wampha.routing.rpc.away_callees import AwayCallees
 from wampha.routing.rpc.call_queues import CallQueues
 from wampha.routing.rpc.callee_health import CalleeHealth
@@ -88,12 +89,17 @@ def _queues_at_callees(patch: Patch) -> None:
 
 
 def _local_calls_first(patch: Patch) -> None:
+    """Hide the other nodes' calls while a local call wants a slot, whichever rule orders the turns."""
     offer = FreeSlots._offer_one
+    in_turns = free_slots._in_turns
 
     def prefer_local(self: FreeSlots, registration: int) -> bool:
-        if local := self.demands.get(registration, {}).get(self._ledger.owner):
-            local.since = [0.0] * len(local.since)
-        return offer(self, registration)
+        local = self.demands.get(registration, {}).get(self._ledger.owner)
+        if local is None or not local.wants_offer():
+            return offer(self, registration)
+        with Patch.context() as hidden:
+            hidden.setattr(free_slots, "_in_turns", lambda _: in_turns([local]))
+            return offer(self, registration)
 
     patch.setattr(FreeSlots, "_offer_one", prefer_local)
 

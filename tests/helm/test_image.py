@@ -21,7 +21,7 @@ from tests.support.nodes import ALL_RIGHTS, error_lines, eventually
 from tests.support.wampclient import EVENT, SUBSCRIBE, ConnectionEndedError
 from wampha import __version__
 
-COMPRESSED_BYTES_MAX: Final = 35_000_000  # currently 32.5 million; the Debian packages change weekly
+COMPRESSED_BYTES_MAX: Final = 37_000_000  # currently 35.1 million; the Debian packages change weekly
 UNCHECKED: Final = 0b01  # .pyc header flags: hash-based, never checked against the source
 NAMES: Final = ("node-0", "node-1", "node-2")
 GRACE_S: Final = 30

@@ -56,14 +56,14 @@ def another_release(folder: Path, version: str, speaks: tuple[int, int]) -> Path
 
 
 @pytest.mark.fault(23)
-def test_nodes_of_two_versions_serve_together_while_they_are_upgraded_in_turn(
+def test_nodes_of_two_versions_serve_together_while_they_are_replaced_in_turn(
     fresh_cluster: Callable[[], Cluster], tmp_path: Path
 ) -> None:
     cluster = fresh_cluster()
-    older = another_release(tmp_path, "0.0.1", (VERSIONS[0], VERSIONS[1] - 1))
-    use_code(cluster, older)
+    later = another_release(tmp_path, "9.0", (VERSIONS[1], VERSIONS[1] + 1))  # no earlier link version is supported
+    use_code(cluster, later)
     cluster.start()
-    assert agents(cluster) == {"wampha-0.0.1"}
+    assert agents(cluster) == {"wampha-9.0"}
     outcome = restart_all(cluster, clients=3)
     assert not outcome.problems(), "\n".join(outcome.problems()[:20])
     assert agents(cluster) == {f"wampha-{__version__}"}

@@ -207,7 +207,7 @@ def due(history: History, excuses: Excuses) -> Iterator[tuple[Operation, float, 
     by_topic: dict[str, list[Interest]] = {}
     everything = interests(history)
     for publish, handled in _handled(history):
-        if excuses.rights.doubtful(publish, handled):
+        if _may_be_refused(publish, handled, excuses.rights):
             continue
         if publish.uri not in by_topic:
             by_topic[publish.uri] = [each for each in everything if matches(each.match, each.topic, publish.uri)]
@@ -216,6 +216,18 @@ def due(history: History, excuses: Excuses) -> Iterator[tuple[Operation, float, 
             end = min(interest.end, excuses.over(interest.session))
             if interest.begin <= publish.invoke and end > handled and not excluded:
                 yield publish, handled, interest
+
+
+def _may_be_refused(publish: Operation, handled: float, rights: Rights) -> bool:
+    """Return True if a reload may have forbidden the publication before it was handled.
+
+    A session whose role is removed has no permissions until it ends (protocol rule 212). Only a publisher that asks
+    for an acknowledgement learns of the refusal.
+    """
+    if rights.doubtful(publish, handled):
+        return True
+    may_have_lost_role = rights.expelled(publish.session, publish.node, publish.invoke, handled) is not None
+    return may_have_lost_role and not publish.acknowledge
 
 
 def _handled(history: History) -> Iterator[tuple[Operation, float]]:

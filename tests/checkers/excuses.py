@@ -173,9 +173,22 @@ class Excuses:
         if ending is None:
             return math.inf
         earliest = ending.time - (BLAME_S if self.involuntary(session) else RECOVERY_S)
-        blamed = [fault.begin for fault in self.touching(node, client) if fault.end >= earliest]
+        blamed = [self._began(fault) for fault in self.touching(node, client) if fault.end >= earliest]
         blamed += [fault.begin for fault in self.faults if fault.end >= earliest and _on_a_link_of(fault, node)]
         return max(since, min([self.over(session), *(begin for begin in blamed if begin <= ending.time)]))
+
+    def _began(self, fault: Fault) -> float:
+        """Return the start of a fault. A long drain is recorded in adjoining pieces, and starts with the first one.
+
+        A callee may lose its registrations from the start of a drain, however long it then stays (protocol rule 122).
+        """
+        begin = fault.begin
+        if fault.kind != "leave":
+            return begin
+        for earlier in reversed(self.faults):
+            if earlier.kind == "leave" and earlier.nodes == fault.nodes and earlier.end == begin:
+                begin = earlier.begin
+        return begin
 
     def involuntary(self, session: int) -> Ending | None:
         """Return the session's ending, or None if the client or the test caused it."""

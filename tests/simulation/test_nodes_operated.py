@@ -71,13 +71,13 @@ DRAINED = replace(DRAINS, seconds=4.0)
 
 
 def takes_nothing_away(patch: Patch) -> None:
-    patch.setattr(PolicyReload, "_check", lambda self, entitlement: None)
+    patch.setattr(PolicyReload, "_check", lambda self, entitlement, permissions: None)
 
 
 def judges_by_what_was(patch: Patch) -> None:
     """Let open sessions keep the permissions that they had when they joined."""
     patch.setattr(PolicyReload, "_update_permissions", lambda self, realm, session: None)
-    patch.setattr(PolicyReload, "_check", lambda self, entitlement: None)
+    patch.setattr(PolicyReload, "_check", lambda self, entitlement, permissions: None)
 
 
 def ends_all_sessions(patch: Patch) -> None:

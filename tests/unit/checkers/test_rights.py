@@ -110,6 +110,22 @@ def test_who_has_lost_its_role_had_one_that_is_gone(roles: tuple[str, ...], foun
 
 
 @pytest.mark.parametrize(
+    ("acknowledge", "removed_at", "found"), [(False, 2.2, []), (True, 2.2, ["P2/P5"]), (False, 2.6, ["P2/P5"])]
+)
+def test_a_waiting_publication_may_be_refused_when_its_role_is_removed(
+    acknowledge: bool, removed_at: float, found: list[str]
+) -> None:
+    story = Story()
+    story.history.operations[1].role = "guest"
+    story.subscribe(ALICE, 1.0)
+    story.op(BOB, "publish", 2.0, takes=0.5 if acknowledge else 0.0, uri="t", number=1, acknowledge=acknowledge)
+    story.subscribe(BOB, 2.0, "other", takes=0.5)  # its answer shows that the publication was handled
+    story.history.add(Reload("n2", removed_at, 2.7, roles=("guest",)))
+    story.history.add(Ending("c2", BOB, "n2", 2.7, GOODBYE, NO_SUCH_ROLE))
+    assert story.found() == found
+
+
+@pytest.mark.parametrize(
     ("match", "pattern", "denied"),
     [
         ("exact", "t.a", True),
@@ -159,6 +175,19 @@ def test_other_faults_may_have_cost_the_session() -> None:
     story = drained(GOODBYE, SENT_AWAY, node="n2")
     story.fault("leave", 5.2, 8.0, nodes=("n3",))  # no majority is left
     assert story.found() == []
+
+
+@pytest.mark.parametrize(("first_piece_ends", "found"), [(8.0, []), (7.0, ["P1"])])
+def test_a_callee_may_lose_its_procedure_from_the_start_of_a_long_drain(
+    first_piece_ends: float, found: list[str]
+) -> None:
+    story = Story()
+    story.register(ALICE, 1.0)
+    story.fault("leave", 5.0, first_piece_ends, nodes=("n1",))
+    story.fault("leave", 8.0, 31.0, nodes=("n1",))
+    story.register(BOB, 6.0)
+    story.history.add(Ending("c1", ALICE, "n1", 30.0, GOODBYE, SENT_AWAY))
+    assert story.found() == found
 
 
 def test_what_a_drained_node_has_acknowledged_reaches_the_others() -> None:

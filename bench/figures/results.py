@@ -44,7 +44,6 @@ class Run(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True, frozen
     machine: str = ""
     software: tuple[str, ...] = ()
     conditions: str = ""  # such as a busy machine
-    typed: bool = False  # no run recorded a commit, so `commit` is the one that first published the figure
 
 
 class Figure(Value, kw_only=True):

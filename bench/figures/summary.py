@@ -76,10 +76,8 @@ def paragraphs(figures: Sequence[Figure]) -> list[str]:
 
 
 def _simplified(figure: Figure, row: Row) -> Figure:
-    """Return a figure with the row's label. Only its ratios keep their range, and a busy machine gets a footnote."""
+    """Return a figure with the row's label. Only its ratios keep their range."""
     simple = Figure(name=row.label, value=_rounded(figure).value, note=figure.note)
-    if figure.run and figure.run.conditions:
-        simple.note = "; ".join(filter(None, [figure.note, figure.run.conditions]))
     if row.case is None:
         simple.case = figure.case
     for peer in figure.peers:

@@ -52,6 +52,10 @@ def test_each_row_for_users_finds_its_figures_and_peers() -> None:
             assert set(each.peers) <= {peer.name for figure in found for peer in figure.peers}, each
 
 
+def test_the_figures_for_users_come_from_a_quiet_machine() -> None:
+    assert {each.benchmark for each in summary.sources(FIGURES) if each.run.conditions} == set()
+
+
 def test_users_get_two_digits_the_range_of_a_ratio_and_no_goal() -> None:
     ratio = Value(value=0.02584, range=(0.02251, 0.03384))
     peers = [Peer(name="Crossbar.io", value=2524, range=(2000, 3000), ratio=ratio), Peer(name="NATS", value=1)]
@@ -84,7 +88,7 @@ def test_the_readme_repeats_the_recorded_ratios() -> None:
         row("Crossbar.io", "crossbar", "`light`", case="ws/json"),
         row("NATS", "nats", "burst: CPU", case="plain"),
         row("NATS", "restarts-1gb-small", "running size"),
-        row("NATS", "restarts-1gb-large", "all start: CPU"),
+        row("NATS", "restarts-1gb-small", "one restarts: CPU"),
         row("Mosquitto", "durable", "one node, 1 in flight"),
         row("Mosquitto", "scenario-container_size", "memory without clients"),
         row("Mosquitto", "scenario-container_size", "from start to first session"),
@@ -158,7 +162,7 @@ def test_a_share_below_all_does_not_look_like_all() -> None:
 
 
 def test_a_table_shows_missed_goals_notes_and_each_origin() -> None:
-    first, second = Run("one", "aaa", "May"), Run("two", "bbb", "June", conditions="busy", typed=True)
+    first, second = Run("one", "aaa", "May"), Run("two", "bbb", "June", conditions="busy")
     figures = [
         Figure(name="a", value=4, peers=[Peer(name="NATS", value=2, ratio=Value(value=2))], goal=3, run=first),
         Figure(name="b", range=(90, 110), goal=100, note="A guess", run=second),
@@ -168,7 +172,7 @@ def test_a_table_shows_missed_goals_notes_and_each_origin() -> None:
         *("| | Wampha | NATS | Ratio |", "|---|---|---|---|", "| a | 4 | 2 | 2 |"),
         *("| b | 90-110<sup>a</sup><sup>b</sup>, **misses 100** | | |", ""),
         *("| | apart |", "|---|---|", "| c | 70, **misses 80** |", ""),
-        *("`one`, aaa, May.", "<sup>a</sup>`two`, by bbb, June, busy.", "<sup>b</sup>A guess."),
+        *("`one`, aaa, May.", "<sup>a</sup>`two`, bbb, June, busy.", "<sup>b</sup>A guess."),
     ]
 
 

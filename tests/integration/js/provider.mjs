@@ -10,8 +10,10 @@ const server = createServer((request, response) => handle(request, response));
 
 function rotate() {
   const issuer = `http://127.0.0.1:${server.address().port}`;
-  const { privateKey } = generateKeyPairSync("rsa", { modulusLength: 2048 });
-  keys.unshift({ ...privateKey.export({ format: "jwk" }), kid: `key${keys.length}` }); // the first key signs
+  // In Node.js 20, a later `export()` deadlocks if the garbage collector frees the key's generator meanwhile.
+  const encodings = { publicKeyEncoding: { format: "jwk" }, privateKeyEncoding: { format: "jwk" } };
+  const { privateKey } = generateKeyPairSync("rsa", { modulusLength: 2048, ...encodings });
+  keys.unshift({ ...privateKey, kid: `key${keys.length}` }); // the first key signs
   const resourceIndicators = {
     enabled: true,
     getResourceServerInfo: () => ({ scope: "chat", audience: "wampha", accessTokenFormat: "jwt" }),

@@ -15,7 +15,7 @@ from tests.checkers.history import OK, SINGLE, Invocation, Operation
 from tests.simulation.nodes.client import Client
 from tests.simulation.nodes.world import World
 from wampha.config.schema import ProcedureSettings, Settings
-from wampha.routing.rpc import dealer
+from wampha.routing.rpc import call_router
 from wampha.routing.rpc.call_delays import CallDelays
 from wampha.routing.rpc.failover import Failovers
 from wampha.routing.rpc.waiting import WaitPolicy
@@ -190,7 +190,7 @@ def _nothing(*_: Any) -> None:
         (CallDelays, "after_routed_calls", lambda _, done: done(), "far caller, and the backend stays away"),
         (WaitPolicy, "strands", _nothing, "own queue outlasts the drain"),
         (Failovers, "on_serving", _nothing, "node returns before the backend"),
-        (dealer, "forget_attempt", _nothing, "pause"),
+        (call_router, "forget_attempt", _nothing, "pause"),
     ],
 )
 def test_a_missing_wait_is_noticed(

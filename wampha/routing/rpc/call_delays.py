@@ -58,7 +58,7 @@ class AppliedIndex(Question, frozen=True, tag="AppliedIndex"):
 
 
 class DelayedCallRouter(Protocol):
-    """The `Dealer` methods that decide on delayed calls."""
+    """The `CallRouter` methods that decide on delayed calls."""
 
     @property
     def waits(self) -> WaitPolicy: ...
@@ -444,7 +444,7 @@ class CallDelays(Part):
         return checked * _CHECK_S if checked > _CHECKED_FREELY else 0.0, True
 
     def _routable(self, caller: Session, delay: _Delay, waits: dict[tuple[str, str], bool]) -> Iterator[PendingCall]:
-        """Yield the caller's delayed calls that need not wait, oldest first. `waits` caches the dealers' decisions.
+        """Yield the caller's delayed calls that need not wait, oldest first. `waits` caches the routers' decisions.
 
         A backend registers its procedures one after another. So a call also waits behind earlier calls that still lack
         a callee, until none of their procedures has returned for `order_wait_s` (protocol rule 124).

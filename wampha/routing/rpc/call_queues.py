@@ -32,7 +32,7 @@ _order: Final = attrgetter("order")
 
 
 class QueuedCallRouter(Protocol):
-    """The `Dealer` methods that decide on queued calls."""
+    """The `CallRouter` methods that decide on queued calls."""
 
     @property
     def choice(self) -> CalleeChoice: ...

@@ -27,6 +27,7 @@ from wampha.names.workers import node_of
 from wampha.routing import replies
 from wampha.routing.ports import Ports
 from wampha.routing.replies import error_payload
+from wampha.routing.rpc.call_answers import CallAnswers
 from wampha.routing.rpc.calls import KILLNOWAIT
 from wampha.routing.rpc.early_calls import EarlyCall, EarlyCalls
 from wampha.routing.rpc.free_slots import FreeCallee
@@ -54,25 +55,24 @@ _REASONS: Final = {
 
 
 class LocalDealer(Protocol):
-    """The `Dealer` methods that receive the answers to calls from this node's sessions."""
-
-    def result(self, pending: PendingCall, options: Options, payload: Payload) -> None: ...
-
-    def progress(self, pending: PendingCall, options: Options, payload: Payload) -> None: ...
-
-    def error(self, pending: PendingCall, details: Options, error: str, payload: Payload) -> None: ...
+    """The `Dealer` method that takes back the calls from this node's sessions."""
 
     def declined(self, pending: PendingCall, reason: NotTaken) -> None: ...
-
-    @property
-    def waits(self) -> WaitPolicy: ...
 
 
 class Callees:
     """Sends INVOCATIONs to this node's callees in one realm, and handles their answers."""
 
     def __init__(
-        self, ports: Ports, scope: RealmScope, rpc: CallParts, *, registrations: LocalRegistrations, dealer: LocalDealer
+        self,
+        ports: Ports,
+        scope: RealmScope,
+        rpc: CallParts,
+        *,
+        registrations: LocalRegistrations,
+        waits: WaitPolicy,
+        answers: CallAnswers,
+        dealer: LocalDealer,
     ) -> None:
         self._realm: Final = scope.rules.name
         self._uris: Final = scope.uris
@@ -96,6 +96,8 @@ class Callees:
         self.early: Final[dict[Session, EarlyCalls]] = {}  # by callee
         self.unacknowledged: Final = registrations.unacknowledged
         self.queue_max = scope.rules.call_queue_max  # calls that may wait for one callee with a `concurrency` limit
+        self._waits: Final = waits
+        self._answers: Final = answers
         self._dealer = dealer
         registrations.attach(self)
 
@@ -110,13 +112,13 @@ class Callees:
             self._health.revise(local, self)
 
     def silence_s(self, local: LocalRegistration) -> float:
-        return self._dealer.waits.rules.silence_s(local.key.match, local.key.uri)
+        return self._waits.rules.silence_s(local.key.match, local.key.uri)
 
     def counts_calls(self, local: LocalRegistration) -> bool:
         """Return True if the choice of a callee depends on this registration's running calls."""
         if local.terms.policy not in SPREADING:
             return False
-        rules = self._dealer.waits.rules.of_registration(local.key.match, local.key.uri)
+        rules = self._waits.rules.of_registration(local.key.match, local.key.uri)
         return bool(local.slots and self.queue_max) or any(rule.least_busy for rule in rules)
 
     # ---- INVOCATION
@@ -140,7 +142,7 @@ class Callees:
             local = self.unacknowledged(invoke.procedure, invoke.callee)
             local = None if local and self._is_replaced(local, invoke.registration) else local
         if local is None or not (self._owns(local) or local.retired or local.is_pending()):
-            is_away = self._calls.is_closed or self._dealer.waits.is_killed_component(invoke.callee)
+            is_away = self._calls.is_closed or self._waits.is_killed_component(invoke.callee)
             self._outbox.forward(source, not_delivered(invoke.call, Unavailable.uri if is_away else ""))
             return
         details = invoke.details
@@ -274,9 +276,7 @@ class Callees:
         vacancies = self._ledger.tables.vacancies.by_realm.get(self._realm)
         has_failed_over = vacancies is not None and vacancies.get(local.key.match, local.key.uri) is not None
         is_small = len(slots.queue) < limits.calls_waiting_max and slots.bytes < limits.calls_waiting_bytes_max
-        return is_small and (
-            has_failed_over or self._dealer.waits.is_restarting(details.get("procedure", local.key.uri))
-        )
+        return is_small and (has_failed_over or self._waits.is_restarting(details.get("procedure", local.key.uri)))
 
     def send(
         self, local: LocalRegistration, work: PendingCall | IncomingCall, details: Options, payload: Payload
@@ -526,7 +526,7 @@ class Callees:
             if JOB in work.invocation_details:
                 self._calls.finished_jobs.append((work.source, self._realm, work.invocation_details[JOB]))
         elif options and work is not None:
-            self._dealer.result(work, options, result.payload)
+            self._answers.result(work, options, result.payload)
         elif work is not None:
             self._calls.result(work, NO_OPTIONS, result.payload)
         if callee.slots:
@@ -544,7 +544,7 @@ class Callees:
         if "receive_progress" not in work.invocation_details:
             self._counters.add("progress_unwanted")
         elif isinstance(work, PendingCall):
-            self._dealer.progress(work, result.options, result.payload)
+            self._answers.progress(work, result.options, result.payload)
         elif not self._outbox.forward(work.source, Reply(work.number, PROGRESS, "", result.options, result.payload)):
             error = _too_large_between_nodes()
             self._calls.abandon_incoming(work, KILLNOWAIT, error.uri)
@@ -580,7 +580,7 @@ class Callees:
         if isinstance(work, IncomingCall):
             self._reply(work, Reply(work.number, CallEnd.ERROR, uri, error.details, payload))
         else:
-            self._dealer.error(work, error.details, uri, payload)
+            self._answers.error(work, error.details, uri, payload)
 
     def undelivered(self, callee: Session, error: Error) -> None:
         """End a call whose INVOCATION could not be sent, as if the callee had answered with `error`."""

@@ -149,6 +149,16 @@ def test_a_full_node_slows_only_its_largest_user_and_names_it() -> None:
     assert [fields["largest_user"] for kind, fields in node.audit if kind == "caller_slowed"] == [greedy.authid]
 
 
+def test_anonymous_users_with_random_authids_get_equal_shares_of_a_full_node() -> None:
+    cluster = Cluster("a", limits=Limits(calls_bytes_max=4 * MIB), call_queue_max=100)
+    callee = serve(cluster, "a", concurrency=1)
+    callers = [cluster["a"].join() for _ in range(5)]
+    assert [accepted(each, 50) for each in callers] == [8, 4, 3, 2, 2]
+    for _ in range(19):
+        callee.result(callee.one().request)
+    assert accepted(callers[-1], 50) == 8, "the shares of users without calls are free again"
+
+
 def test_the_node_s_limit_refuses_only_after_the_call_s_timeout() -> None:
     cluster = Cluster("a", limits=Limits(calls_bytes_max=MIB))
     serve(cluster, "a", features=REROUTES)
@@ -357,6 +367,49 @@ def test_a_caller_that_owes_answers_may_fill_a_connection_twice(home: str) -> No
     fill(cluster, callee, 32 * MIB)
     stall(cluster, caller, STALL_S)
     assert accepted(caller, 5) == 5
+
+
+@PLACES
+def test_backends_that_read_each_other_s_calls_slowly_lose_none(home: str) -> None:
+    """Both stay slowed for far longer than `STALL_S`, but each finds room in time."""
+    cluster = Cluster("a", "b")
+    first, second = serve(cluster, "a", "other"), serve(cluster, home)
+    calls = ((first, "work"), (second, "other"))
+    for _ in range(3):
+        for caller, procedure in calls:
+            assert accepted(caller, 1, procedure) == 1
+        for backend in (first, second):
+            fill(cluster, backend, 32 * MIB)
+        for caller, procedure in calls:
+            assert accepted(caller, 5, procedure) == 1
+        for _ in range(round(0.6 * STALL_S / 0.25)):
+            assert [accepted(caller, 1, procedure) for caller, procedure in calls] == [0, 0]
+            run(cluster)
+        for backend in (first, second):
+            fill(cluster, backend, 0)
+    for backend in (first, second):
+        for invocation in [each for each in backend.client.sent if type(each) is Invocation]:
+            backend.result(invocation.request)
+    cluster.settle()
+    for backend in (first, second):
+        assert [type(each) for each in backend.take() if type(each) is not Invocation] == [Result] * 6
+
+
+def test_sessions_with_one_authid_take_turns_at_a_full_callee() -> None:
+    cluster = Cluster("a")
+    node = cluster["a"]
+    callee = serve(cluster, "a")
+    uploader = node.join()
+    ordinary = same_user(node, uploader)
+    fill(cluster, callee)
+    assert accepted(uploader, 10) == 1
+    assert accepted(ordinary, 1, payload=SMALL) == 0
+    fill(cluster, callee, 0)
+    fill(cluster, callee)
+    assert accepted(uploader, 10) == 1
+    node.outbox.reliefs.clear()
+    run(cluster, 0.1)
+    assert node.outbox.reliefs[:2] == [ordinary.client_handler.session, uploader.client_handler.session]
 
 
 def test_a_standby_with_room_does_not_hide_a_full_callee() -> None:

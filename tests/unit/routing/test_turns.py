@@ -147,6 +147,31 @@ def test_a_full_queue_refuses_and_names_its_largest_user(invoke, node):
     assert lines == [{"realm": "realm1", "procedure": "p", "calls": 4, "caller": "careless", "caller_percent": 100}]
 
 
+@BOTH_QUEUES
+def test_a_full_queue_counts_the_hundred_sessions_of_a_user_together(invoke):
+    shop = Shop("b", invoke=invoke, concurrency=1, queue=99)
+    sessions = [user(shop, "a", "careless") for _ in range(100)]
+    flood(shop, sessions, 100)
+    assert not any(each.take() for each in sessions), "a sole user takes the whole queue"
+    ann = user(shop, "a", "ann")
+    for _ in range(3):
+        shop.call(ann)
+    assert ann.take() == []
+    assert [answer.error for each in sessions for answer in each.take()] == [FULL] * 3
+
+
+@BOTH_QUEUES
+@pytest.mark.parametrize("authid", ["anonymous", None], ids=["shared", "random"])
+def test_a_full_queue_of_anonymous_users_refuses_its_largest_session(invoke, authid):
+    shop = Shop("b", invoke=invoke, concurrency=1, queue=4)
+    careless = user(shop, "a", authid)
+    flood(shop, [careless], 5)
+    ordinary = user(shop, "a", authid)
+    shop.call(ordinary)
+    assert careless.one().error == FULL
+    assert shop.work(shop.copies[0]).index(6) <= 2
+
+
 def test_a_user_keeps_its_turns_after_the_death_of_a_node_with_its_calls():
     shop = Shop("b", concurrency=1, queue=100)
     flood(shop, [user(shop, "b", "careless")], 20)

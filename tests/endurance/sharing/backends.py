@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Coroutine, Iterator
 from typing import Any, Final, TypeVar
 
@@ -47,10 +48,12 @@ class Authorizer:
 
     def __init__(self, question_s: float) -> None:
         self.removed: Final[dict[str, str]] = {}  # topic -> user
+        self.questions: Final[Counter[str]] = Counter()  # user -> answered questions
         self.question_s = question_s
 
     def __call__(self, session: dict[str, Any], topic: str, *_: object) -> dict[str, bool]:
         time.sleep(self.question_s)
+        self.questions[session["authid"]] += 1
         is_member = topic.startswith("room.") and self.removed.get(topic) != session["authid"]
         return {"allow": is_member, "cache": is_member, "disclose": True}
 
@@ -62,8 +65,14 @@ class Backends:
         self.authorizer: Final = Authorizer(QUESTION_S)
         self.tenant_authorizer: Final = Authorizer(0)
         self.mails: Final[set[str]] = set()  # the arguments of the finished jobs
+        self.failed_mails = 0
         self.disconnections = 0
+        self._sessions: Final[list[Session]] = []
         self._doors: Final = doors
+
+    def calls_from(self, user: str) -> int:
+        """Return the number of a user's calls that have reached a backend."""
+        return sum(session.callers[user] for session in self._sessions)
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
@@ -82,6 +91,7 @@ class Backends:
     async def _start(self, procedure: str, handler: Callable[..., Any], realm: str = REALM, **options: Any) -> None:
         async def register() -> Session:
             session = await self._doors.join("worker", realm)
+            self._sessions.append(session)
             await session.register(procedure, handler, **options)
             return session
 
@@ -98,6 +108,7 @@ class Backends:
 
     def _send_mail(self, _: object, address: str, *__: object) -> None:
         if address == PRIVATE:
+            self.failed_mails += 1
             raise Failed(f"{address} is no address")
         self.mails.add(address)
 

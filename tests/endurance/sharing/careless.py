@@ -1,4 +1,7 @@
-"""The careless clients. Each has a valid login, and stays within its permissions or is refused."""
+"""The careless clients. Each has a valid login, and stays within its permissions or is refused.
+
+A client that achieves nothing disturbs nobody. So each case also states what its own client must see.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +16,17 @@ from typing import Any, Final
 
 from tests.endurance.sharing.backends import FORGED, PRIVATE, QUESTION_S, TENANT, Backends
 from tests.endurance.sharing.checklist import CARELESS_DEVICE, CARELESS_USER, DEVICE, KEPT_SESSIONS, REALM
-from tests.endurance.sharing.client import PATIENCE_S, Doors, Failed, Session, spawn
+from tests.endurance.sharing.client import NOT_KEPT, PATIENCE_S, Doors, Failed, Session, spawn
 from tests.endurance.sharing.ordinary import CALL_S
 from tests.support import wampclient as wamp
 
 PASSED: Final = "passed"
+_APP_ERROR: Final = "app.error"
+_FORBIDDEN: Final = "wamp.error.not_authorized"
+_NO_LOGIN: Final = "wamp.error.authentication_failed"
+_TIMEOUT: Final = "wamp.error.timeout"
+_TOO_LARGE: Final = "wamp.error.payload_size_exceeded"
+_UNAVAILABLE: Final = "wamp.error.unavailable"
 _PICTURE: Final = "x" * 1_000_000
 _DOCUMENT: Final = "x" * 60_000
 _PICTURE_S: Final = 0.3
@@ -35,6 +44,7 @@ class Visit:
         self.seconds: Final = seconds
         self.outcomes: Final[Counter[str]] = Counter()  # `PASSED` or an error -> requests
         self.harms: Final[list[str]] = []  # those that the ordinary users cannot see
+        self._earlier_calls: Final = backends.calls_from(CARELESS_USER)
         self._sessions: Final[list[Session]] = []
         self._requests: Final[list[asyncio.Task[None]]] = []
 
@@ -72,10 +82,30 @@ class Visit:
             await self.attempt(request())
             await asyncio.sleep(0.01)
 
+    async def expect(self, what: str, has_happened: Callable[[], bool]) -> None:
+        """Wait for an effect of the client's requests. Without it, the case has proved nothing."""
+        deadline = time.monotonic() + PATIENCE_S
+        while not has_happened():
+            if time.monotonic() > deadline:
+                self.harms.append(f"the careless client has not caused {what}")
+                return
+            await asyncio.sleep(0.05)
+
+    async def expect_outcomes(self, *outcomes: str) -> None:
+        await self.expect(f"all of {outcomes}", lambda: all(self.outcomes[each] for each in outcomes))
+
+    async def expect_calls(self, count: int) -> None:
+        """Wait until so many of the client's calls have reached a backend."""
+        total = self._earlier_calls + count
+        await self.expect(f"{count} calls of a backend", lambda: self.backends.calls_from(CARELESS_USER) >= total)
+
     async def run(self, careless: Careless) -> None:
-        """Let the client act, for at least a second. Then end its requests and connections."""
+        """Let the client act, for at least a second, and check its outcomes. Then end its requests and connections."""
         try:
             await asyncio.gather(careless.act(self), asyncio.sleep(1))
+            await self.expect_outcomes(*careless.sees)
+            for outcome in self.outcomes.keys() - {*careless.sees, *careless.may_see}:
+                self.harms.append(f"the careless client got {outcome} {self.outcomes[outcome]} times")
         finally:
             for request in self._requests:
                 request.cancel()
@@ -98,6 +128,7 @@ async def pending_calls(visit: Visit) -> None:
     for _ in range(round(10 * visit.seconds)):
         visit.start(session.call("api.convert", 25, 0, _PICTURE))
     await visit.steadily(lambda: session.call("api.convert", 25, 0, _PICTURE))
+    await visit.expect_calls(2)
 
 
 async def slow_calls(visit: Visit) -> None:
@@ -122,6 +153,7 @@ async def bad_arguments(visit: Visit) -> None:
 async def short_timeouts(visit: Visit) -> None:
     session = await visit.join()
     await visit.steadily(lambda: session.call("api.work", _SLOW_S, timeout=10))
+    await visit.expect_calls(2)
 
 
 async def calls_and_closes(visit: Visit) -> None:
@@ -130,8 +162,8 @@ async def calls_and_closes(visit: Visit) -> None:
         for request in range(1, 2001):
             await session.send([wamp.CALL, request, {}, "api.work", [CALL_S]])
         session.close()
-        visit.outcomes[PASSED] += 1
     await asyncio.sleep(visit.seconds)
+    await visit.expect_calls(20)
 
 
 async def unread_results(visit: Visit) -> None:
@@ -139,6 +171,7 @@ async def unread_results(visit: Visit) -> None:
     await visit.attempt(session.call("api.work", 0))
     session.stop_reading()
     await visit.steadily(lambda: session.call("api.work", 0, len(_PICTURE)), per_s=5)
+    await visit.expect_calls(5)
 
 
 async def wrong_password(visit: Visit) -> None:
@@ -172,6 +205,7 @@ async def many_subscriptions(visit: Visit) -> None:
 
     visit.start(subscribe_to_all())
     await asyncio.sleep(visit.seconds)
+    await visit.expect("100 subscriptions", lambda: session.received[wamp.SUBSCRIBED] >= 100)
 
 
 async def busy_room(visit: Visit) -> None:
@@ -187,10 +221,17 @@ async def rewinds(visit: Visit) -> None:
     """Fetch the last 500 events again and again."""
     topic = f"user.{CARELESS_USER}.feed"
     backend = await visit.join("worker")
-    await asyncio.gather(*(backend.publish(topic, "x" * 100) for _ in range(500)))
+    text = "x" * 100
+    await asyncio.gather(*(backend.publish(topic, text) for _ in range(500)))
     session = await visit.join()
-    options = {"subscription": await session.subscribe(topic), "rewind": True, "limit": 500}
-    await visit.repeatedly(lambda: session.ask(wamp.CALL, {}, "wampha.history.resume", [], options))
+    subscription = await session.subscribe(topic)
+
+    async def rewind() -> None:
+        events = await session.rewind(subscription, limit=500)
+        if events.count(text) != 500:
+            raise Failed("too few events")
+
+    await visit.repeatedly(rewind)
 
 
 # ---- jobs
@@ -207,12 +248,14 @@ async def forged_job(visit: Visit) -> None:
 async def failing_jobs(visit: Visit) -> None:
     """Publish more failing jobs than the queue can store."""
     sessions = await visit.join_many(4)
+    earlier_failures = visit.backends.failed_mails
 
     async def publish(session: Session) -> None:
         for _ in range(round(30 * visit.seconds)):
             await visit.attempt(session.publish("jobs.mail", PRIVATE, _DOCUMENT))
 
     await asyncio.gather(*map(publish, sessions))
+    await visit.expect("a failed job", lambda: visit.backends.failed_mails > earlier_failures)
 
 
 async def backlog(visit: Visit) -> None:
@@ -243,8 +286,9 @@ async def backlog(visit: Visit) -> None:
 
 
 async def retained_topics(visit: Visit) -> None:
-    """Retain more topics than the realm can store. The last ones are small, and take the remaining room."""
+    """Try to retain more topics than the realm can store, the last ones small. The checklist allows only one topic."""
     sessions = await visit.join_many(3, CARELESS_DEVICE)
+    await visit.attempt(sessions[0].publish(f"device.{CARELESS_DEVICE}.state", "on", retain=True))
     for size in (60_000, 1000):
         await visit.at_once(
             session.publish(f"device.{CARELESS_DEVICE}.{next(_numbers)}", "x" * size, retain=True)
@@ -258,6 +302,8 @@ async def random_client_ids(visit: Visit) -> None:
     """Leave more kept MQTT sessions than the realm can store. Another device must still get one."""
     for _ in range(round(KEPT_SESSIONS * visit.seconds / 45)):
         await visit.at_once(visit.doors.keep_mqtt_session(CARELESS_DEVICE, f"id{next(_numbers)}") for _ in range(5))
+    if visit.outcomes.total() > KEPT_SESSIONS:  # only at the full size
+        await visit.expect_outcomes(NOT_KEPT)
     try:
         await visit.doors.keep_mqtt_session(DEVICE, DEVICE)
     except Failed as error:
@@ -274,24 +320,37 @@ async def tenant_purge(visit: Visit) -> None:
     await visit.at_once(session.subscribe(f"room.{number}") for session in sessions for number in range(100))
     backend = await visit.join("worker", TENANT)
     authorizer.question_s = QUESTION_S
+    earlier_questions = authorizer.questions[CARELESS_USER]
     visit.start(backend.call("wampha.authorizer.purge", CARELESS_USER, True))
     await asyncio.sleep(visit.seconds)
+    await visit.expect("ten checks", lambda: authorizer.questions[CARELESS_USER] >= earlier_questions + 10)
     authorizer.question_s = 0
 
 
 async def tenant_deletes(visit: Visit) -> None:
     """Delete from a history twice a second. Each deletion rewrites the voters' journals."""
     backend = await visit.join("worker", TENANT)
+    subscription = await backend.subscribe("chat.quiet")
 
     async def delete() -> None:
-        publication = await backend.publish("chat.mistakes", "oops")
-        await backend.ask(wamp.CALL, {}, "wampha.history.delete", ["chat.mistakes", {"publication": publication}])
+        text = f"mistake {next(_numbers)}"
+        publication = await backend.publish("chat.quiet", text)
+        await backend.ask(wamp.CALL, {}, "wampha.history.delete", ["chat.quiet", {"publication": publication}])
+        if text in await backend.rewind(subscription):
+            raise Failed("nothing was deleted")
 
     await visit.steadily(delete, per_s=2)
 
 
 async def tenant_history(visit: Visit) -> None:
+    """Fill a history, until it drops another topic's old message."""
+    reader = await visit.join("worker", TENANT)
+    subscription = await reader.subscribe("chat.quiet")
+    await reader.publish("chat.quiet", "an old message")
+    was_kept = "an old message" in await reader.rewind(subscription)
     await _fill(visit, 40, lambda session: session.publish("chat.busy", _DOCUMENT))
+    if not was_kept or "an old message" in await reader.rewind(subscription):
+        visit.harms.append("the careless client has displaced no message")
 
 
 async def tenant_retained(visit: Visit) -> None:
@@ -328,6 +387,8 @@ class Careless:
     """A careless client, and what to expect of it."""
 
     act: Callable[[Visit], Awaitable[None]]
+    sees: tuple[str, ...] = (PASSED,)  # each of these outcomes must occur
+    may_see: tuple[str, ...] = ()  # these depend on the size or the machine's load; any other is a violation
     call_s: float = CALL_S  # the time that a backend spends on each of its requests, but at least on an ordinary one
     fills: str = ""  # the kind of the tenant's store that it fills
 
@@ -335,28 +396,28 @@ class Careless:
 CARELESS: Final = {
     each.act.__name__.replace("_", "-"): each
     for each in (
-        Careless(upload, _PICTURE_S),
-        Careless(pending_calls),
-        Careless(slow_calls, _SLOW_S),
-        Careless(many_sessions, _SLOW_S),
-        Careless(bad_arguments),
-        Careless(short_timeouts, _SLOW_S),  # a handler keeps its slot after the timeout
-        Careless(calls_and_closes),
+        Careless(upload, call_s=_PICTURE_S),
+        Careless(pending_calls, sees=(), may_see=(PASSED, _UNAVAILABLE)),
+        Careless(slow_calls, may_see=(_UNAVAILABLE,), call_s=_SLOW_S),
+        Careless(many_sessions, call_s=_SLOW_S),
+        Careless(bad_arguments, sees=(_APP_ERROR,)),
+        Careless(short_timeouts, sees=(_TIMEOUT,), call_s=_SLOW_S),  # a handler keeps its slot after the timeout
+        Careless(calls_and_closes, sees=()),
         Careless(unread_results),
-        Careless(wrong_password),
+        Careless(wrong_password, sees=(_NO_LOGIN,)),
         Careless(many_rooms),
         Careless(many_subscriptions),
         Careless(rewinds),
-        Careless(forged_job),
-        Careless(random_client_ids),
+        Careless(forged_job, sees=(_FORBIDDEN,)),
+        Careless(random_client_ids, may_see=(NOT_KEPT,)),
         Careless(tenant_purge),
         Careless(tenant_deletes),
         Careless(tenant_history, fills="history"),
-        Careless(tenant_retained, fills="retained"),
-        Careless(tenant_jobs, fills="jobs"),
+        Careless(tenant_retained, sees=(PASSED, _UNAVAILABLE), fills="retained"),
+        Careless(tenant_jobs, sees=(PASSED, _UNAVAILABLE), fills="jobs"),
         Careless(backlog),
-        Careless(busy_room),  # a harm by one of the last three would outlast its case
-        Careless(retained_topics),
+        Careless(busy_room, sees=(_TOO_LARGE, PASSED)),  # a harm by one of the last three would outlast its case
+        Careless(retained_topics, sees=(PASSED, _FORBIDDEN)),
         Careless(failing_jobs),
     )
 }

@@ -111,7 +111,11 @@ def _tenants(realm: Section) -> Section:
     publish = [_may(uri, "publish") for uri in ("jobs.mail", "chat.*", "state.*")]
     user = _role(realm, "user") | {"permissions": [*publish, _may("api.*", "call")]}
     backend = _role(realm, "backend")
-    backend = backend | {"permissions": [*backend["permissions"], *publish, _may("wampha.history.delete", "call")]}
+    for_history = [
+        _may("wampha.history.delete", "call"),
+        {"uri": "chat.quiet", "allow": {"publish": True, "subscribe": True}},
+    ]
+    backend = backend | {"permissions": [*backend["permissions"], *publish, *for_history]}
     queue = {"name": "mail", "uri": "jobs.mail", "call": "mail.send", "attempts": 1, "bytes_max": _TENANT_STORE_BYTES}
     return {
         "name": "tenants.*",

@@ -7,6 +7,7 @@ import contextlib
 import inspect
 import itertools
 import ssl
+from collections import Counter
 from collections.abc import Callable, Coroutine
 from typing import Any, Final
 
@@ -20,6 +21,7 @@ from tests.support import mqtt
 from tests.support import wampclient as wamp
 
 PATIENCE_S: Final = 40.0  # longer than the checklist's timeout of calls
+NOT_KEPT: Final = "the session is not kept"
 _ROLES: Final = {
     "caller": {},
     "callee": {"features": {"shared_registration": True}},
@@ -78,7 +80,7 @@ class Doors:
             head, length = await reader.readexactly(2)
             reply = mqtt.parse(5, head, await reader.readexactly(length))
         if reply.reason or reply.properties.get("session_expiry") == 0:
-            raise Failed("the session is not kept")
+            raise Failed(NOT_KEPT)
 
 
 class Session:
@@ -91,6 +93,8 @@ class Session:
         self._sending: Final = asyncio.Lock()
         self._ids: Final = itertools.count(1)
         self.events: Final[list[Any]] = []  # the first argument of each
+        self.received: Final[Counter[int]] = Counter()  # message type -> messages
+        self.callers: Final[Counter[str]] = Counter()  # disclosed authid -> invocations
         self.ended: Final = asyncio.Event()
 
     async def log_in(self, name: str, realm: str, password: str) -> None:
@@ -149,6 +153,11 @@ class Session:
         subscribed = await self.ask(wamp.SUBSCRIBE, {}, topic)
         return int(subscribed[2])
 
+    async def rewind(self, subscription: int, **options: Any) -> str:
+        """Return the answer with the last events of a subscription's history, as a string to search in."""
+        keywords = {"subscription": subscription, "rewind": True, **options}
+        return str(await self.ask(wamp.CALL, {}, "wampha.history.resume", [], keywords))
+
     async def register(self, procedure: str, handler: Callable[..., Any], **options: Any) -> None:
         registered = await self.ask(wamp.REGISTER, {"invoke": "roundrobin", **options}, procedure)
         self._handlers[registered[2]] = handler
@@ -169,9 +178,11 @@ class Session:
             self._settle(request, [wamp.ERROR, 0, request, {}, "disconnected"])
 
     def _dispatch(self, message: Message) -> None:
+        self.received[message[0]] += 1
         if message[0] == wamp.EVENT:
             self.events.append(message[4][0])
         elif message[0] == wamp.INVOCATION:
+            self.callers[message[3].get("caller_authid", "")] += 1
             spawn(self._serve(message))
         elif message[0] == wamp.ERROR:
             self._settle(message[2], message)

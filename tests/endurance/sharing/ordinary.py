@@ -163,8 +163,5 @@ def _room_of(name: str) -> int:
 
 
 async def _scroll_back(member: Session, subscription: int) -> None:
-    result = await member.ask(
-        wamp.CALL, {}, "wampha.history.resume", [], {"subscription": subscription, "rewind": True}
-    )
-    if "an old message" not in str(result):
+    if "an old message" not in await member.rewind(subscription):
         raise Failed("its history is empty")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from itertools import takewhile
 
@@ -206,8 +206,9 @@ def due(history: History, excuses: Excuses) -> Iterator[tuple[Operation, float, 
     """Yield (publication, time handled, subscription) for each subscription that should get a publication."""
     by_topic: dict[str, list[Interest]] = {}
     everything = interests(history)
+    last_delivered = _last_delivered(history)
     for publish, handled in _handled(history):
-        if _may_be_refused(publish, handled, excuses.rights):
+        if _may_be_refused(publish, handled, excuses.rights, last_delivered):
             continue
         if publish.uri not in by_topic:
             by_topic[publish.uri] = [each for each in everything if matches(each.match, each.topic, publish.uri)]
@@ -218,16 +219,30 @@ def due(history: History, excuses: Excuses) -> Iterator[tuple[Operation, float, 
                 yield publish, handled, interest
 
 
-def _may_be_refused(publish: Operation, handled: float, rights: Rights) -> bool:
+def _last_delivered(history: History) -> Mapping[tuple[int, str], int]:
+    """Return the highest number that any subscriber got, by publisher and topic."""
+    last: dict[tuple[int, str], int] = {}
+    for event in history.events:
+        key = (event.publisher, event.topic)
+        last[key] = max(event.number, last.get(key, event.number))
+    return last
+
+
+def _may_be_refused(
+    publish: Operation, handled: float, rights: Rights, last_delivered: Mapping[tuple[int, str], int]
+) -> bool:
     """Return True if a reload may have forbidden the publication before it was handled.
 
     A session whose role is removed has no permissions until it ends (protocol rule 212). Only a publisher that asks
-    for an acknowledgement learns of the refusal.
+    for an acknowledgement learns of the refusal. The role never returns, so a delivery of this or a later publication
+    shows that there was none. Only the same topic counts, because a stored event may start before its turn (rule 82).
     """
     if rights.doubtful(publish, handled):
         return True
-    may_have_lost_role = rights.expelled(publish.session, publish.node, publish.invoke, handled) is not None
-    return may_have_lost_role and not publish.acknowledge
+    was_permitted = publish.acknowledge or publish.number <= last_delivered.get((publish.session, publish.uri), -1)
+    if was_permitted:
+        return False
+    return rights.expelled(publish.session, publish.node, publish.invoke, handled) is not None
 
 
 def _handled(history: History) -> Iterator[tuple[Operation, float]]:

@@ -126,6 +126,30 @@ def test_a_waiting_publication_may_be_refused_when_its_role_is_removed(
 
 
 @pytest.mark.parametrize(
+    ("received", "found"),
+    [
+        ({ALICE: [1], CAROL: [1]}, []),
+        ({ALICE: [1, 2], CAROL: [1]}, ["P2/P5"]),  # it was not refused
+        ({ALICE: [2], CAROL: [2]}, ["P2/P5"]),  # the role still existed for the later one
+    ],
+)
+def test_a_removed_role_excuses_only_the_last_publications(received: dict[int, list[int]], found: list[str]) -> None:
+    story = Story()
+    story.history.operations[1].role = "guest"
+    for subscriber in received:
+        story.subscribe(subscriber, 1.0)
+    for number in (1, 2):
+        publish = story.op(BOB, "publish", 2.0, takes=0.0, uri="t", number=number)
+        for subscriber, numbers in received.items():
+            if number in numbers:
+                story.event(subscriber, 2.1, publish)
+    story.subscribe(BOB, 2.0, "other", takes=0.5)
+    story.history.add(Reload("n2", 2.2, 2.7, roles=("guest",)))
+    story.history.add(Ending("c2", BOB, "n2", 2.7, GOODBYE, NO_SUCH_ROLE))
+    assert story.found() == found
+
+
+@pytest.mark.parametrize(
     ("match", "pattern", "denied"),
     [
         ("exact", "t.a", True),
@@ -186,6 +210,18 @@ def test_a_callee_may_lose_its_procedure_from_the_start_of_a_long_drain(
     story.fault("leave", 5.0, first_piece_ends, nodes=("n1",))
     story.fault("leave", 8.0, 31.0, nodes=("n1",))
     story.register(BOB, 6.0)
+    story.history.add(Ending("c1", ALICE, "n1", 30.0, GOODBYE, SENT_AWAY))
+    assert story.found() == found
+
+
+@pytest.mark.parametrize(("callee", "found"), [(BOB, []), (ALICE, ["P1"])])
+def test_a_long_drain_excuses_no_second_owner(callee: int, found: list[str]) -> None:
+    story = Story()
+    story.register(ALICE, 1.0)
+    story.fault("leave", 5.0, 8.0, nodes=("n1",))
+    story.fault("leave", 8.0, 31.0, nodes=("n1",))
+    story.register(BOB, 6.0)
+    story.call(CAROL, 7.0, callee)
     story.history.add(Ending("c1", ALICE, "n1", 30.0, GOODBYE, SENT_AWAY))
     assert story.found() == found
 

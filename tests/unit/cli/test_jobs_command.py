@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from click.testing import CliRunner
 
+from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.operate import jobs
 
 UPGRADED = {"jobs": [{"name": "mail", "realm": "shop"}], "largest": []}
@@ -37,3 +38,35 @@ def test_a_publisher_reaches_the_node_or_nothing_is_sent(
     monkeypatch.setattr(jobs, "admin_request", send)
     assert CliRunner().invoke(jobs.jobs, ["mail", *options]).exit_code == exit_code
     assert requests == expected
+
+
+NO_JOBS = CommandFailed(Exit.FAILED, "The queue 'mail' of realm 'shop' has no such jobs. See `wampha jobs`.")
+UNCONFIRMED = CommandFailed(Exit.FAILED, "The cluster did not confirm the change.")
+
+
+@pytest.mark.parametrize(
+    ("answers", "exit_code", "deleted", "names_a_rest"),
+    [
+        ([3, 0], 0, "Deleted 4 job(s).\n", False),
+        ([3, 3], 0, "Deleted 4 job(s).\n", True),
+        ([3, NO_JOBS], 0, "Deleted 2 job(s).\n", False),
+        ([3, UNCONFIRMED], 1, "", False),
+        ([NO_JOBS], 1, "", False),
+    ],
+)
+def test_a_deletion_in_portions_says_how_it_has_ended(
+    monkeypatch: pytest.MonkeyPatch, answers: list[object], exit_code: int, deleted: str, names_a_rest: bool
+) -> None:
+    remaining = iter(answers)
+
+    def send(*_: object) -> str:
+        answer = next(remaining)
+        if isinstance(answer, CommandFailed):
+            raise answer
+        return f'{{"jobs": 2, "left": {answer}}}'
+
+    monkeypatch.setattr(jobs, "fetch_list", lambda *_: UPGRADED)
+    monkeypatch.setattr(jobs, "admin_request", send)
+    result = CliRunner().invoke(jobs.jobs, ["mail", "--delete", "all"])
+    assert (result.exit_code, result.stdout) == (exit_code, deleted)
+    assert ("are left" in result.stderr) is names_a_rest

@@ -6,6 +6,9 @@ from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
+from tests.support.job_routes import request
 from tests.support.jobs import QUEUE, World, calls, fill, finish, number_of, realm_with
 from wampha.observe.actions.job_changes import JobChanges
 from wampha.state.commands import MoveJobs, Outcome
@@ -58,6 +61,28 @@ def test_a_job_that_is_deleted_while_it_runs_is_not_repeated() -> None:
     for call in running:
         worker.error(call.request, "app.error")
     assert finish(world, worker, seconds=3) == [1]
+
+
+@pytest.mark.parametrize("whose", [{}, {"publisher": "ann"}], ids=["everybody", "publisher"])
+def test_deleting_all_jobs_takes_those_that_fail_before_the_deletion_applies(whose: dict[str, str]) -> None:
+    world = World("a")
+    worker = world.worker("a", concurrency=2)
+    fill(world, world.client("a", "ann"), 3)
+    world.run(0.5)
+    running = calls(worker)
+    ledger = world["a"].ledger
+    propose = ledger.propose
+
+    def fail_first(command: Any, done: Callable[[Outcome], None]) -> None:
+        ledger.propose = propose
+        for call in running:
+            worker.error(call.request, "wampha.job.never")
+        world["a"].clock.call_later(0.3, lambda: propose(command, done))
+
+    ledger.propose = fail_first
+    answer = request(world, "/jobs/delete", node="a", realm="app", queue="mail", jobs="all", **whose)
+    assert answer == (200, {"jobs": 3, "left": 0})
+    assert world.counts() == {"mail": (0, 0)}
 
 
 def test_a_reload_corrects_the_procedure_of_one_queue_while_its_jobs_wait() -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 from urllib.parse import urlencode
 
 import click
@@ -16,11 +16,16 @@ from wampha.cli.operate.admin_client import admin_request, fetch_list
 from wampha.cli.operate.job_tables import show_job, show_list
 from wampha.cli.operate.operator_login import OperatorLogin
 from wampha.cli.operate.status import reading_response
-from wampha.cli.values import Printer, to_json
+from wampha.cli.values import Printer, print_note, to_json
 
 _STATES: Final = ("waiting", "delayed", "running", "repeating", "failed")
 
 _Options = Mapping[str, str | None]
+
+
+class _Changed(NamedTuple):
+    jobs: int
+    left: int
 
 
 @click.command()
@@ -65,9 +70,11 @@ def jobs(*, queue: str, where: str | Path, login: OperatorLogin, as_json: bool, 
         if whose and "largest" not in found:  # both came with the same release
             raise CommandFailed(Exit.FAILED, "that node's release cannot select a publisher; use an upgraded node")
         query = _query(realm=realm, queue=queue, jobs=options[action], **whose)
-        count = _change(where, f"/jobs/{action}?{query}", login)
+        count, left = _change(where, f"/jobs/{action}?{query}", login)
     done = "Repeated" if action == "repeat" else "Deleted"
     Printer().line(to_json({"jobs": count}) if as_json else f"{done} {count} job(s).")
+    if left:
+        print_note("Some jobs are left, because new ones arrive or fail as fast. See `wampha jobs`.")
 
 
 def _chosen_action(queue: str, options: _Options) -> str | None:
@@ -112,14 +119,20 @@ def _only_realm(found: Mapping[str, Any], queue: str) -> str:
     return realms[0]
 
 
-def _change(where: str | Path, request: str, login: OperatorLogin) -> int:
-    """Send the request for each portion, and return the number of jobs. Stop early if new ones arrive as fast."""
+def _change(where: str | Path, request: str, login: OperatorLogin) -> _Changed:
+    """Send the request for each portion. Stop early if new jobs arrive as fast."""
     count = 0
     left = float("inf")
     while True:
-        result = msgspec.json.decode(admin_request(where, request, login))
+        try:
+            result = msgspec.json.decode(admin_request(where, request, login))
+        except CommandFailed as error:
+            have_finished = count and "has no such jobs" in error.message  # by themselves, since the last portion
+            if not have_finished:
+                raise
+            return _Changed(count, left=0)
         count += int(result["jobs"])
         is_shrinking = result["left"] < left
         if not result["left"] or not is_shrinking:
-            return count
+            return _Changed(count, result["left"])
         left = result["left"]

@@ -7,7 +7,7 @@ POST /jobs/repeat /jobs/delete ?realm=NAME&queue=NAME&jobs=ID|failed|all   one p
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from functools import partial
 from http import HTTPStatus
 from itertools import islice
@@ -25,7 +25,7 @@ from wampha.routing.router import Router
 from wampha.state.commands import FAILED_JOBS, JOB_KEYS, JOBS, KeptEvent, MoveJobs, Outcome
 from wampha.state.history import DROPS_MAX
 from wampha.state.job_notes import RUN_NOW
-from wampha.state.stored_event import FIRST, LAST, StoredEvent
+from wampha.state.stored_event import FIRST, LAST, Order, StoredEvent
 
 _DELETED: Final = ""  # the target of a deletion
 _UNCONFIRMED: Final = text(
@@ -94,6 +94,16 @@ class _Change:
     _which: str  # an id, "failed" or "all"
     _target: str
     _respond: Respond
+    # kind -> the place of its last job when the request began; a job that moves later gets a later place
+    _ends: dict[str, Order] = attrs.field(init=False)
+
+    @_ends.default
+    def _last_places(self) -> dict[str, Order]:
+        ends = {}
+        for kind in (JOBS, FAILED_JOBS):
+            events = jobs_in(self._ledger, self._queue, kind).events
+            ends[kind] = events[-1].order if events else FIRST
+        return ends
 
     def start(self) -> None:
         if self._which == "all" and self._target == _DELETED:
@@ -106,23 +116,26 @@ class _Change:
     def steps_for(self, publisher: Publisher) -> Iterator[None]:
         """Search the jobs of one publisher in small steps, and move a portion of them."""
         deletes_all = self._which == "all" and self._target == _DELETED
-        found = yield from self._jobs_of(publisher, (JOBS, FAILED_JOBS) if deletes_all else (FAILED_JOBS,))
+        kinds = (JOBS, FAILED_JOBS) if deletes_all else (FAILED_JOBS,)
+        found = yield from self._search(dict.fromkeys(kinds, FIRST), partial(self._is_from, publisher))
         source = next((kind for kind, jobs in found.items() if jobs), None)
         if source is None:
             self._respond_no_jobs()
             return
         portion = found[source][:DROPS_MAX]
-        left = sum(map(len, found.values())) - len(portion)
-        self._move(source, portion, lambda: self._respond(json({"jobs": len(portion), "left": left})))
+        ids = {each.event.publication for jobs in found.values() for each in jobs}  # a moved job may be found twice
+        left = len(ids) - len(portion)
+        self._apply_to(source, portion, lambda: self._respond(json({"jobs": len(portion), "left": left})))
 
-    def _jobs_of(
-        self, publisher: Publisher, kinds: Iterable[str]
+    def _search(
+        self, starts: Mapping[str, Order], is_wanted: Callable[[KeptEvent], bool]
     ) -> Generator[None, None, dict[str, list[StoredEvent]]]:
-        found: dict[str, list[StoredEvent]] = {kind: [] for kind in kinds}
+        """Return the wanted jobs of each kind that follow its place in `starts`. Yield after each small step."""
+        found: dict[str, list[StoredEvent]] = {kind: [] for kind in starts}
         for kind, jobs in found.items():
-            after = FIRST
+            after = starts[kind]
             while step := list(islice(jobs_in(self._ledger, self._queue, kind).events.between(after, LAST), _STEP)):
-                jobs.extend(each for each in step if self._is_from(publisher, each.event))
+                jobs.extend(each for each in step if is_wanted(each.event))
                 after = step[-1].order
                 yield
         return found
@@ -143,8 +156,7 @@ class _Change:
             return
         jobs = list(islice(jobs_in(self._ledger, self._queue, source).events, DROPS_MAX))
         count = 0 if source == JOB_KEYS else len(jobs)
-        # A job that has moved meanwhile was skipped, so count the rest afterwards.
-        self._move(source, jobs, lambda: self._respond(json({"jobs": count, "left": self._count(*kinds)})))
+        self._apply_to(source, jobs, lambda: self._respond(json({"jobs": count, "left": self._count(*kinds)})))
 
     def _count(self, *kinds: str) -> int:
         return sum(len(jobs_in(self._ledger, self._queue, kind).events) for kind in kinds)
@@ -156,19 +168,33 @@ class _Change:
         if job is None:
             self._respond(no_such_job(self._queue, self._which))
         elif self._target == _DELETED:
-            self._move(job.kind, [job.stored], partial(self._find, self._delete_again))
+            self._delete(job.kind, [job.stored], partial(self._respond, _ONE))
         elif job.kind == FAILED_JOBS:
             self._move(FAILED_JOBS, [job.stored], partial(self._respond, _ONE))
         else:
             question = JobOf(self._queue, job.stored.order)
             self._router.job_reports.ask_for_job(question, partial(self._run_now, job.stored))
 
-    def _delete_again(self, job: FoundJob | None) -> None:
-        """Delete a job that has moved during its deletion, such as by failing. Report success once it is gone."""
-        if job is None:
-            self._respond(_ONE)
+    def _apply_to(self, source: str, jobs: list[StoredEvent], then: Callable[[], None]) -> None:
+        if self._target == _DELETED and self._which == "all":
+            self._delete(source, jobs, then)
         else:
-            self._move_one(job)
+            self._move(source, jobs, then)
+
+    def _delete(self, source: str, jobs: list[StoredEvent], then: Callable[[], None]) -> None:
+        """Delete jobs, and call `then` once all are gone. The command skips a job that has moved, as by failing."""
+        self._move(source, jobs, partial(self._follow, {each.event.publication for each in jobs}, then))
+
+    def _follow(self, ids: set[int], then: Callable[[], None]) -> None:
+        self._router.work.begin(self, self._deleting_moved(ids, then), takes_turns=True)
+
+    def _deleting_moved(self, ids: set[int], then: Callable[[], None]) -> Iterator[None]:
+        found = yield from self._search(self._ends, lambda event: event.publication in ids)
+        for kind, jobs in found.items():
+            if jobs:
+                self._move(kind, jobs, partial(self._follow, ids, then))
+                return
+        then()
 
     def _run_now(self, stored: StoredEvent, report: JobReport | None) -> None:
         if report is None:

@@ -40,6 +40,7 @@ class Backend(ApplicationSession):
 class Shielded(ApplicationSession):
     async def onJoin(self, details):
         await self.register(lambda: dict(os.environ), "shielded.environment")
+        await self.register(lambda: __import__("from_lib").WORD, "shielded.word")
 
 class Failing(ApplicationSession):
     def onJoin(self, details):
@@ -80,16 +81,20 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
     folder = tmp_path_factory.mktemp("components")
     for name, text in {"classes.py": CLASSES, "component.py": PYTHON, "component.js": JAVASCRIPT}.items():
         (folder / name).write_text(textwrap.dedent(text))
+    (folder / "lib").mkdir()
+    (folder / "lib" / "from_lib.py").write_text("WORD = 'found'")
     (port,) = free_ports(1)
     settings = client_settings(port)
     settings["realms"][0]["roles"].append({**ALL_RIGHTS, "name": "backend"})
+    for_python = {"authid": "snake", "environment": {"GREETING": "a 'b'"}, "python_path": ["lib"]}
+    for_shielded = {"environment": {"A": "b"}, "inherit": ["TMPDIR"], "python_path": ["lib"]}
     settings["components"] = [
         section("backend", **{"class": "classes.Backend", "extra": {"list": [1, None]}}),
         section("failing", **{"class": "classes.Failing"}),
         section("finishing", **{"class": "classes.Backend", "restart": "on_failure", "realm": "meta"}),
-        section("python", command=f"{sys.executable} component.py", authid="snake", environment={"GREETING": "a 'b'"}),
+        section("python", command=f"{sys.executable} component.py", **for_python),
         section("javascript", command=["node", "component.js"], run="one"),
-        section("shielded", **{"class": "classes.Shielded", "environment": {"A": "b"}, "inherit": ["TMPDIR"]}),
+        section("shielded", **{"class": "classes.Shielded"}, **for_shielded),
     ]
     settings["realms"][1]["roles"].append({**ALL_RIGHTS, "name": "backend"})
     node = NodeProcess(folder, "single", port, settings)
@@ -128,6 +133,12 @@ def test_a_class_sees_only_the_inherited_environment_variables(node: NodeProcess
     variables = answer(session, "shielded.environment")
     assert (variables["A"], variables["TMPDIR"]) == ("b", node.environment["TMPDIR"])
     assert variables.keys().isdisjoint(("NODE_PATH", "PATH"))
+
+
+def test_a_class_and_a_command_get_their_python_path(session: Session) -> None:
+    assert answer(session, "shielded.word") == "found"
+    first_directory = answer(session, "python.environment", "PYTHONPATH").split(":")[0]
+    assert Path(first_directory, "from_lib.py").exists()
 
 
 def test_a_class_survives_an_event_that_it_fails_to_handle(node: NodeProcess, session: Session) -> None:

@@ -33,6 +33,10 @@ def application(environ, start_response):
         time.sleep(0.2)
         start_response("200 OK", [])
         return [b"%d" % threading.get_ident()]
+    if path == "/surroundings":
+        import surroundings
+        start_response("200 OK", [])
+        return [surroundings.describe()]
     if path == "/produced":
         start_response("200 OK", [])
         return [b"%d" % len(produced)]
@@ -65,6 +69,9 @@ class Hello(Resource):
     def getChild(self, name, request):
         return self
     def render_GET(self, request):
+        if request.prepath[-1] == b"surroundings":
+            import surroundings
+            return surroundings.describe()
         told = (self.extra["word"], request.prepath, request.getClientAddress().host, os.environ["GREETING"])
         return repr(told).encode()
 """
@@ -82,6 +89,12 @@ def Echo(extra):
     factory.startFactory()
     return WebSocketResource(factory)
 """
+SURROUNDINGS = """
+import os
+
+def describe():
+    return repr([os.environ.get(name) for name in ("GREETING", "FOR_SITE", "FOR_PAGES")]).encode()
+"""
 NO_CLASS = "Hello = 5"
 
 
@@ -92,6 +105,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
     for name, text in {
         "my-site.py": WSGI,
         "lib/pages.py": RESOURCE,
+        "lib/surroundings.py": SURROUNDINGS,
         "lib/echo.py": ECHO,
         "lib/broken.py": NO_CLASS,
     }.items():
@@ -99,15 +113,17 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
     (port,) = free_ports(1)
     settings = client_settings(port)
     resource = {"type": "resource", "python_path": ["lib"], "extra": {"word": "Hi"}}
+    for_site = {"environment": {"GREETING": "site"}, "inherit": ["FOR_SITE"], "python_path": ["lib"]}
+    for_pages = {"environment": {"GREETING": "you"}, "inherit": ["FOR_PAGES"]}
     settings["listeners"][0]["paths"] = [
-        {"path": "/", "type": "wsgi", "file": "my-site.py", "threads": 3},
-        {"path": "/pages", **resource, "class": "pages.Hello", "environment": {"GREETING": "you"}},
+        {"path": "/", "type": "wsgi", "file": "my-site.py", "threads": 3, **for_site},
+        {"path": "/pages", **resource, "class": "pages.Hello", **for_pages},
         {"path": "/echo", **resource, "class": "echo.Echo"},
         {"path": "/broken", **resource, "class": "broken.Hello"},
         {"path": "/missing", **resource, "class": "nowhere.Hello"},
     ]
     node = NodeProcess(folder, "single", port, settings)
-    node.environment["TMPDIR"] = str(folder)
+    node.environment.update(TMPDIR=str(folder), FOR_SITE="a", FOR_PAGES="b")
     node.expect_log("was deleted; restarting|/broken|/missing|a request to the program for|/ was ended by SIGKILL")
     with node.serving():
         yield node
@@ -164,6 +180,11 @@ def test_an_application_sees_the_original_request(node: NodeProcess) -> None:
 def test_a_resource_is_constructed_as_in_crossbar(node: NodeProcess) -> None:
     status, _, body = ask(node, "/pages/a/b")
     assert (status, body) == (200, b"('Hi', [b'pages', b'a', b'b'], '127.0.0.1', 'you')")
+
+
+def test_each_program_has_its_own_variables_and_modules(node: NodeProcess) -> None:
+    assert ask(node, "/surroundings")[2] == b"['site', 'a', None]"
+    assert ask(node, "/pages/surroundings")[2] == b"['you', None, 'b']"
 
 
 def test_a_resource_may_speak_websocket(node: NodeProcess) -> None:

@@ -8,10 +8,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from twisted.internet.defer import Deferred
 
 from tests.simulation.file_site import LISTENER, FileSite
 from tests.support.wampclient import AnsweredError, ConnectionEndedError, Session
 from wampha.system.threads import Threads
+from wampha.web.child.programs import Program, Programs
 
 PAGE = b"<!DOCTYPE html><title>A page</title>"
 FILES = {"app.html": PAGE, "about": PAGE, "data.own": b"data", "app.js.gz": b"packed"}
@@ -108,6 +110,70 @@ def test_other_origins_read_a_json_document_only_on_request() -> None:
     check_cross_origin(lambda **settings: with_paths({"type": "json", "value": 1}, settings), "")
 
 
+# ---- programs
+
+
+@pytest.fixture(
+    params=[{"type": "wsgi", "module": "site"}, {"type": "resource", "class": "site.Page"}], ids=["wsgi", "resource"]
+)
+def with_programs(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Start:
+    """Return a function that starts a node whose programs never answer. A simulated node starts no process."""
+    monkeypatch.setattr(Programs, "start", lambda _: None)
+    monkeypatch.setattr(Program, "connect", lambda *_: Deferred())
+    return lambda **settings: with_paths({**request.param, "timeout_s": 3}, settings)
+
+
+def test_each_program_has_its_own_timeout(with_programs: Start) -> None:
+    with with_programs(timeout_s=1) as site:
+        for path, timeout_s in (("plain", 3), ("own", 1)):
+            began = site.timeline.time
+            assert site.http(f"GET /{path}").status == 504
+            assert site.timeline.time - began == pytest.approx(timeout_s, abs=0.5)
+
+
+def test_each_program_has_its_own_limit_for_bodies(with_programs: Start) -> None:
+    with with_programs(body_bytes_max=1024) as site:
+        assert [site.http(f"POST /{path}", body=bytes(1500)).status for path in ("plain", "own")] == [504, 413]
+
+
+def test_each_program_has_its_own_limit_for_requests(with_programs: Start) -> None:
+    with with_programs(requests_max=1) as site:
+        for path, status in (("plain", 504), ("own", 503)):
+            site.line().sendall(f"GET /{path} HTTP/1.1\r\nHost: v0\r\n\r\n".encode())
+            assert site.http(f"GET /{path}").status == status
+
+
+# ---- long-poll
+
+
+@pytest.fixture(params=["listener", "path"])
+def with_longpoll(request: pytest.FixtureRequest) -> Start:
+    """Return a function that starts a node with the defaults on port 8080, and with its arguments on port 8081."""
+
+    def start(**settings: Any) -> FileSite:
+        path = {"path": "lp", "type": "longpoll"}
+        own = {"paths": [path | settings]} if request.param == "path" else {"paths": [path], **settings}
+        return FileSite(listeners=[{**LISTENER, "paths": [path]}, {**LISTENER, "endpoint": "tcp:8081", **own}])
+
+    return start
+
+
+def statuses_of_opening(site: FileSite, *headers: str, size: int = 0) -> list[int]:
+    body = b'{"protocols": ["wamp.2.json"]}'.ljust(size)
+    return [site.http("POST /lp/open", *headers, body=body, port=port).status for port in (8080, 8081)]
+
+
+def test_only_the_listed_origins_may_poll(with_longpoll: Start) -> None:
+    with with_longpoll(origins=["https://app.example"]) as site:
+        assert statuses_of_opening(site, ORIGIN) == [403, 200]
+
+
+def test_long_poll_has_its_own_limit_for_messages(with_longpoll: Start) -> None:
+    with with_longpoll(limits={"message_bytes_max": 512}) as site:
+        assert statuses_of_opening(site, size=500) == [200, 200]
+        assert statuses_of_opening(site, size=600) == [200, 413]
+
+
 # ---- WebSocket
 
 
@@ -127,6 +193,12 @@ def test_only_the_listed_origins_may_connect(with_websocket: Start) -> None:
     with with_websocket(origins=["https://app.example"]) as site:
         assert site.http("GET /ws", *UPGRADE, ORIGIN, port=8081).status == 101
         assert site.http("GET /ws", *UPGRADE, "Origin: https://other.example", port=8081).status >= 400
+
+
+def test_a_connection_has_its_own_login(with_websocket: Start) -> None:
+    with with_websocket(auth={"anonymous": {"role": "user", "authid": "guest"}}) as site:
+        names = [Session(port, connected=site.line(port=port)).welcome["authid"] for port in (8080, 8081)]
+        assert [name == "guest" for name in names] == [False, True]
 
 
 def test_compression_is_accepted_only_on_request(with_websocket: Start) -> None:

@@ -11,7 +11,23 @@ from urllib.parse import urlencode
 import pytest
 
 from tests.simulation.file_site import LISTENER, USER, FileSite, realm
-from tests.support.wampclient import CALL, ERROR, INVOCATION, PUBLISH, SUBSCRIBE, YIELD, AnsweredError, Session
+from tests.support.wampclient import (
+    AUTHENTICATE,
+    CALL,
+    CHALLENGE,
+    ERROR,
+    EVENT,
+    HELLO,
+    INVOCATION,
+    PUBLISH,
+    ROLES,
+    SUBSCRIBE,
+    YIELD,
+    AnsweredError,
+    ConnectionEndedError,
+    Session,
+    connect,
+)
 
 BRIDGES = {"publisher": b'{"topic": "a"}', "caller": b'{"procedure": "wamp.session.count"}', "webhook": b"{}"}
 JSON = "Content-Type: application/json"
@@ -189,6 +205,79 @@ def test_a_realm_with_a_call_queue_refuses_only_what_exceeds_it(name: str) -> No
         assert answered(name) == 3
 
 
+@pytest.mark.parametrize("name", ["other", "tenant.a"])
+def test_a_realm_may_refuse_features_that_a_client_has_not_announced(name: str) -> None:
+    with FileSite(**two_realms(undeclared_features="refused")) as site:
+
+        def publish_in_passthru_mode(realm_name: str) -> None:
+            site.join(realm=realm_name, roles={"publisher": {}}).publish("a", ["data"], ppt_scheme="x_own")
+
+        publish_in_passthru_mode("realm1")
+        with pytest.raises((AnsweredError, ConnectionEndedError)):
+            publish_in_passthru_mode(name)
+
+
+@pytest.mark.parametrize("name", ["other", "tenant.a"])
+def test_only_a_realm_with_the_setting_retains_a_testament(name: str) -> None:
+    with FileSite(**two_realms(retained_testaments=True)) as site:
+
+        def retained(realm_name: str) -> list[Any]:
+            reader = site.join(realm=realm_name)
+            with site.join(realm=realm_name) as device:
+                device.call("wamp.session.add_testament", ["b", ["gone"], {}], {"publish_options": {"retain": True}})
+            site.run(0.1)
+            reader.subscribe("b", get_retained=True)
+            reader.synchronize()
+            return [each[4] for each in reader.inbox if each[0] == EVENT]
+
+        assert retained("realm1") == []
+        assert retained(name) == [["gone"]]
+
+
+@pytest.mark.parametrize("name", ["other", "tenant.a"])
+def test_a_realm_may_filter_a_pattern_with_a_forbidden_part(name: str) -> None:
+    sections = two_realms(pattern_subscriptions="filtered")
+    for each in (*sections["realms"], *sections["realm_templates"]):
+        each["roles"] = [{**USER, "permissions": [*USER["permissions"], {"uri": "b.secret", "allow": {}}]}]
+    with FileSite(**sections) as site:
+        site.join(realm=name).subscribe("b.", match="prefix")
+        with pytest.raises(AnsweredError, match="not_authorized"):
+            site.join().subscribe("b.", match="prefix")
+
+
+def one_of_two(section: str, **settings: Any) -> dict[str, Any]:
+    """Return sections in which only `tenant.a` has these settings, as a realm or from a template."""
+    sections = {"realms": [realm()], "realm_templates": []}
+    sections[section].append(realm(name="tenant.a" if section == "realms" else "tenant.*", **settings))
+    return sections
+
+
+@pytest.mark.parametrize("section", ["realms", "realm_templates"])
+def test_one_section_with_a_queue_starts_the_jobs(section: str) -> None:
+    with FileSite(**one_of_two(section, queues=[{"name": "mail", "uri": "a", "call": "b"}])) as site:
+
+        def jobs(realm_name: str) -> int:
+            worker = site.join(realm=realm_name)
+            worker.register("b")
+            site.join(realm=realm_name).publish("a")
+            site.run(3)
+            return answer_all(site, worker)
+
+        assert [jobs("realm1"), jobs("tenant.a")] == [0, 1]
+
+
+@pytest.mark.parametrize("section", ["realms", "realm_templates"])
+def test_one_section_with_presence_lists_its_users(section: str) -> None:
+    watcher = {**USER, "permissions": [{"uri": "a", "allow": {"subscribe": True, "presence": True}}]}
+    with FileSite(**one_of_two(section, presence=[{"uri": "a"}], roles=[watcher])) as site:
+        member = site.join(realm="tenant.a")
+        member.subscribe("a")
+        site.run(1)
+        assert member.call("wampha.presence.list", ["a"])[0][0]["users"] == [member.welcome["authid"]]
+        with pytest.raises(AnsweredError):
+            site.join().call("wampha.presence.list", ["a"])
+
+
 @pytest.mark.parametrize("attempts_max", [2, 3])
 def test_a_call_is_offered_to_only_so_many_unavailable_callees(attempts_max: int) -> None:
     roles = {"callee": {"features": {"shared_registration": True, "call_reroute": True}}, "caller": {}}
@@ -230,6 +319,26 @@ def test_a_websocket_client_without_a_subprotocol_needs_a_setting(settings: dict
     upgrade = ("Upgrade: websocket", "Connection: Upgrade", "Sec-WebSocket-Version: 13")
     with FileSite(listeners=[{**LISTENER, **settings}]) as site:
         assert site.http("GET /ws", *upgrade, "Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==").status == status
+
+
+@pytest.mark.parametrize("asked_realm", ["realm1", "logins"])
+@pytest.mark.parametrize("method", ["anonymous", "ticket", "wampcra", "scram", "cryptosign"])
+def test_each_method_calls_its_authenticator_in_the_configured_realm(method: str, asked_realm: str) -> None:
+    dynamic = {"type": "dynamic", "authenticator": "app.login"}
+    if asked_realm != "realm1":
+        dynamic["authenticator-realm"] = asked_realm
+    listeners = [LISTENER, {"endpoint": "tcp:8081", "auth": {method: dynamic}}]
+    with FileSite(realms=[realm(), realm(name="logins")], listeners=listeners) as site:
+        authenticators = {name: site.join(realm=name) for name in ("realm1", "logins")}
+        for each in authenticators.values():
+            each.register("app.login")
+        client = connect(0, "rawsocket", connected=site.line(port=8081))
+        extra = {"nonce": base64.b64encode(bytes(16)).decode(), "pubkey": "ab" * 32}
+        client.send([HELLO, "realm1", {"roles": ROLES, "authmethods": [method], "authid": "ann", "authextra": extra}])
+        if method == "ticket":
+            assert client.receive()[0] == CHALLENGE
+            client.send([AUTHENTICATE, "secret", {}])
+        assert [name for name, each in authenticators.items() if invocations(site, each)] == [asked_realm]
 
 
 # ---- the HTTP bridge

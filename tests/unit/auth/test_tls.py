@@ -11,7 +11,8 @@ from wampha.auth.dynamic import Dynamic
 from wampha.auth.steps import CallProcedure, Certificate, Grant, LoginRequest, ProcedureResult, Proved
 from wampha.auth.ticket import TicketHolder
 from wampha.auth.tls import CertificateHolder, PresentedCertificate, Tls
-from wampha.config.authentication import TlsAuth
+from wampha.config.authentication import Auth, TlsAuth
+from wampha.config.logins import listener_auth
 from wampha.errors import SessionRefused
 
 CERTIFICATE = Certificate(sha1="a" * 40, sha256="b" * 64, common_name="Joe")
@@ -63,6 +64,13 @@ def test_an_authenticator_sees_the_certificate() -> None:
     with pytest.raises(StopIteration) as end:
         steps.send(ProcedureResult("user"))
     assert end.value.value == Grant("Joe", "user", "tls", "dynamic", proved=Proved("tls", "", DYNAMIC_DIGEST))
+
+
+def test_an_authenticator_is_called_in_its_configured_realm() -> None:
+    section = {"type": "dynamic", "authenticator": "com.auth", "authenticator-realm": "logins"}
+    method = listener_auth(Auth.model_validate({"tls": section}), b"key").choose(["tls"])
+    ask = next(method.steps(shown(), chance()))
+    assert (ask.realm, ask.procedure) == ("logins", "com.auth")
 
 
 @pytest.mark.parametrize("claimed", ["boss", "wampha"])

@@ -210,13 +210,13 @@ class Company:
 
     behind: Final = ()
 
-    def forward(self, owner: Incarnation, relayed: Any) -> bool:
-        assert owner == _NEIGHBOUR
+    def forward(self, peer: Incarnation, relayed: Any) -> bool:
+        assert peer == _NEIGHBOUR
         encode_message(relayed, _FORWARDED_MAX)
         if type(relayed) is Invoke:
             self._invoked.append(relayed)
         elif type(relayed) is Query and (tag := decode(relayed.question)[0]) in _ANSWERS:
-            self.reactor.callLater(0, self.node.router.relayed, owner, QueryReply(relayed.number, _ANSWERS[tag]))
+            self.reactor.callLater(0, self.node.router.relayed, peer, QueryReply(relayed.number, _ANSWERS[tag]))
         return True
 
     def _reply(self) -> None:

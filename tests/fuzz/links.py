@@ -157,13 +157,13 @@ class Core:
             self._used = 0
             self._begin()
         self._used += 1
-        node, neighbour = self._cluster["a"], self._cluster["b"].ledger.owner
+        node, neighbour = self._cluster["a"], self._cluster["b"].ledger.incarnation
         told: list[Relayed] = []
 
         def carry(link: Link) -> DataCarrier:
             names = iter(range(1, 1000))
             stream = Stream(peer=neighbour, new_id=names.__next__, frame_bytes_max=2**20, ring_bytes_max=2**20)
-            reports = Reports(lambda owner, relayed: (told.append(relayed), node.router.relayed(owner, relayed))[0])
+            reports = Reports(lambda peer, relayed: (told.append(relayed), node.router.relayed(peer, relayed))[0])
             return reports.carrier(stream, link)
 
         link = _proven(Events(carry))
@@ -233,7 +233,7 @@ class Told:
         link._open()
 
     def on_open(self, link: Link) -> None:
-        reports = Reports(lambda owner, relayed: self.told.append(relayed))
+        reports = Reports(lambda peer, relayed: self.told.append(relayed))
         reports.losses = self.told
         stream = Stream(peer=link.peer, new_id=lambda: 7, frame_bytes_max=2**20, ring_bytes_max=2**20)
         link.carry(reports.carrier(stream, link))

@@ -19,10 +19,11 @@ from wampha.state.commands import (
     Command,
     DeclareOrdered,
     Down,
+    EventToStore,
     Expire,
+    ExtendedEventToStore,
     ExtendedHistorySpec,
     ExtendedStoreBatch,
-    ExtendedStoreEvent,
     HistorySpec,
     Incarnation,
     KeptEvent,
@@ -31,7 +32,6 @@ from wampha.state.commands import (
     MoveJobs,
     RemoveRoute,
     StoreBatch,
-    StoreEvent,
     UnreadableError,
     Up,
 )
@@ -99,15 +99,15 @@ def commands(data: bytes) -> bool:
 def _some() -> list[Command]:
     event = KeptEvent(1, "a.topic", 10, 5, False, b"", b"", 1, 1, b"[1]")
     spec = HistorySpec("prefix", "a.", 10, 1000)
-    ordered = ExtendedStoreEvent(
+    ordered = ExtendedEventToStore(
         "realm1", event, False, (ExtendedHistorySpec("prefix", "a.", 10, 1000, True, 1),), b"key"
     )
-    job = ExtendedStoreEvent("realm1", event, False, (ExtendedHistorySpec(JOBS, "queue", 1000, 1000),), b"job")
+    job = ExtendedEventToStore("realm1", event, False, (ExtendedHistorySpec(JOBS, "queue", 1000, 1000),), b"job")
     return [
         AddRoute(_A, 1, "realm1", "exact", "a.topic"),
         AddRoute(_B, 1, "realm1", "wildcard", "a..b"),
         AddRegistration(_A, 2, "realm1", "exact", "a.procedure", "roundrobin", 5, 0, 0, False, False, 0, None),
-        StoreBatch(_A, 3, 1, 1, (StoreEvent("realm1", event, True, (spec,)),)),
+        StoreBatch(_A, 3, 1, 1, (EventToStore("realm1", event, True, (spec,)),)),
         DeclareOrdered(_A, 1, (b"history",), "epoch"),
         ExtendedStoreBatch(_B, 1, 1, 1, (ordered, ordered, Expire("realm1", "prefix", "a.", 11, 1))),
         ExtendedStoreBatch(_B, 2, 1, 1, (job,)),

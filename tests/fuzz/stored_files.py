@@ -49,12 +49,12 @@ def stored_file(data: bytes) -> bool:
 
 def stored_file_seeds() -> list[bytes]:
     machine, owner = _founded(), Incarnation("a", 1)
-    keep = next(each for each in _some() if isinstance(each, StoreBatch))
-    machine.execute(9, StoreBatch(owner, 1, 10, 10_000, keep.requests))
+    batch = next(each for each in _some() if isinstance(each, StoreBatch))
+    machine.execute(9, StoreBatch(owner, 1, 10, 10_000, batch.requests))
     lines, *frames, trailer = backup_parts(machine.tables, _ORIGIN)
     *pieces, end = (bytes([frame.kind]) + frame.content for frame in FrameReader(BytesIO(b"".join(frames))))
     cookie = RememberCookie(owner, b"digest", Identity("realm1", "joe", "ticket", b"proof"), 10, 10)
-    commands = [encode(command) for command in (keep, cookie, EndPeriod(owner, 1))]
+    commands = [encode(command) for command in (batch, cookie, EndPeriod(owner, 1))]
     seeds = [
         b"\1" + recorded([lines[len(HEAD) : -1], *pieces, end]),
         b"\2" + recorded([*pieces, end, *(bytes([COMMAND]) + each for each in commands)]),

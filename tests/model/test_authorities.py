@@ -122,7 +122,7 @@ class Scene:
         if deed < 0.05:
             node.ledger.serve(not node.ledger.is_serving)
         elif deed < 0.06 and len(self.cluster.nodes) > 2:
-            self.cluster.die(node.owner.name)
+            self.cluster.die(node.incarnation.name)
             self.guests = [each for each in self.guests if each[0] is not node]
             self.asked = [each for each in self.asked if each.node is not node]
             self.subscribers = [each for each in self.subscribers if each.node is not node]

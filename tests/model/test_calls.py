@@ -137,7 +137,7 @@ class Fire:
             del self.cluster.wires[wire]
         self.callers = [each for each in self.callers if each.node is not dead]
         self.callees = [each for each in self.callees if each.node is not dead]
-        self.cluster.log.append(Down(dead.owner, 1))
+        self.cluster.log.append(Down(dead.incarnation, 1))
         self.cluster.add(f"n{self.named}")
         self.named += 1
         self.populate()

@@ -217,7 +217,7 @@ class History:
             for subscription in player.subscriptions:
                 self.ended["on_unsubscribe"][player.id, subscription] -= 1
                 self.lost[name, subscription] = 1
-        self.cluster.log.append(Down(node.owner, 1))
+        self.cluster.log.append(Down(node.incarnation, 1))
         self.rest()
 
     def come(self) -> None:
@@ -381,9 +381,9 @@ def check_lives(told: list[tuple[str, list[Any]]], kind: str, history: History) 
         if topic.startswith(kind):
             each = args[1]["id"] if topic.endswith("on_create") else args[1]
             lives[each].append(topic.partition(".on_")[2])
-    standing = {each for player in history.players for each in getattr(player, f"{kind}s")}
+    existing = {each for player in history.players for each in getattr(player, f"{kind}s")}
     for each, life in lives.items():
         assert life[0] == "create", (each, life)
         assert life.count("create") == 1
-        assert life.count("delete") == (each not in standing)
-        assert each in standing or life[-1] == "delete", (each, life)
+        assert life.count("delete") == (each not in existing)
+        assert each in existing or life[-1] == "delete", (each, life)

@@ -12,7 +12,7 @@ from tests.support.core import Cluster, Peer
 from wampha.messages.model import Event, Subscribed
 from wampha.messages.payload import Payload
 from wampha.routing.pubsub.retention import payload_of
-from wampha.state.commands import StoreBatch, StoreEvent, decode
+from wampha.state.commands import EventToStore, StoreBatch, decode
 
 NAMES = ("a", "b", "c")
 TOPICS = ("com.a", "com.b")
@@ -65,11 +65,11 @@ class World:
         """The events that were retained, in the order of the log."""
         commands = [decode(data) for data in self.cluster.log.entries]
         return [
-            tuple(payload_of(store_event.event).args())
+            tuple(payload_of(request.event).args())
             for command in commands
             if isinstance(command, StoreBatch)
-            for store_event in command.requests
-            if isinstance(store_event, StoreEvent) and store_event.event.topic.startswith(pattern)
+            for request in command.requests
+            if isinstance(request, EventToStore) and request.event.topic.startswith(pattern)
         ]
 
 

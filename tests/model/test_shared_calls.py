@@ -95,7 +95,7 @@ class Callee:
     def _was_awaited(self, token: str) -> bool:
         """Return True if this callee registered after the call began to wait for a failover (rules 124, 127)."""
         row = self.node.ledger.tables.registration("realm1", "exact", self.procedure)
-        callee = row and row.callee(self.node.owner, self.peer.session)
+        callee = row and row.callee(self.node.incarnation, self.peer.session)
         return token in WAITED and (not callee or callee.index > WAITED[token])
 
     def work(self, chance: random.Random) -> None:
@@ -211,7 +211,7 @@ class Fire:
             callee.lost = callee.lost or callee.node is dead
         self.callers = [each for each in self.callers if each.node is not dead]
         self.callees = [each for each in self.callees if each.node is not dead]
-        self.cluster.log.append(Down(dead.owner, 1))
+        self.cluster.log.append(Down(dead.incarnation, 1))
         self.nodes.append(self.cluster.add(f"n{self.named}"))
         self.named += 1
         self.populate()

@@ -18,6 +18,7 @@ from wampha.state.commands import (
     Command,
     Down,
     EndPeriod,
+    EventToStore,
     ForgetCookie,
     HistorySpec,
     Identity,
@@ -29,7 +30,6 @@ from wampha.state.commands import (
     RemoveRegistration,
     RemoveRoute,
     StoreBatch,
-    StoreEvent,
     UnreadableError,
     Up,
     decode,
@@ -74,15 +74,17 @@ def commands(name: st.SearchStrategy[str], integer: st.SearchStrategy[int]) -> s
         st.builds(RememberCookie, owner, digest, identity, few, few),
         st.builds(ForgetCookie, owner, digest, identity, few, few),
         st.builds(EndPeriod, owner, few),
-        st.builds(StoreBatch, owner, integer, few, integer, st.lists(store_event(name) | clear, max_size=3).map(tuple)),
+        st.builds(
+            StoreBatch, owner, integer, few, integer, st.lists(event_to_store(name) | clear, max_size=3).map(tuple)
+        ),
     )
 
 
-def store_event(name: st.SearchStrategy[str]) -> st.SearchStrategy[StoreEvent]:
+def event_to_store(name: st.SearchStrategy[str]) -> st.SearchStrategy[EventToStore]:
     blob = st.binary(max_size=3)
     event = st.builds(KeptEvent, few, name, few, few, st.booleans(), blob, blob, few, few, blob)
     spec = st.builds(HistorySpec, name, name, few, st.integers(min_value=0, max_value=2000))
-    return st.builds(StoreEvent, name, event, st.booleans(), st.lists(spec, max_size=2).map(tuple))
+    return st.builds(EventToStore, name, event, st.booleans(), st.lists(spec, max_size=2).map(tuple))
 
 
 anything = commands(text, number)
@@ -149,7 +151,7 @@ def numbered(machine: Machine, kind: type[Command], owner: Incarnation, index: i
         event = KeptEvent(index, uri, 0, 0, False, uri.encode() if index % 3 else b"", b"", 0, 0, b"")
         specs = (HistorySpec("exact", uri, 2, 1000), HistorySpec("prefix", "", 3, 1000))
         number = machine.tables.kept.handled_of(owner).number + 1
-        request = StoreEvent("r", event, index % 2 > 0, specs) if index % 5 else Clear("r", "exact", uri)
+        request = EventToStore("r", event, index % 2 > 0, specs) if index % 5 else Clear("r", "exact", uri)
         return StoreBatch(owner, number, 3, 1000, (request,))
     if kind is EndPeriod:
         return EndPeriod(owner, machine.tables.cookies.period)
@@ -194,7 +196,7 @@ def test_the_tables_keep_their_promises(log: list[Command]) -> None:
         machine.apply(index, encode(command))
         tables = machine.tables
         assert list(tables.up) == list(tables.nodes) == list(tables.number)
-        assert not [owner for owner in tables.up if owner.incarnation in tables.dead]
+        assert not [owner for owner in tables.up if owner.id in tables.dead]
         for realm, routes in tables.routes.items():
             assert len(routes)
             for route in routes:

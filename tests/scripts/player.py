@@ -73,7 +73,7 @@ def _carry(cluster: Cluster, source: str, target: str) -> None:
 
 
 def _down(cluster: Cluster, name: str) -> None:
-    cluster.log.append(Down(cluster.nodes.pop(name).owner, 1))
+    cluster.log.append(Down(cluster.nodes.pop(name).incarnation, 1))
     for wire in [wire for wire in cluster.wires if name in wire]:
         del cluster.wires[wire]
 

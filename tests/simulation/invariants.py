@@ -132,9 +132,9 @@ class Invariants:
             self.violated(f"{command} took effect at {index} after number {number} had")
         self._numbers[key] = max(number, command.number)
 
-    def remove_node(self, owners: Iterable[Incarnation]) -> None:
+    def remove_node(self, incarnations: Iterable[Incarnation]) -> None:
         """Record dead incarnations, which must never serve again (invariant 3)."""
-        gone = set(owners) - self.buried
+        gone = set(incarnations) - self.buried
         if gone:
             self.buried |= gone
             self.look()
@@ -197,7 +197,7 @@ class Invariants:
         claim = self._claims.get(cluster or 0, 0)
         if applied < claim:
             self.violated(f"{host.name} serves, has applied {applied}, but {claim} was claimed")
-        if ledger.owner in self.buried:
+        if ledger.incarnation in self.buried:
             self.violated(f"{host.name} serves as a dead incarnation")
         if cluster in self._ended:
             self.violated(f"{host.name} serves in a cluster that was superseded")
@@ -219,7 +219,7 @@ class Invariants:
 
     def acknowledged(self, want: Want) -> None:
         host, key = want.host, want.key
-        if want.owner != host.ledger.owner or not host.ledger.serving():
+        if want.incarnation != host.ledger.incarnation or not host.ledger.serving():
             self.violated(f"{host.name} acknowledged {key.uri} without a lease")
             return
         index = _index_of(host, want)
@@ -231,12 +231,12 @@ class Invariants:
         others = [row for row in rows.values() if self._is_live(row)]
         if key.table == REGISTRATIONS and others:
             self.violated(f"{key.uri} has two owners: {others[0].want.host.name}, {host.name}")
-        rows[want.owner] = Acknowledged(want, host.cluster, index)
+        rows[want.incarnation] = Acknowledged(want, host.cluster, index)
         self.check_rows(key)
 
     def forget(self, want: Want) -> None:
         """Stop checking a row, because it was withdrawn or its node was fenced."""
-        self._rows.get(want.key, {}).pop(want.owner, None)
+        self._rows.get(want.key, {}).pop(want.incarnation, None)
 
     def check_rows(self, key: RowKey | None = None) -> None:
         """Check that every serving node has all acknowledged rows in its tables (invariants 4, 5)."""
@@ -256,7 +256,7 @@ class Invariants:
 
     def _is_live(self, row: Acknowledged) -> bool:
         want = row.want
-        return want.host.alive and want.owner not in self.buried and row.cluster not in self._ended
+        return want.host.alive and want.incarnation not in self.buried and row.cluster not in self._ended
 
 
 def could_decide(host: Host, others: Iterable[Host]) -> bool:
@@ -273,7 +273,7 @@ def _index_of(host: Host, want: Want) -> Any:
     key, tables = want.key, host.ledger.tables
     if key.table == ROUTES:
         route = tables.route(key.realm, key.match, key.uri)
-        return route.id + route.owners[want.owner] if route and want.owner in route.owners else None
+        return route.id + route.owners[want.incarnation] if route and want.incarnation in route.owners else None
     row = tables.registration(key.realm, key.match, key.uri)
-    callee = row.callee(want.owner, want.session) if row else None
+    callee = row.callee(want.incarnation, want.session) if row else None
     return callee.index if callee else None

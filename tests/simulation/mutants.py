@@ -167,7 +167,7 @@ def _who_is_dead_goes_on(original: Any, self: ClusterIdentity, sentence: str) ->
 @_mutant("5-order")
 def _leaving_is_no_state() -> Iterator[None]:
     def leave(self: RaftLedger, done: Callable[[], None]) -> None:
-        self._membership.leave(self.owner, self.tables, done)
+        self._membership.leave(self.incarnation, self.tables, done)
 
     with patch.object(RaftLedger, "leave", leave):
         yield
@@ -195,8 +195,8 @@ _replaced("12-start", LeaseBook, "may_grant", lambda self, now: now >= self._gra
 
 
 @_wrapped("13-applied", LeaseBook, "grant")
-def _grant_to_those_who_lag(original: Any, self: LeaseBook, owner: Any, applied: int, *rest: Any) -> Any:
-    return original(self, owner, 1 << 60, *rest)
+def _grant_to_those_who_lag(original: Any, self: LeaseBook, node: Any, applied: int, *rest: Any) -> Any:
+    return original(self, node, 1 << 60, *rest)
 
 
 @_wrapped("13-horizon", LeaseBook, "grant")
@@ -206,22 +206,24 @@ def _leases_outlast_the_horizon(original: Any, self: LeaseBook, *args: Any) -> A
 
 
 @_wrapped("14-booking", LeaseBook, "grant")
-def _grants_are_not_booked(original: Any, self: LeaseBook, owner: Any, *rest: Any) -> Any:
-    end = self.records[owner].end if owner in self.records else -math.inf
-    left = original(self, owner, *rest)
-    if owner in self.records:
-        self.records[owner].end = end
+def _grants_are_not_booked(original: Any, self: LeaseBook, node: Any, *rest: Any) -> Any:
+    end = self.records[node].end if node in self.records else -math.inf
+    left = original(self, node, *rest)
+    if node in self.records:
+        self.records[node].end = end
     return left
 
 
 @_wrapped("15-arrival", RaftMember, "on_reply")
-def _lease_from_the_arrival_of_the_answer(original: Any, self: RaftMember, reply: Reply, owner: Any) -> Any:
-    return original(self, msgspec.structs.replace(reply, sent=self._now()), owner)
+def _lease_from_the_arrival_of_the_answer(original: Any, self: RaftMember, reply: Reply, incarnation: Any) -> Any:
+    return original(self, msgspec.structs.replace(reply, sent=self._now()), incarnation)
 
 
 @_wrapped("15-match", RaftMember, "on_reply")
-def _lease_of_any_term_and_incarnation(original: Any, self: RaftMember, reply: Reply, owner: Any) -> Any:
-    return original(self, msgspec.structs.replace(reply, term=self.engine.term, incarnation=owner.incarnation), owner)
+def _lease_of_any_term_and_incarnation(original: Any, self: RaftMember, reply: Reply, incarnation: Any) -> Any:
+    return original(
+        self, msgspec.structs.replace(reply, term=self.engine.term, incarnation=incarnation.id), incarnation
+    )
 
 
 _replaced(
@@ -243,15 +245,15 @@ def _a_new_leader_waits_for_the_longest_timeout(original: Any, self: LeaseBook, 
 
 
 @_wrapped("20a-holders", LeaseBook, "_may_hold")
-def _holders_are_not_waited_for(original: Any, self: LeaseBook, owner: Any, tables: Any, now: float) -> Any:
-    record = self.records.get(owner)
-    return not (record and record.end > now) and original(self, owner, tables, now)
+def _holders_are_not_waited_for(original: Any, self: LeaseBook, node: Any, tables: Any, now: float) -> Any:
+    record = self.records.get(node)
+    return not (record and record.end > now) and original(self, node, tables, now)
 
 
 @_wrapped("20b-young", LeaseBook, "_may_hold")
-def _a_young_leader_waits_for_nobody(original: Any, self: LeaseBook, owner: Any, tables: Any, now: float) -> Any:
-    record = self.records.get(owner)
-    return owner not in self.dying and record is not None and record.end > now
+def _a_young_leader_waits_for_nobody(original: Any, self: LeaseBook, node: Any, tables: Any, now: float) -> Any:
+    record = self.records.get(node)
+    return node not in self.dying and record is not None and record.end > now
 
 
 @_wrapped("20b-short", LeaseBook, "__init__")
@@ -261,18 +263,18 @@ def _a_new_leader_waits_for_one_grant_only(original: Any, self: LeaseBook, **kwa
 
 
 @_wrapped("20c-unwaited", LeaseBook, "_may_hold")
-def _the_previous_leader_is_not_waited_for(original: Any, self: LeaseBook, owner: Any, tables: Any, now: float) -> Any:
-    previous = owner.name == tables.previous_leader and owner not in self.records
-    return not previous and original(self, owner, tables, now)
+def _the_previous_leader_is_not_waited_for(original: Any, self: LeaseBook, node: Any, tables: Any, now: float) -> Any:
+    previous = node.name == tables.previous_leader and node not in self.records
+    return not previous and original(self, node, tables, now)
 
 
 @_wrapped("20c-as-others", LeaseBook, "_may_hold")
 def _the_previous_leader_is_waited_for_like_all(
-    original: Any, self: LeaseBook, owner: Any, tables: Any, now: float
+    original: Any, self: LeaseBook, node: Any, tables: Any, now: float
 ) -> Any:
-    if owner.name == tables.previous_leader and owner not in self.records and owner not in self.dying:
+    if node.name == tables.previous_leader and node not in self.records and node not in self.dying:
         return now - self.since < self._timing.stretched_lease_s
-    return original(self, owner, tables, now)
+    return original(self, node, tables, now)
 
 
 @_wrapped("21-falls", LeaseBook, "advance")
@@ -289,26 +291,26 @@ _replaced("21-sent", Peers, "send_claim", _nothing)
 
 # Acknowledgements ignore `safe`.
 @_wrapped("22-claim", Rows, "_confirm")
-def _rows_stand_when_applied_here(original: Any, self: Rows, row: Any, watcher: Any, standing: Any) -> None:
-    original(self, row, watcher, msgspec.structs.replace(standing, added=0))
+def _rows_stand_when_applied_here(original: Any, self: Rows, row: Any, watcher: Any, table_row: Any) -> None:
+    original(self, row, watcher, msgspec.structs.replace(table_row, added=0))
 
 
 # Acknowledgements ignore pending proposals.
 @_wrapped("22-flight", Rows, "_agreed")
 def _rows_in_flight_stand(original: Any, self: Rows, row: Any) -> Any:
     flight, row.flight = row.flight, 0
-    standing = original(self, row)
+    table_row = original(self, row)
     row.flight = flight
-    return standing
+    return table_row
 
 
 # Acknowledgements ignore the lease.
 @_wrapped("22-lease", Rows, "_confirm")
-def _rows_stand_without_a_lease(original: Any, self: Rows, row: Any, watcher: Any, standing: Any) -> None:
-    if standing.added <= self._ledger.safe:
-        watcher.confirmed(standing.id)
+def _rows_stand_without_a_lease(original: Any, self: Rows, row: Any, watcher: Any, table_row: Any) -> None:
+    if table_row.added <= self._ledger.safe:
+        watcher.confirmed(table_row.id)
     else:
-        original(self, row, watcher, standing)
+        original(self, row, watcher, table_row)
 
 
 # A node that applies nothing keeps its lease.
@@ -326,19 +328,19 @@ def _who_recovers_may_not_join(original: Any, self: RaftMember, command: Any, se
 
 
 @_wrapped("26-lease", LeaseBook, "_is_dead")
-def _down_while_a_lease_runs(original: Any, self: LeaseBook, owner: Any, youngest: Any, now: float, *more: Any) -> Any:
-    record = self.records.get(owner)
+def _down_while_a_lease_runs(original: Any, self: LeaseBook, node: Any, youngest: Any, now: float, *more: Any) -> Any:
+    record = self.records.get(node)
     if record is None:
-        return original(self, owner, youngest, now, *more)
+        return original(self, node, youngest, now, *more)
     # Ignore the lease, and treat half a second of silence as death.
-    return owner != youngest or now - record.seen >= 0.5
+    return node != youngest or now - record.seen >= 0.5
 
 
 @_wrapped("26-silence", LeaseBook, "_is_dead")
 def _down_as_soon_as_the_lease_is_over(
-    original: Any, self: LeaseBook, owner: Any, youngest: Any, now: float, *_: Any
+    original: Any, self: LeaseBook, node: Any, youngest: Any, now: float, *_: Any
 ) -> Any:
-    record = self.records.get(owner)
+    record = self.records.get(node)
     return not (record and record.end > now)
 
 
@@ -348,9 +350,9 @@ _replaced("26-still", LeaseBook, "discount_pause", _nothing)
 
 @_wrapped("26-young", LeaseBook, "mark_dying")
 def _a_young_leader_declares_dead(original: Any, self: LeaseBook, own: Any, tables: Any, now: float, *more: Any) -> Any:
-    for owner in tables.up:
-        if owner != own and owner not in self.records:
-            self.dying.add(owner)
+    for node in tables.up:
+        if node != own and node not in self.records:
+            self.dying.add(node)
     return original(self, own, tables, math.inf if self.start is not None else now, *more)
 
 
@@ -420,9 +422,9 @@ _replaced("33-applied", Rows, "applied", lambda self, changes: None)
 
 @_wrapped("34-single", RegistrationRules, "_add")
 def _the_last_one_owns(original: Any, self: RegistrationRules, index: int, add: Any) -> Any:
-    standing = self._apply_context.tables.registration(add.realm, add.match, add.procedure)
-    if standing is not None and standing.callee(add.owner, add.session) is None:
-        self._drop(add.realm, standing)
+    existing = self._apply_context.tables.registration(add.realm, add.match, add.procedure)
+    if existing is not None and existing.callee(add.owner, add.session) is None:
+        self._drop(add.realm, existing)
     return original(self, index, add)
 
 
@@ -430,16 +432,16 @@ def _the_last_one_owns(original: Any, self: RegistrationRules, index: int, add: 
 
 
 @_wrapped("35-order", RegistrationRules, "_join")
-def _who_comes_last_stands_first(original: Any, self: RegistrationRules, index: int, standing: Any, add: Any) -> None:
-    original(self, index, standing, add)
+def _who_comes_last_stands_first(original: Any, self: RegistrationRules, index: int, existing: Any, add: Any) -> None:
+    original(self, index, existing, add)
     row = self._apply_context.tables.registration(add.realm, add.match, add.procedure)
     turned = msgspec.structs.replace(row, callees=(row.callees[-1], *row.callees[:-1]))
     self._apply_context.tables.registrations[add.realm].replace(add.match, add.procedure, turned)
 
 
 @_wrapped("35-policy", RegistrationRules, "_refusal")
-def _any_policy_may_join(original: Any, standing: Any, add: Any) -> Any:
-    outcome = original(standing, add)
+def _any_policy_may_join(original: Any, existing: Any, add: Any) -> Any:
+    outcome = original(existing, add)
     return None if outcome is Outcome.CONFLICT else outcome
 
 
@@ -511,8 +513,8 @@ def _answers_without_memory_count(original: Any, self: RaftMember, peer: str, bo
 
 
 @_wrapped("41-pings", RaftMember, "on_ping")
-def _echoes_without_memory_count(original: Any, self: RaftMember, owner: Any, ping: Ping) -> Any:
-    return original(self, owner, msgspec.structs.replace(ping, recovering=False))
+def _echoes_without_memory_count(original: Any, self: RaftMember, sender: Any, ping: Ping) -> Any:
+    return original(self, sender, msgspec.structs.replace(ping, recovering=False))
 
 
 # A new life asks to vote without waiting for E.

@@ -231,5 +231,5 @@ class Network:
             arrival = self.clock.time + self._delay(peer.name, host.name) + late
             connection.ready[host.name] = arrival
             ledger = peer.ledger
-            arguments = (connection, host, ledger.life, ledger.owner.incarnation)
+            arguments = (connection, host, ledger.life, ledger.incarnation.id)
             self.clock.call_later(arrival - self.clock.time, host.run, self._up, arguments)

@@ -33,7 +33,7 @@ from wampha.ledger.disk.voter_files import VoterRecord
 from wampha.ledger.founding import bootstrap
 from wampha.metrics import Counters
 from wampha.state import snapshot
-from wampha.state.commands import Clear, HistorySpec, KeptEvent, Outcome, StoreBatch, StoreEvent
+from wampha.state.commands import Clear, EventToStore, HistorySpec, KeptEvent, Outcome, StoreBatch
 from wampha.state.machine import Machine
 from wampha.state.tables import Tables
 
@@ -107,9 +107,14 @@ class DiskWorld(World):
         number, ledger = len(self.writes) + 1, host.ledger
         write = self.writes[number] = Write(f"topic.{topic}", clears)
         event = KeptEvent(number, write.topic, 0, 1, False, b"", b"", 1, 1, b"x")
-        requests = (StoreEvent(REALM, event, not clears, (ALL_WRITES,)), *[Clear(REALM, "exact", write.topic)] * clears)
-        keep = StoreBatch(ledger.owner, ledger.tables.kept.handled_of(ledger.owner).number + 1, 100, 10**6, requests)
-        ledger.propose(keep, lambda outcome: self._on_outcome(host, number, outcome))
+        requests = (
+            EventToStore(REALM, event, not clears, (ALL_WRITES,)),
+            *[Clear(REALM, "exact", write.topic)] * clears,
+        )
+        batch = StoreBatch(
+            ledger.incarnation, ledger.tables.kept.handled_of(ledger.incarnation).number + 1, 100, 10**6, requests
+        )
+        ledger.propose(batch, lambda outcome: self._on_outcome(host, number, outcome))
         return number
 
     def _on_outcome(self, host: Host, number: int, outcome: Outcome) -> None:

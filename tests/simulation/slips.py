@@ -40,7 +40,7 @@ from wampha.ledger.disk.voter_files import RESTORED, VOTER_FILE, VoterRecord
 from wampha.metrics import Counters
 from wampha.problems import Problem
 from wampha.state import snapshot
-from wampha.state.commands import Incarnation, KeptEvent, Outcome, StoreBatch, StoreEvent, Up
+from wampha.state.commands import EventToStore, Incarnation, KeptEvent, Outcome, StoreBatch, Up
 from wampha.state.machine import Machine
 
 
@@ -125,10 +125,10 @@ class SlipWorld(DiskWorld):
         number, owner = len(self.writes) + 1, Incarnation("outside", index)
         self.writes[number] = Write("topic.0", clears=False)
         event = KeptEvent(number, "topic.0", 0, 1, False, b"", b"", 1, 1, b"x")
-        keep = StoreBatch(owner, 1, 100, 10**6, (StoreEvent(REALM, event, True, (ALL_WRITES,)),))
+        batch = StoreBatch(owner, 1, 100, 10**6, (EventToStore(REALM, event, True, (ALL_WRITES,)),))
         machine.execute(index, Up(owner, (), "", "", machine.reads))
-        machine.execute(index + 1, keep)
-        return keep
+        machine.execute(index + 1, batch)
+        return batch
 
     # ---- what the operator sees
 

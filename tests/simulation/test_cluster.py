@@ -122,9 +122,9 @@ class TestFailover:
             world = a_cluster(seed)
             dead = world.kill((world.leader if leads else world.followers[0]).name)
             world.run(F - P - 0.05)
-            assert all(dead.ledger.owner in host.ledger.tables.up for host in world.alive)
+            assert all(dead.ledger.incarnation in host.ledger.tables.up for host in world.alive)
             world.run(1.0 if leads else 0.3)  # a new leader waits for the leases of the old one
-            assert all(dead.ledger.owner not in host.ledger.tables.up for host in world.alive)
+            assert all(dead.ledger.incarnation not in host.ledger.tables.up for host in world.alive)
 
     def test_rule_26_a_node_that_reconnects_in_time_is_not_declared_dead(self) -> None:
         world = a_cluster()
@@ -160,11 +160,11 @@ class TestFailover:
         dead = world.kill(world.followers[0].name, fin=False)
         survivor = world.leader
         world.run(D - P - 0.05)
-        assert dead.ledger.owner in survivor.ledger.tables.up
+        assert dead.ledger.incarnation in survivor.ledger.tables.up
         world.run(0.5)
-        assert all(dead.ledger.owner not in host.ledger.tables.up for host in world.alive)
+        assert all(dead.ledger.incarnation not in host.ledger.tables.up for host in world.alive)
         world.run(5.0)
-        assert [command.owner for command in logged(world, Down)] == [dead.ledger.owner]
+        assert [command.owner for command in logged(world, Down)] == [dead.ledger.incarnation]
 
     def test_two_dead_of_five_are_survived(self) -> None:
         world = a_cluster(voters=5)
@@ -255,32 +255,32 @@ class TestMinority:
     def test_a_short_suspension_costs_no_session(self) -> None:
         world = a_cluster()
         host = world.followers[0]
-        owner = host.ledger.owner
+        incarnation = host.ledger.incarnation
         host.stopped = True
         world.run(3.0)
         host.wake()
         assert not host.ledger.serving()  # before anything else: rule 1 reads the clock
         world.until_serving()
         assert (host.counters["leases_lost"], host.counters["fences"]) == (1, 0)
-        assert (host.ledger.owner, host.fences) == (owner, [])
+        assert (host.ledger.incarnation, host.fences) == (incarnation, [])
 
     @pytest.mark.parametrize("leads", [True, False], ids=["leader", "follower"])
     def test_rule_4_a_pause_shorter_than_the_silence_timeout_ends_no_session(self, leads: bool) -> None:
         world = a_cluster()
         host = world.leader if leads else world.followers[0]
-        owner = host.ledger.owner
+        incarnation = host.ledger.incarnation
         host.stopped = True
         world.run(D - 2 * P)
         host.wake()
         world.until_serving()
-        assert (host.ledger.owner, host.fences) == (owner, [])
+        assert (host.ledger.incarnation, host.fences) == (incarnation, [])
 
     @pytest.mark.parametrize(("voters", "observers"), [(3, 1), (1, 2)])
     def test_rule_26_a_pause_of_all_nodes_declares_none_dead(self, voters: int, observers: int) -> None:
         """The machine that runs the whole cluster sleeps, so the leader could not have heard any node."""
         for seed in range(5):
             world = a_cluster(seed, voters=voters, observers=observers)
-            owners = {host.ledger.owner for host in world.alive}
+            incarnations = {host.ledger.incarnation for host in world.alive}
             for host in world.alive:
                 host.stopped = True
             world.run(60.0)
@@ -288,7 +288,7 @@ class TestMinority:
                 host.wake()
             world.until_serving()
             world.run(2.0)
-            assert {host.ledger.owner for host in world.alive} == owners
+            assert {host.ledger.incarnation for host in world.alive} == incarnations
             assert not logged(world, Down)
 
     def test_rule_26_a_busy_leader_still_detects_a_dead_node(self) -> None:
@@ -317,34 +317,34 @@ class TestMinority:
     def test_rule_4_a_long_suspension_ends_the_incarnation_and_the_next_one_joins(self) -> None:
         world = a_cluster()
         host = world.followers[0]
-        owner, life = host.ledger.owner, host.ledger.life
+        incarnation, life = host.ledger.incarnation, host.ledger.life
         world.network.partition([host.name], [other.name for other in world.alive if other is not host])
         world.run(F + S - 0.3)
         assert not host.fences
         world.run(0.6)
         assert len(host.fences) == host.counters["fences"] == host.counters["leases_lost"] == 1
-        assert host.ledger.owner != owner
+        assert host.ledger.incarnation != incarnation
         assert host.ledger.life == life
         world.network.heal()
         world.until_serving()
-        assert all(owner not in each.ledger.tables.up for each in world.alive)
-        assert sum(owner in each.gone() for each in world.alive) == 3
+        assert all(incarnation not in each.ledger.tables.up for each in world.alive)
+        assert sum(incarnation in each.gone() for each in world.alive) == 3
         world.run(2.0)
         world.check_equal_tables()
 
     def test_rule_25_an_incarnation_that_was_declared_dead_never_serves_again(self) -> None:
         world = a_cluster()
         host = world.followers[0]
-        owner = host.ledger.owner
+        incarnation = host.ledger.incarnation
         host.stopped = True
         world.run(D + 2.0)
-        assert owner not in world.leader.ledger.tables.up
+        assert incarnation not in world.leader.ledger.tables.up
         host.wake()
         world.run(0.3)
-        assert host.ledger.owner != owner
+        assert host.ledger.incarnation != incarnation
         world.until_serving()
         outcomes: list[Outcome] = []
-        world.leader.ledger.propose(Up(owner, (), "", "", VERSION), outcomes.append)
+        world.leader.ledger.propose(Up(incarnation, (), "", "", VERSION), outcomes.append)
         world.run(0.5)
         assert outcomes == [Outcome.DEAD]
 
@@ -384,7 +384,7 @@ class TestLeaving:
             host.ledger.stop()
             world.kill(host.name)
             assert acknowledge(world, world.alive[0], "a.topic") < 1.0
-            assert all(host.ledger.owner not in other.ledger.tables.up for other in world.alive)
+            assert all(host.ledger.incarnation not in other.ledger.tables.up for other in world.alive)
             assert not logged(world, Down)
 
     def test_without_a_quorum_leaving_ends_after_two_seconds(self) -> None:
@@ -404,7 +404,7 @@ class TestLeaving:
         host.ledger.leave(lambda: None)
         world.run(3.0)
         assert not host.ledger.serving()
-        assert host.ledger.owner not in world.leader.ledger.tables.up
+        assert host.ledger.incarnation not in world.leader.ledger.tables.up
         assert not host.fences
 
     def test_stop_ends_every_timer(self) -> None:
@@ -426,7 +426,7 @@ class TestObservers:
         world.kill("w0")
         assert GRANTED - 2 * P < acknowledge(world, world.leader, "another.topic") < K * GRANTED + 0.02
         world.run(6.0)
-        assert observer.ledger.owner not in world.leader.ledger.tables.up
+        assert observer.ledger.incarnation not in world.leader.ledger.tables.up
         world.start("w0")
         world.until_serving()
         world.run(1.0)
@@ -480,7 +480,7 @@ class TestSuperseded:
         world = a_cluster(observers=1)
         observer = world.hosts["w0"]
         acknowledge(world, observer, "a.topic")
-        old, owner, safe = observer.cluster, observer.ledger.owner, observer.ledger.safe
+        old, incarnation, safe = observer.cluster, observer.ledger.incarnation, observer.ledger.safe
         for name in world.voters:
             world.kill(name)
         for name in world.voters:
@@ -489,7 +489,7 @@ class TestSuperseded:
         assert observer.ledger.safe < safe
         assert not observer.ledger.tables.routes
         world.until_serving()
-        assert observer.ledger.owner != owner
+        assert observer.ledger.incarnation != incarnation
         assert len(observer.fences) == 1
         world.run(1.0)
         world.check_equal_tables()
@@ -533,7 +533,7 @@ def test_three_restarts_in_a_row_of_an_observer_leave_one_row() -> None:
         world.start("w0")
         world.until_serving(["w0"])
     world.run(3.0)
-    assert [owner.name for owner in world.leader.ledger.tables.up].count("w0") == 1
+    assert [incarnation.name for incarnation in world.leader.ledger.tables.up].count("w0") == 1
 
 
 def test_status_shows_the_delay_of_the_leaders_replies() -> None:

@@ -186,7 +186,7 @@ def test_a_restarted_node_gets_only_the_outcomes_of_its_own_commands() -> None:
     former = world.hosts["w0"]
     for number in range(100, 120):
         former.ledger.propose(
-            AddRoute(former.ledger.owner, number, REALM, "exact", f"a.{number}"), lambda outcome: None
+            AddRoute(former.ledger.incarnation, number, REALM, "exact", f"a.{number}"), lambda outcome: None
         )
     world.run(0.1)
     world.kill("w0")

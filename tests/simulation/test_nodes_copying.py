@@ -73,10 +73,10 @@ def test_other_nodes_report_no_gap_and_delay_no_leave_or_answer(world: Cluster) 
 
 def test_a_restarted_voter_ends_its_predecessor_at_once_and_joins_right_after_its_copy(world: Cluster) -> None:
     name, leader = world.followers[0], world.leader.node.ledger
-    former = world.hosts[name].node.ledger.owner
+    former = world.hosts[name].node.ledger.incarnation
     restart_far_away(world, name)
     ledger = world.hosts[name].node.ledger
     assert world.run(4.0, lambda: former not in leader.tables.up), "silence alone would take 5 s"
-    assert world.run(30.0, lambda: ledger.owner in leader.tables.up)
+    assert world.run(30.0, lambda: ledger.incarnation in leader.tables.up)
     assert world.timeline.time - world.hosts[name].born > COPY_S
     assert world.until_serving() < 2.0

@@ -43,7 +43,7 @@ class GrowingWorld(World):
 def test_the_clients_of_a_standalone_node_keep_all_promises_while_it_founds_a_cluster(seed: int) -> None:
     with GrowingWorld(seed) as world:
         load = world.run_until_hand_over()
-        owner = world.hosts[FIRST].node.ledger.owner
+        incarnation = world.hosts[FIRST].node.ledger.incarnation
         world.until_serving()
         for name in OTHERS:
             load.newcomer(name)
@@ -52,7 +52,7 @@ def test_the_clients_of_a_standalone_node_keep_all_promises_while_it_founds_a_cl
         for client in load.clients:
             client.finish()
         world.run(4.0)
-        assert world.hosts[FIRST].node.ledger.owner == owner, "the node was never fenced"
+        assert world.hosts[FIRST].node.ledger.incarnation == incarnation, "the node was never fenced"
         world.watch.check_equal_tables()
         world.watch.check_empty_tables()
     assert not world.violations + check(world.history)
@@ -63,17 +63,17 @@ def test_the_data_survives_if_the_other_voters_die_after_the_hand_over(delay_s: 
     with GrowingWorld(1) as world:
         world.run_until_hand_over().stop()
         first = world.hosts[FIRST].node
-        owner = first.ledger.owner
+        incarnation = first.ledger.incarnation
         assert first.ledger.tables.kept.archives
         world.run(delay_s)
         founded = first.ledger.status()["cluster"] is not None
         for name in OTHERS:
             world.kill(name)
-        assert world.run(12.0, lambda: first.ledger.owner != owner), "the waiting clients are disconnected"
+        assert world.run(12.0, lambda: first.ledger.incarnation != incarnation), "the waiting clients are disconnected"
         assert not world.hosts[FIRST].serves()
         for name in OTHERS:
             world.start(name)
         world.until_serving(seconds=30.0)
-        assert owner not in first.ledger.tables.up
+        assert incarnation not in first.ledger.tables.up
         assert founded == (delay_s > 0), "the two runs cover both cases"
         assert founded or first.ledger.tables.kept.archives, "without data_dir, only a founded cluster loses its data"

@@ -35,7 +35,7 @@ Patch = pytest.MonkeyPatch
 
 def serves_without_a_lease(patch: Patch) -> None:
     """Rule 1."""
-    patch.setattr(RaftLedger, "serving", lambda self: self._member is not None and self.owner in self.tables.up)
+    patch.setattr(RaftLedger, "serving", lambda self: self._member is not None and self.incarnation in self.tables.up)
 
 
 def claims_what_others_have_not_applied(patch: Patch) -> None:
@@ -61,36 +61,36 @@ def _forwarding(patch: Patch, forward: Callable[[Callable[..., bool], Any, Any, 
     original = Streams.forward
     count = [0]
 
-    def replaced(self: Streams, owner: Any, relayed: Any) -> bool:
+    def replaced(self: Streams, peer: Any, relayed: Any) -> bool:
         if not isinstance(relayed, Forward):
-            return original(self, owner, relayed)
+            return original(self, peer, relayed)
         count[0] += 1
-        return forward(lambda *what: original(self, *what), owner, relayed, count[0])
+        return forward(lambda *what: original(self, *what), peer, relayed, count[0])
 
     patch.setattr(Streams, "forward", replaced)
 
 
 def forwards_twice(patch: Patch) -> None:
-    def forward(send: Callable[..., bool], owner: Any, relayed: Any, count: int) -> bool:
-        return send(owner, relayed) and (count % 100 or send(owner, relayed))
+    def forward(send: Callable[..., bool], peer: Any, relayed: Any, count: int) -> bool:
+        return send(peer, relayed) and (count % 100 or send(peer, relayed))
 
     _forwarding(patch, forward)
 
 
 def loses_a_forward(patch: Patch) -> None:
-    _forwarding(patch, lambda send, owner, relayed, count: send(owner, relayed) if count % 100 else True)
+    _forwarding(patch, lambda send, peer, relayed, count: send(peer, relayed) if count % 100 else True)
 
 
 def overtakes(patch: Patch) -> None:
     kept: dict[Any, Any] = {}
 
-    def forward(send: Callable[..., bool], owner: Any, relayed: Any, count: int) -> bool:
+    def forward(send: Callable[..., bool], peer: Any, relayed: Any, count: int) -> bool:
         if count % 100 == 0:
-            kept[owner] = relayed
+            kept[peer] = relayed
             return True
-        sent = send(owner, relayed)
-        if owner in kept:
-            send(owner, kept.pop(owner))
+        sent = send(peer, relayed)
+        if peer in kept:
+            send(peer, kept.pop(peer))
         return sent
 
     _forwarding(patch, forward)
@@ -108,7 +108,7 @@ def loses_a_local_event(patch: Patch) -> None:
 
 
 def leaves_calls_waiting_when_a_node_is_lost(patch: Patch) -> None:
-    patch.setattr(Calls, "node_lost", lambda self, owner: [])
+    patch.setattr(Calls, "node_lost", lambda self, peer: [])
 
 
 def leaves_calls_waiting_when_a_callee_is_lost(patch: Patch) -> None:
@@ -132,9 +132,9 @@ def gives_a_procedure_to_whoever_asks_last(patch: Patch) -> None:
 
     def add(self: RegistrationRules, index: int, command: Any) -> Any:
         tables = self._apply_context.tables
-        standing = tables.registration(command.realm, command.match, command.procedure)
-        if standing is not None and standing.callees[0].owner != command.owner and index % 3 == 0:
-            tables.drop_registrations(command.realm, [standing])
+        existing = tables.registration(command.realm, command.match, command.procedure)
+        if existing is not None and existing.callees[0].owner != command.owner and index % 3 == 0:
+            tables.drop_registrations(command.realm, [existing])
         return original(self, index, command)
 
     patch.setattr(RegistrationRules, "_add", add)
@@ -152,16 +152,16 @@ def delivers_behind_unsubscribed(patch: Patch) -> None:
 
 def keeps_a_dead_node_s_routes(patch: Patch) -> None:
     """Rule 28."""
-    patch.setattr(RouteRules, "remove_node", lambda self, owner: [])
+    patch.setattr(RouteRules, "remove_node", lambda self, peer: [])
 
 
 def tells_nobody_of_a_dead_node_s_sessions(patch: Patch) -> None:
     """Rule 28."""
 
-    def remove_node(self: SessionRules, owner: Any) -> None:
-        for member in list(self._session_table.owned(owner).values()):
+    def remove_node(self: SessionRules, peer: Any) -> None:
+        for member in list(self._session_table.owned(peer).values()):
             self._session_table.remove(member)
-        self._session_table.remove_node(owner)
+        self._session_table.remove_node(peer)
 
     patch.setattr(SessionRules, "remove_node", remove_node)
 

@@ -53,7 +53,7 @@ def test_observers_come_serve_one_another_and_go_and_nobody_else_is_configured()
             assert world.hosts[name].gone
         reach_one_another(world, *world.voters)
         leader = next(host for host in world.hosts.values() if host.running)
-        assert {owner.name for owner in leader.node.ledger.tables.up} == set(world.voters)
+        assert {incarnation.name for incarnation in leader.node.ledger.tables.up} == set(world.voters)
         assert configured == {name: world.settings(name, False).cluster for name in world.voters}
         assert all(host.node.counters["leases_lost"] == 0 for host in world.hosts.values() if host.running)
         world.check()

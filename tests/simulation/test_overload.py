@@ -25,7 +25,7 @@ def test_rule_32_a_proposal_in_the_log_of_a_live_leader_is_not_repeated() -> Non
     world.network.filter = is_no_answer  # the leader keeps its quorum, but commits nothing
     host.add_route("of.a.follower")
     world.leader.add_route("of.the.leader")
-    host.ledger.propose(Report(host.ledger.owner, 1, ()), outcomes.append)
+    host.ledger.propose(Report(host.ledger.incarnation, 1, ()), outcomes.append)
     world.run(3.5)
     assert not outcomes
     world.network.filter = None
@@ -49,6 +49,6 @@ def test_a_node_does_other_work_between_the_removals_of_large_nodes(monkeypatch:
     monkeypatch.setattr(world.followers[0], "applied", applied)
     for host in dead:
         world.kill(host.name)
-        world.leader.ledger.propose(Leave(host.ledger.owner), lambda outcome: None)
+        world.leader.ledger.propose(Leave(host.ledger.incarnation), lambda outcome: None)
     assert world.run(0.3, lambda: len(times) == 3)
     assert all(later - earlier > 0.04 for earlier, later in pairwise(times))

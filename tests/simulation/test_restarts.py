@@ -43,7 +43,7 @@ class TestOpening:
         until_open(world, new.name)
         assert TIMING.embargo_s < world.clock.time - new.born < TIMING.embargo_s + 3 * P + 0.1
         world.run(8.0)
-        assert old.ledger.owner not in new.ledger.tables.up
+        assert old.ledger.incarnation not in new.ledger.tables.up
         world.check_equal_tables()
         assert acknowledge(world, new, "a.topic") < 0.1
 
@@ -168,7 +168,7 @@ class TestCertificate:
         world.start(old.name)
         seconds = acknowledge(world, world.leader, "a.topic")
         assert (seconds < 0.2) is certified
-        assert (old.ledger.owner.incarnation in world.leader.ledger.tables.dead) is certified
+        assert (old.ledger.incarnation.id in world.leader.ledger.tables.dead) is certified
 
     def test_the_lock_lists_every_incarnation_of_the_process(self) -> None:
         world = a_cluster(certified=True)
@@ -281,19 +281,19 @@ class TestFounding:
         restart(world, *(host.name for host in world.followers if host.name in world.voters))
         followed = [host for host in world.alive if host.name in world.voters and host is not kept]
         assert world.run(F, lambda: all(host.ledger.safe > 50 for host in followed))
-        owners = {host.ledger.owner for host in followed}
+        incarnations = {host.ledger.incarnation for host in followed}
         assert world.run(3 * G, lambda: any(host.cluster not in (old, None) for host in followed))
         for host in followed:
             if host.cluster != old:
                 assert host.ledger.safe < 50
-                assert host.ledger.owner not in owners
+                assert host.ledger.incarnation not in incarnations
                 assert not host.ledger.serving()
         until_founded_again(world, old)
 
     def test_rule_55_a_voter_that_missed_the_founding_is_fenced_and_joins(self) -> None:
         world = a_cluster()
         away = world.followers[0]
-        old, owner, life = away.cluster, away.ledger.owner, away.ledger.life
+        old, incarnation, life = away.cluster, away.ledger.incarnation, away.ledger.life
         rest = [name for name in world.voters if name != away.name]
         world.network.partition([away.name], rest)
         restart(world, *rest)
@@ -301,7 +301,7 @@ class TestFounding:
         assert away.cluster == old
         world.network.heal()
         until_founded_again(world, old, G)
-        assert away.ledger.owner != owner
+        assert away.ledger.incarnation != incarnation
         assert away.ledger.life != life
 
     def test_rule_44_a_pledged_voter_does_not_get_its_vote_restored(self) -> None:

@@ -179,10 +179,12 @@ def the_voter_with_the_backup_cannot_write() -> None:
 def a_journal_from_before_a_logout_is_copied_back() -> None:
     world = started()
     for cookie in (b"stays", b"ends"):
-        world.leader.ledger.propose(RememberCookie(world.leader.ledger.owner, cookie, JOE, 100, 100), lambda _: None)
+        world.leader.ledger.propose(
+            RememberCookie(world.leader.ledger.incarnation, cookie, JOE, 100, 100), lambda _: None
+        )
     write(world)
     backup = world.copy_of("v0")
-    world.leader.ledger.propose(ForgetCookie(world.leader.ledger.owner, b"ends", JOE, 100, 100), lambda _: None)
+    world.leader.ledger.propose(ForgetCookie(world.leader.ledger.incarnation, b"ends", JOE, 100, 100), lambda _: None)
     write(world)
     world.cut_power()
     expect(world, [1, 2, 3])

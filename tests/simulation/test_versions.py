@@ -39,7 +39,7 @@ def register(world: World, host: Host) -> Outcome:
     """Propose a throwaway registration, and return its outcome."""
     outcomes: list[Outcome] = []
     host.rows._number += 1
-    command = AddRegistration(host.ledger.owner, host.rows._number, REALM, "exact", "a.procedure", "single", 7)
+    command = AddRegistration(host.ledger.incarnation, host.rows._number, REALM, "exact", "a.procedure", "single", 7)
     host.ledger.propose(command, outcomes.append)
     assert world.run(2.0, lambda: bool(outcomes))
     return outcomes[0]
@@ -111,7 +111,9 @@ def test_a_command_proposed_before_an_older_node_joined_is_refused_everywhere(ol
     old.add("w0")
     late = world.start("w0")
     world.until_serving()
-    data = commands.encode(AddRegistration(world.leader.ledger.owner, 9, REALM, "exact", "a.procedure", "single", 7))
+    data = commands.encode(
+        AddRegistration(world.leader.ledger.incarnation, 9, REALM, "exact", "a.procedure", "single", 7)
+    )
     world.leader.engine.propose(data, lambda result, code: None)
     world.leader.ledger._schedule_processing()  # as `RaftLedger.propose` does
     world.run(1.0)
@@ -144,7 +146,7 @@ def test_a_node_that_is_too_old_for_the_log_serves_nobody_and_disturbs_nobody(
     assert True not in late.told
     assert len(late.fences) == 1
     assert late.counters["snapshots_refused"] == (by == "snapshot")
-    assert all(owner.name != name for owner in world.leader.ledger.tables.up)
+    assert all(incarnation.name != name for incarnation in world.leader.ledger.tables.up)
     before = len(world.commands())
     world.run(5.0)
     assert len(world.commands()) - before < 3
@@ -166,7 +168,7 @@ def test_a_node_that_detects_a_violated_invariant_resets_and_rejoins(what: str, 
     # The world rightly counts this as a violation, so filter it out.
     violated = world.invariants.violated
     world.invariants.violated = lambda sentence: None if "found itself" in sentence else violated(sentence)  # type: ignore[method-assign]
-    owner, life, member = host.ledger.owner, host.ledger.life, host.member
+    incarnation, life, member = host.ledger.incarnation, host.ledger.life, host.member
     if what == "applied":
         host.ledger._invariants._applied = host.engine.applied + 1
     elif what == "contradiction":
@@ -176,7 +178,7 @@ def test_a_node_that_detects_a_violated_invariant_resets_and_rejoins(what: str, 
     world.run(0.06)
     assert not host.ledger.serving()
     assert host.member is not member
-    assert host.ledger.owner != owner
+    assert host.ledger.incarnation != incarnation
     assert host.ledger.life != life
     world.run(8.0)
     assert host.ledger.serving()

@@ -137,7 +137,7 @@ def an_old_answer_reaches_a_new_incarnation() -> None:
     world.run(0.3)
     world.network.filter = None
     host.ledger._cluster_identity.fence("a test says so")
-    assert world.run(1.0, lambda: host.ledger.owner in host.ledger.tables.up)
+    assert world.run(1.0, lambda: host.ledger.incarnation in host.ledger.tables.up)
     host.member.lease_end = 0.0
     host.ledger.received(leader.name, kept[-1])
     assert not host.ledger.serving(), "a lease of another incarnation"
@@ -222,7 +222,7 @@ def an_up_of_a_dead_incarnation_surfaces() -> None:
     world = a_cluster(observers=1)
     dead = world.kill("w0")
     world.run(D + 1.0)
-    world.leader.ledger.propose(Up(dead.ledger.owner, (), "w0:9000", "1", VERSION), lambda outcome: None)
+    world.leader.ledger.propose(Up(dead.ledger.incarnation, (), "w0:9000", "1", VERSION), lambda outcome: None)
     world.run(0.5)
 
 
@@ -235,7 +235,7 @@ def declared_dead_by_a_former_leader() -> None:
     world.until_serving()
     host = world.followers[0]
     outcomes: list[Outcome] = []
-    world.leader.ledger.propose(Down(host.ledger.owner, term), outcomes.append)
+    world.leader.ledger.propose(Down(host.ledger.incarnation, term), outcomes.append)
     world.run(0.3)
     assert outcomes == [Outcome.REFUSED]
 
@@ -262,7 +262,7 @@ def _wakes_while_condemned(world: World) -> None:
             and sender != "w0"
         ),
     )
-    assert world.run(2.0, lambda: late.ledger.owner in leader.member.book.dying)
+    assert world.run(2.0, lambda: late.ledger.incarnation in leader.member.book.dying)
     late.wake()
     world.run(0.4)
     world.network.filter = None
@@ -283,7 +283,7 @@ def a_former_process_runs_on() -> None:
         world = a_cluster(observers=1)
         ghost = world.hosts["w0"]
         held = IncarnationLock(Path(folder), "w0")
-        held.add(ghost.ledger.owner.incarnation)
+        held.add(ghost.ledger.incarnation.id)
         held._writers[-1].join()
         _ghost(world, "w0")
         successor = IncarnationLock(Path(folder), "w0")
@@ -300,7 +300,7 @@ def a_new_leader_finds_two_of_one_name() -> None:
     world = a_cluster(observers=1)
     _ghost(world, "w0")
     younger = world.start("w0")
-    assert world.run(1.0, lambda: younger.ledger.owner in world.leader.ledger.tables.up)
+    assert world.run(1.0, lambda: younger.ledger.incarnation in world.leader.ledger.tables.up)
     world.kill(world.leader.name)
     world.run(3.0)
 
@@ -322,7 +322,7 @@ def an_old_removal_surfaces() -> None:
     assert host.wants[route("t")].acknowledged
     key = route("t")
     world.leader.ledger.propose(
-        RemoveRoute(host.ledger.owner, number + 1, key.realm, key.match, key.uri), lambda outcome: None
+        RemoveRoute(host.ledger.incarnation, number + 1, key.realm, key.match, key.uri), lambda outcome: None
     )
     world.run(0.1)
     world.invariants.check_rows()
@@ -337,7 +337,7 @@ def a_command_of_the_dead_surfaces() -> None:
     world.run(0.1)
     world.kill("w0")
     world.run(D + 1.0)
-    world.leader.ledger.propose(AddRoute(dead.ledger.owner, 99, REALM, "exact", "u"), lambda outcome: None)
+    world.leader.ledger.propose(AddRoute(dead.ledger.incarnation, 99, REALM, "exact", "u"), lambda outcome: None)
     world.run(0.2)
     world.check_rest()
 
@@ -389,7 +389,7 @@ def _opening(world: World, **changes: Any) -> Host:
     fields = {
         "cluster": new.cluster,
         "term": new.engine.term,
-        "incarnation": new.ledger.owner.incarnation,
+        "incarnation": new.ledger.incarnation.id,
         "sent": 0.0,
         "left": 0.0,
         "stamp": 0.0,
@@ -561,11 +561,11 @@ def declared_dead_and_never_suspended_for_long() -> None:
     """Rule 4: a node that was declared dead is fenced, even if it noticed no problem."""
     world = a_cluster(observers=1)
     host = world.hosts["w0"]
-    owner = host.ledger.owner
+    incarnation = host.ledger.incarnation
     term = world.leader.engine.term
-    world.leader.ledger.propose(Down(owner, term), lambda outcome: None)
+    world.leader.ledger.propose(Down(incarnation, term), lambda outcome: None)
     world.clock.run(0.5)
-    assert host.ledger.owner != owner
+    assert host.ledger.incarnation != incarnation
     assert world.clock.run(3.0, host.ledger.serving)
 
 

@@ -71,7 +71,7 @@ class WatchedMachine(Machine):
         outcome = super().apply(index, data)
         invariants.check_outcome(self._host, index, data, outcome)
         invariants.remove_node(
-            change.owner for change in self._apply_context.changes[known:] if isinstance(change, NodeGone)
+            change.incarnation for change in self._apply_context.changes[known:] if isinstance(change, NodeGone)
         )
         return outcome
 
@@ -82,7 +82,7 @@ class Want:
     def __init__(self, host: Host, key: RowKey, session: int) -> None:
         self.host, self.key, self.session = host, key, session
         self.row = key if key.table == ROUTES else msgspec.structs.replace(key, session=session)
-        self.owner = host.ledger.owner
+        self.incarnation = host.ledger.incarnation
         self.acknowledged = False
 
     def is_pending(self) -> bool:
@@ -317,7 +317,7 @@ class Host:
         return pledged or (self.remembers and self.cluster == cluster)
 
     def gone(self) -> list[Incarnation]:
-        return [change.owner for change in self.changes if isinstance(change, NodeGone)]
+        return [change.incarnation for change in self.changes if isinstance(change, NodeGone)]
 
     def knows(self) -> Any:
         """Return what this node knows about live voters. The network attaches it to each message (invariant 8)."""
@@ -453,7 +453,7 @@ class World:
     def check_rest(self) -> None:
         """Check that each node's rows in the tables are exactly the requested ones, and are all acknowledged."""
         for host in self.alive:
-            owner, tables = host.ledger.owner, host.ledger.tables
+            owner, tables = host.ledger.incarnation, host.ledger.tables
             assert _owners(tables) <= set(tables.up), f"{host.name} has rows of the dead"
             have = {route(row.topic) for row in tables.routes_of(owner)}
             have |= {registration(row.procedure) for _, row in tables.registrations_of(owner)}

@@ -101,7 +101,7 @@ class FakeLocalNode:
     def is_linked(self, name: str) -> bool:
         return bool(name) and name not in self.unlinked
 
-    def has_restarted(self, owner: Incarnation) -> bool:
+    def has_restarted(self, peer: Incarnation) -> bool:
         return False
 
     def has_hung_up(self, name: str) -> bool:
@@ -212,17 +212,17 @@ class FakeLedger:
     time: ClusterTime  # `Node` sets it. It is the wall clock until a test calls `agree`.
 
     def __init__(
-        self, log: Log, owner: Incarnation, events: Any, counters: Counters, *, reports_sessions: bool = False
+        self, log: Log, incarnation: Incarnation, events: Any, counters: Counters, *, reports_sessions: bool = False
     ) -> None:
         self.reports_sessions = reports_sessions
         self.log = log
-        self.owner = owner
+        self.incarnation = incarnation
         self.events = events
         self.machine = Machine(counters)
-        self.machine.report_for(owner.name)
+        self.machine.report_for(incarnation.name)
         self.queue: deque[tuple[Command, Callable[[Outcome], None]]] = deque()
         self.proposed: list[Command] = []
-        self.journal, self.voters = None, [owner.name]
+        self.journal, self.voters = None, [incarnation.name]
         self.hold = False
         self.claim_at_once = True
         self.is_serving = True
@@ -250,7 +250,7 @@ class FakeLedger:
             self.commit()
 
     def append_queued(self) -> list[Command] | None:
-        if self.tables.leader not in ("", self.owner.name):
+        if self.tables.leader not in ("", self.incarnation.name):
             return None
         while self.queue:
             command, outcome = self.queue.popleft()
@@ -446,13 +446,13 @@ class RecorderOutbox:
     def before_forward(self, notify: Callable[[Incarnation, Any], None] | None) -> None:
         self._notify = notify
 
-    def forward(self, owner: Incarnation, relayed: Any) -> bool:
+    def forward(self, peer: Incarnation, relayed: Any) -> bool:
         if self._notify is not None:
-            self._notify(owner, relayed)
+            self._notify(peer, relayed)
         if self.network is not None:
-            return self.network(owner, relayed)
+            return self.network(peer, relayed)
         if self.linked:
-            self.forwarded.append((owner, relayed))
+            self.forwarded.append((peer, relayed))
         return self.linked
 
     def unblock(self, awaited: Any) -> None:
@@ -618,8 +618,8 @@ class Node:
         self.local_node = FakeLocalNode()
         self.listener_auths: list[ListenerAuth] = [Trusting({})]  # for sessions that migrate here
         self.log = log or Log()
-        self.owner = Incarnation(name, int.from_bytes(name.encode()[-7:]))
-        self.ledger = FakeLedger(self.log, self.owner, None, self.counters, reports_sessions=reports_sessions)
+        self.incarnation = Incarnation(name, int.from_bytes(name.encode()[-7:]))
+        self.ledger = FakeLedger(self.log, self.incarnation, None, self.counters, reports_sessions=reports_sessions)
         self.ledger.time = ClusterTime(self.clock)
         self.step_clock = StepClock(self.clock)
         self.work = Work(self.step_clock, self.ledger)
@@ -664,7 +664,7 @@ class Node:
             self.router._clients.registry.session_updates._reported_at = math.inf
             self.router._clients.registry.session_updates.after = lambda do, **_: do()  # type: ignore[method-assign]
         if up:
-            self.log.append(Up(self.owner, (), "127.0.0.1:1", "0", reads))
+            self.log.append(Up(self.incarnation, (), "127.0.0.1:1", "0", reads))
             self.ledger.apply()
 
     def join(self, **options: Any) -> Peer:
@@ -728,14 +728,14 @@ class Cluster:
     def die(self, name: str) -> None:
         """Remove a node, and declare it dead in the log."""
         gone = self.nodes.pop(name)
-        self.log.append(Down(gone.owner, 1))
+        self.log.append(Down(gone.incarnation, 1))
         for pair in list(self.wires):
             if name in pair:
                 del self.wires[pair]
         for node in self.nodes.values():
             node.local_node.unlinked.add(name)
             node.ledger.apply()
-            node.router.node_lost(gone.owner)
+            node.router.node_lost(gone.incarnation)
 
     def _connect(self, node: Node) -> None:
         node.outbox.network = self._wire(node)
@@ -747,8 +747,10 @@ class Cluster:
 
     def _wire(self, node: Node) -> Callable[[Incarnation, Any], bool]:
         def forward(target: Incarnation, relayed: Any) -> bool:
-            assert target != node.ledger.owner, "nothing is forwarded to oneself"
-            self.wires.setdefault((node.owner.name, target.name), deque()).append((node.ledger.owner, target, relayed))
+            assert target != node.ledger.incarnation, "nothing is forwarded to oneself"
+            self.wires.setdefault((node.incarnation.name, target.name), deque()).append(
+                (node.ledger.incarnation, target, relayed)
+            )
             return True
 
         return forward
@@ -793,7 +795,7 @@ class Cluster:
             if target not in self.nodes:
                 continue
             node = self.nodes[target]
-            if node.ledger.owner == addressed:
+            if node.ledger.incarnation == addressed:
                 node.router.relayed(sender, relayed)
 
     def hear(self, name: str) -> None:

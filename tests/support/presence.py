@@ -149,11 +149,11 @@ class World:
     def fence(self, name: str) -> None:
         """Declare a node dead, and let it rejoin as a new incarnation."""
         node, self._incarnations = self[name], self._incarnations + 1
-        self.cluster.log.append(Down(node.owner, 1))
-        node.owner = node.ledger.owner = Incarnation(name, 10**18 + self._incarnations)
+        self.cluster.log.append(Down(node.incarnation, 1))
+        node.incarnation = node.ledger.incarnation = Incarnation(name, 10**18 + self._incarnations)
         node.router.fenced("declared dead")
         self.extensions[name].on_fenced()
-        self.cluster.log.append(Up(node.owner, (), "127.0.0.1:1", "0", VERSION))
+        self.cluster.log.append(Up(node.incarnation, (), "127.0.0.1:1", "0", VERSION))
 
     def cut(self, one: str, other: str) -> None:
         self.broken.update({(one, other): deque(), (other, one): deque()})
@@ -165,7 +165,7 @@ class World:
             for message in () if gap else messages:
                 self[sender].outbox.network(*message)
         for sender, receiver in broken if gap else ():
-            self[sender].router.node_lost(self[receiver].owner)
+            self[sender].router.node_lost(self[receiver].incarnation)
 
     def run(self, seconds: float, step_s: float = 0.05) -> None:
         for _ in range(round(seconds / step_s)):

@@ -51,8 +51,8 @@ from wampha.system.twisted_internals import read_first
 class LinkOwner(MessageReceiver, Identified, Members, Protocol):
     """The node that owns the links. `Links.send_control` and `Links.forward` never call it synchronously."""
 
-    def is_dead(self, owner: Incarnation) -> bool:
-        """Return True if the cluster has declared `owner`, one run (incarnation) of a node, dead."""
+    def is_dead(self, incarnation: Incarnation) -> bool:
+        """Return True if the cluster has declared this run (incarnation) of a node dead."""
 
     def on_up(self, name: str, life: int, incarnation: int) -> None:
         """Tell the ledger that a peer is connected. Called when its control and data links are both up."""
@@ -285,7 +285,7 @@ class Links:
         detour. `round_trip_s` is the shortest round-trip time.
         """
         queued = self._streams.queued_bytes()
-        behind = {owner.name for owner in self.behind}
+        behind = {peer.name for peer in self.behind}
         faults = self._streams.faults()
         detours = self._detours.intermediaries()
         names = (self._contacts.peers() | self._up.keys()) - {self._membership.name}
@@ -307,10 +307,10 @@ class Links:
         """Return the round-trip times of each connected peer, sampled twice per second."""
         return self._round_trips
 
-    def owner_up(self, owner: Incarnation) -> None:
+    def member_up(self, member: Incarnation) -> None:
         """Queue messages for a new cluster member from now on. Drop them if its link is not up within `wait_s`."""
         self._streams.set_incarnation(self._identity()[1])
-        self._streams.expect(owner)
+        self._streams.expect(member)
 
     def replace_members(self, up: Collection[Incarnation]) -> None:
         """Set the other cluster members to `up`, after this node has installed a snapshot of the tables.
@@ -320,19 +320,19 @@ class Links:
         """
         self._streams.set_incarnation(self._identity()[1])
         self._streams.replace_members(up)
-        self._contacts.retain({owner.name for owner in up})
+        self._contacts.retain({member.name for member in up})
 
     def on_leader(self, name: str) -> None:
         """Restart the waits for disconnected peers, because a new leader restarts its own (protocol rule 182)."""
         self._streams.restart_waits()
         self._detours.leader = name
 
-    def owner_dead(self, owner: Incarnation) -> None:
+    def member_dead(self, member: Incarnation) -> None:
         """Discard the messages queued for a peer that the cluster has declared dead.
 
         If its data link is still open, they are discarded only when that link closes.
         """
-        self._streams.on_dead(owner)
+        self._streams.on_dead(member)
 
     # ---- LinkEvents
 
@@ -409,7 +409,7 @@ class Links:
         if name in self._up or not all((name, channel) in self._current for channel in Channel):
             return
         self._up[name] = None
-        self._node.on_up(name, link.life, link.peer.incarnation)
+        self._node.on_up(name, link.life, link.peer.id)
         self._control.on_up(name)
 
     def on_closed(self, link: Link) -> None:

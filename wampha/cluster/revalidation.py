@@ -22,8 +22,8 @@ _JOIN_MS: Final = 2000  # time for the peers to become members after this node d
 
 
 class Members(Protocol):
-    def is_member(self, owner: Incarnation) -> bool:
-        """Return True if `owner`, one run (incarnation) of a node, is a member of this node's cluster."""
+    def is_member(self, incarnation: Incarnation) -> bool:
+        """Return True if this run (incarnation) of a node is a member of this node's cluster."""
 
 
 @attrs.define(eq=False, repr=False)

@@ -83,7 +83,7 @@ class Stream:
         Above that limit, the oldest data is dropped, and is lost if the connection breaks before it arrives.
         """
         self.peer: Final = peer
-        self._target: Final = peer.incarnation
+        self._target: Final = peer.id
         self.state = State.DOWN
         self.is_peer_dead = False  # the ledger declared the peer dead, although its link may still be open
         self.refused = 0  # messages dropped in state BROKEN that no `Loss` has reported yet

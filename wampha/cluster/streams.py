@@ -67,20 +67,20 @@ class MessageReceiver(DataReceiver, Protocol):
     def on_gap(self, gap: Gap) -> None:
         """Notify this node's router that messages to or from another live node were lost."""
 
-    def on_owner_lost(self, owner: Incarnation) -> None:
-        """Fail the calls and requests that are pending between this node and the peer `owner`.
+    def on_peer_lost(self, peer: Incarnation) -> None:
+        """Fail the calls and requests that are pending between this node and `peer`.
 
         Called when their messages may never arrive. If messages are known to be lost, `on_gap` is called first.
         """
 
-    def on_link_changed(self, owner: Incarnation, is_up: bool, unsent_from: int | None = None) -> None:
-        """Note that messages to the peer `owner` flow again, or do not flow. This must not forward anything.
+    def on_link_changed(self, peer: Incarnation, is_up: bool, unsent_from: int | None = None) -> None:
+        """Note that messages to `peer` flow again, or do not flow. This must not forward anything.
 
         The calls from number `unsent_from` on are queued, but have never left this node.
         """
 
-    def on_relieved(self, owner: Incarnation) -> None:
-        """Resume the senders that were paused because the peer `owner` read too slowly. It has caught up."""
+    def on_relieved(self, peer: Incarnation) -> None:
+        """Resume the senders that were paused because `peer` read too slowly. It has caught up."""
 
 
 @dataclass
@@ -149,13 +149,13 @@ class Streams:
 
     # ---- sending
 
-    def forward(self, owner: Incarnation, relayed: Relayed) -> bool:
-        """Queue a message for the peer `owner`. Return False if the peer is unreachable or the message cannot be sent.
+    def forward(self, peer: Incarnation, relayed: Relayed) -> bool:
+        """Queue a message for `peer`. Return False if the peer is unreachable or the message cannot be sent.
 
         While the data link is down, the message stays queued for up to `wait_s`, and is then dropped. Events are
         only encoded in `flush`, so an event that is too large or cannot be encoded returns True, and is dropped later.
         """
-        stream = self._streams.get(owner)
+        stream = self._streams.get(peer)
         if stream is None or stream.state is _BROKEN:
             self._refuse(stream, relayed)
             return False
@@ -217,8 +217,8 @@ class Streams:
     def queued_bytes(self) -> dict[str, int]:
         """Return the size of the send queues in bytes, by node name."""
         sizes: dict[str, int] = {}
-        for owner, stream in self._streams.items():
-            sizes[owner.name] = sizes.get(owner.name, 0) + stream.queued_bytes
+        for peer, stream in self._streams.items():
+            sizes[peer.name] = sizes.get(peer.name, 0) + stream.queued_bytes
         return sizes
 
     def delivery_check(self) -> Callable[[], bool]:
@@ -297,11 +297,11 @@ class Streams:
 
     def update_behind(self) -> None:
         """Find the slow peers that have caught up, and schedule `on_relieved` to resume their senders."""
-        for owner in tuple(self.behind):
-            stream = self._streams.get(owner)
+        for peer in tuple(self.behind):
+            stream = self._streams.get(peer)
             if stream is None or stream.queued_bytes < self._high_water_bytes // 2:
-                del self.behind[owner]
-                self._clock.call_later(0, self._receiver.on_relieved, owner)
+                del self.behind[peer]
+                self._clock.call_later(0, self._receiver.on_relieved, peer)
 
     # ---- connections
 
@@ -355,9 +355,9 @@ class Streams:
         if not self._stopped:
             self._receiver.on_gap(gap)
 
-    def _report_lost(self, owner: Incarnation) -> None:
+    def _report_lost(self, peer: Incarnation) -> None:
         if not self._stopped:
-            self._receiver.on_owner_lost(owner)
+            self._receiver.on_peer_lost(peer)
 
     def on_resumed(self, peer: Incarnation, outgoing: Loss | None, incoming: Loss | None) -> None:
         """Cancel the reconnect timer, report the loss in each direction, and start sending."""
@@ -498,20 +498,20 @@ class Streams:
     def supersede(self, peer: Incarnation) -> None:
         """Discard the messages queued for earlier runs (incarnations) of the node `peer`, which has just connected.
 
-        Also call `on_owner_lost` for each of them, so that this node stops waiting for their replies.
+        Also call `on_peer_lost` for each of them, so that this node stops waiting for their replies.
         """
-        for owner, entry in tuple(self._entries.items()):
-            if owner.name == peer.name and owner != peer and not entry.ended:
+        for incarnation, entry in tuple(self._entries.items()):
+            if incarnation.name == peer.name and incarnation != peer and not entry.ended:
                 entry.replaced = True
                 self._end_stream(entry)
-                self._report_lost(owner)
+                self._report_lost(incarnation)
 
-    def has_restarted(self, owner: Incarnation) -> bool:
-        return owner in self._entries and self._entries[owner].replaced
+    def has_restarted(self, peer: Incarnation) -> bool:
+        return peer in self._entries and self._entries[peer].replaced
 
-    def on_dead(self, owner: Incarnation) -> None:
+    def on_dead(self, peer: Incarnation) -> None:
         """Mark a peer that the ledger declared dead. Discard its queued messages now, or when its link closes."""
-        entry = self._entries.get(owner)
+        entry = self._entries.get(peer)
         if entry is None:
             return
         entry.stream.is_peer_dead = True
@@ -524,11 +524,11 @@ class Streams:
         Former members that are missing from `up` are treated as dead. Their queued messages are discarded once their
         data link is closed.
         """
-        for owner, entry in tuple(self._entries.items()):
-            if entry.member and owner not in up:
-                self.on_dead(owner)
-        for owner in up:
-            self.expect(owner)
+        for peer, entry in tuple(self._entries.items()):
+            if entry.member and peer not in up:
+                self.on_dead(peer)
+        for peer in up:
+            self.expect(peer)
 
     def _end_stream(self, entry: _Entry) -> None:
         entry.stream.give_up()
@@ -546,29 +546,29 @@ class Streams:
         self._gone.pop(entry.stream.peer, None)
         self._gone[entry.stream.peer] = None
         if len(self._gone) > GONE_MAX:
-            owner = next((each for each in self._gone if self._entries[each].ended), next(iter(self._gone)))
-            oldest = self._entries[owner]
-            self._drop(owner)
+            peer = next((each for each in self._gone if self._entries[each].ended), next(iter(self._gone)))
+            oldest = self._entries[peer]
+            self._drop(peer)
             if oldest.stream.refused and not oldest.ended:
                 self._report_outgoing_loss(oldest, Loss(oldest.stream.refused), "the link did not reconnect")
 
     def set_incarnation(self, incarnation: int) -> None:
         """Set this node's own member id (incarnation), which changes when the node rejoins the cluster.
 
-        If it has changed, drop all streams, and schedule `on_owner_lost` for each peer.
+        If it has changed, drop all streams, and schedule `on_peer_lost` for each peer.
         """
         if incarnation == self._incarnation:
             return
         self._incarnation = incarnation
-        for owner in tuple(self._entries):
-            self._drop(owner)
-            self._receiver.on_link_changed(owner, False)
-            self._clock.call_later(0, self._report_lost, owner)
+        for peer in tuple(self._entries):
+            self._drop(peer)
+            self._receiver.on_link_changed(peer, False)
+            self._clock.call_later(0, self._report_lost, peer)
 
-    def _drop(self, owner: Incarnation) -> None:
-        self._entries.pop(owner).cancel_timer()
-        self._unflushed.pop(self._streams.pop(owner), None)
-        self._gone.pop(owner, None)
+    def _drop(self, peer: Incarnation) -> None:
+        self._entries.pop(peer).cancel_timer()
+        self._unflushed.pop(self._streams.pop(peer), None)
+        self._gone.pop(peer, None)
         self.update_behind()
 
 

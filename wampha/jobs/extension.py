@@ -182,7 +182,7 @@ class JobsExtension(Extension):
 
     def _look(self) -> None:
         holder = self.host.router.singletons.home(MAIN_LOCK)
-        if holder is not None and holder != self.host.ledger.owner.name:
+        if holder is not None and holder != self.host.ledger.incarnation.name:
             procedures = [(realm, self._configured(realm)[name].call) for realm, name in self._waiting()]
             self._survey.watch(holder, procedures)
         self._locks.look(self._waiting())
@@ -225,7 +225,7 @@ class JobsExtension(Extension):
     def _wake_all(self) -> None:
         ledger = self.host.ledger
         if ledger.serving() and ledger.tables.newest < SINCE[MoveJobs] <= ledger.tables.readable():  # rule 320
-            ledger.propose(MoveJobs(ledger.owner, "", "", "", "", ()), lambda _: None)
+            ledger.propose(MoveJobs(ledger.incarnation, "", "", "", "", ()), lambda _: None)
         self._wake(realms_with(ledger.tables.kept, JOBS))
 
     def _wake(self, realms: Iterable[str]) -> None:

@@ -53,13 +53,13 @@ class Keeper:
     def pass_on(self, done: Callable[[], None]) -> None:
         """Let the other nodes adopt the jobs of their workers, and then call `done`. This node keeps the rest."""
         ledger = self._host.ledger
-        nodes = [owner for owner, node in ledger.tables.nodes.items() if node.reads >= JOB_RUNS_SINCE]
-        others = [owner for owner in nodes if owner != ledger.owner]
+        nodes = [member for member, node in ledger.tables.nodes.items() if node.reads >= JOB_RUNS_SINCE]
+        others = [member for member in nodes if member != ledger.incarnation]
         queries = self._host.router.cluster_queries
-        queries.ask(AdoptJobs(ledger.owner), partial(self._passed_on, done), nodes=others, is_limited=False)
+        queries.ask(AdoptJobs(ledger.incarnation), partial(self._passed_on, done), nodes=others, is_limited=False)
 
     def _passed_on(self, done: Callable[[], None], result: QueryResult) -> None:
-        adopted = {(owner, number) for owner, numbers in result.answers.items() for number in numbers}
+        adopted = {(member, number) for member, numbers in result.answers.items() for number in numbers}
         for attempt in list(self.attempts):
             call = attempt.call
             if call.target is not None and call.callee is None and (call.target.owner, call.number) in adopted:
@@ -111,8 +111,8 @@ class Keeper:
                 self._parts.outcomes.move(QueueId(realm, ticket.queue), job, JOB_KEYS)
 
     def _results_for(self, source: Incarnation) -> Iterator[tuple[str, Ticket]]:
-        for owner, realm, mark in self._host.router.internal_sessions.calls.finished_jobs:
-            if owner == source and (ticket := ticket_in(mark)) is not None:
+        for member, realm, mark in self._host.router.internal_sessions.calls.finished_jobs:
+            if member == source and (ticket := ticket_in(mark)) is not None:
                 yield realm, ticket
 
     # ---- the end of an attempt

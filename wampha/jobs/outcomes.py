@@ -78,7 +78,7 @@ class Outcomes:
         targets[target] = targets.pop(target)  # the targets take turns
         jobs = list(islice(targets[target].values(), _MOVED_MAX))
         rows = tuple((*job.order, job.event.publication, self._text(job, target)) for job in jobs)
-        move = MoveJobs(ledger.owner, queue.realm, queue.name, JOBS, target, rows)
+        move = MoveJobs(ledger.incarnation, queue.realm, queue.name, JOBS, target, rows)
         ledger.propose(move, partial(self._decided, queue, self._timers[queue], target, jobs))
 
     def _text(self, job: Job, target: str) -> str:

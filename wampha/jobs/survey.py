@@ -188,15 +188,15 @@ class Survey:
         self._has_seen_holder = True
         look = _Look(holder, procedures, self._host.ledger.applied)
         if procedures and look != self._last_look:
-            nodes = [owner for owner in self._nodes() if owner.name == holder]
+            nodes = [member for member in self._nodes() if member.name == holder]
             question = JobsAtNode(procedures)
             answered = partial(self._watched, look)
             self._host.router.cluster_queries.ask(question, answered, nodes=nodes, is_limited=False)
 
     def _watched(self, look: _Look, result: QueryResult) -> None:
-        for owner, report in result.answers.items():
+        for member, report in result.answers.items():
             self._last_look = look if report.applied >= look.applied else None
-            self._holder = owner if report.workers and not report.is_stopping else None
+            self._holder = member if report.workers and not report.is_stopping else None
 
     def on_handed_over(self) -> None:
         self._has_seen_holder = True
@@ -276,7 +276,7 @@ class Survey:
         return procedure.realm in tables.registrations or procedure.realm in tables.kept.archives
 
     def _nodes(self) -> list[Incarnation]:
-        return [owner for owner, node in self._host.ledger.tables.nodes.items() if node.reads >= JOB_RUNS_SINCE]
+        return [member for member, node in self._host.ledger.tables.nodes.items() if node.reads >= JOB_RUNS_SINCE]
 
     def _answered(self, asked: _Round, result: QueryResult) -> None:
         """Accept a round once the tables show all that its reports omit. A silent node's last report still holds."""
@@ -290,7 +290,7 @@ class Survey:
             self._ask_again(asked, list(result.answers))
             return
         known = {**self._reports, **result.answers}
-        self._reports = {owner: known[owner] for owner in asked.nodes if owner in known}
+        self._reports = {member: known[member] for member in asked.nodes if member in known}
         self._sort_by_queue()
         self._covered = asked.covered
         self._known = asked.procedures

@@ -108,7 +108,7 @@ class Workers:
         return _SLOTS - worker.running
 
     def _unseen_runs(self, callee: Callee, kept: Mapping[int, int]) -> int:
-        is_counted = callee.concurrency and callee.owner == self._host.ledger.owner
+        is_counted = callee.concurrency and callee.owner == self._host.ledger.incarnation
         return 0 if is_counted else kept.get(callee.session, 0)
 
     def _line_up(self, callees: Sequence[Callee]) -> None:

@@ -120,16 +120,16 @@ class LeaseBook:
         """Return when the leader's own lease ends (protocol rule 16); minus infinity while it may not grant leases."""
         return self.quorum_time(now) + self._timing.leader_lease_s if self.may_grant(now) else -math.inf
 
-    def record_ping(self, owner: Incarnation, applied: int, now: float, heard: float = math.inf) -> None:
-        """Record that the node `owner` has pinged this leader and has applied the log up to `applied` (rule 14).
+    def record_ping(self, node: Incarnation, applied: int, now: float, heard: float = math.inf) -> None:
+        """Record that `node` has pinged this leader and has applied the log up to `applied` (rule 14).
 
         `heard` is the latest of this leader's timestamps that the node had received in this term.
         """
-        record = self.records.setdefault(owner, LeaseRecord(-math.inf, 0, now))
+        record = self.records.setdefault(node, LeaseRecord(-math.inf, 0, now))
         if record.end > now or not record.applied:  # it has caught up, or has restarted
-            self.throttled.pop(owner.name, None)
+            self.throttled.pop(node.name, None)
         elif record.applied < applied < self._required_index(now):
-            self.throttle_for(owner.name, now)
+            self.throttle_for(node.name, now)
         record.applied = max(record.applied, applied)
         record.seen = now
         record.out_of_contact = now - heard > self._timing.election_max_s
@@ -139,16 +139,16 @@ class LeaseBook:
         start, _ = self.throttled.get(peer, (now, now))
         self.throttled[peer] = (start, min(now + _THROTTLE_S, start + _THROTTLE_MAX_S))
 
-    def has_caught_up(self, owner: Incarnation, now: float) -> bool:
-        """Return True if the node `owner` has reported a log index that is high enough for a lease (rule 24)."""
-        return self.start is not None and self._reported(owner) >= max(self.start, self._required_index(now))
+    def has_caught_up(self, node: Incarnation, now: float) -> bool:
+        """Return True if `node` has reported a log index that is high enough for a lease (rule 24)."""
+        return self.start is not None and self._reported(node) >= max(self.start, self._required_index(now))
 
-    def has_ample_lease(self, owner: Incarnation, now: float) -> bool:
-        """Return True if more than half of a normal lease (the right to serve clients) is left for the node `owner`."""
-        record = self.records.get(owner)
+    def has_ample_lease(self, node: Incarnation, now: float) -> bool:
+        """Return True if more than half of a normal lease (the right to serve clients) is left for `node`."""
+        record = self.records.get(node)
         return record is not None and record.end - now > self._timing.granted_s / 2
 
-    def grant(self, owner: Incarnation, applied: int, tables: Tables, now: float, asked: float) -> float:
+    def grant(self, node: Incarnation, applied: int, tables: Tables, now: float, asked: float) -> float:
         """Grant a lease and return its length in seconds, or 0 to refuse it (protocol rules 13, 14).
 
         Call `record_ping` first. The lease counts from the node's request, which arrived at `asked`. A node that lags
@@ -157,14 +157,14 @@ class LeaseBook:
         If the node lacks only `claim`, that index waits for it as for a lease holder. Otherwise a far node would never
         reach it while the log grows.
         """
-        if not self.may_grant(now) or owner not in tables.up or owner in self.dying:
+        if not self.may_grant(now) or node not in tables.up or node in self.dying:
             return 0.0
         if applied < max(self.start or 0, self._required_index(now)):
             return 0.0
         left = min(self.quorum_time(now) + self._timing.horizon_s - asked, self._timing.granted_s)
         if left <= 0:
             return 0.0
-        record = self.records[owner]
+        record = self.records[node]
         record.end = max(record.end, asked + K * left)
         return left if applied >= self.claim else 0.0
 
@@ -182,7 +182,7 @@ class LeaseBook:
         self._record_applied(applied, now)
         if self.claim == applied:
             return False
-        reported = [self._reported(owner) for owner in tables.up if owner != own and self._may_hold(owner, tables, now)]
+        reported = [self._reported(node) for node in tables.up if node != own and self._may_hold(node, tables, now)]
         claim = min([applied, *reported])
         if claim <= self.claim:
             return False
@@ -205,22 +205,22 @@ class LeaseBook:
         at, applied = self._applied_history[0] if self._applied_history else (now, 0)
         return applied if at <= now - self._timing.lease_s else 0
 
-    def _reported(self, owner: Incarnation) -> int:
-        record = self.records.get(owner)
+    def _reported(self, node: Incarnation) -> int:
+        record = self.records.get(node)
         return record.applied if record else 0
 
-    def _may_hold(self, owner: Incarnation, tables: Tables, now: float) -> bool:
+    def _may_hold(self, node: Incarnation, tables: Tables, now: float) -> bool:
         """Return True if this member of the cluster may still hold a lease from any leader.
 
         Former members hold none: they left, were proven dead, or were declared dead after their lease had
         expired (protocol rules 5, 26-28).
         """
-        if owner in self.dying:
+        if node in self.dying:
             return False
-        record = self.records.get(owner)
+        record = self.records.get(node)
         if record and record.end > now:
             return True
-        if record is None and owner.name == tables.previous_leader:
+        if record is None and node.name == tables.previous_leader:
             return now - self.since < K * self._timing.leader_lease_s
         return now < self._inherited_end
 
@@ -247,26 +247,26 @@ class LeaseBook:
         """
         if self.start is None or now - self.since <= self._timing.stretched_lease_s:
             return []
-        for owner, index in tables.up.items():
-            if index > self.start and owner not in self.records:  # it joined in this term, before its first ping
-                self.records[owner] = LeaseRecord(-math.inf, 0, now)
+        for node, index in tables.up.items():
+            if index > self.start and node not in self.records:  # it joined in this term, before its first ping
+                self.records[node] = LeaseRecord(-math.inf, 0, now)
         newest = _newest(tables.up)
         dead = [
-            owner
-            for owner in tables.up
-            if owner != own and (owner in self.dying or self._is_dead(owner, newest[owner.name], now, hung_up))
+            node
+            for node in tables.up
+            if node != own and (node in self.dying or self._is_dead(node, newest[node.name], now, hung_up))
         ]
         self.dying.update(dead)
         return dead
 
-    def _is_dead(self, owner: Incarnation, newest: Incarnation, now: float, hung_up: Mapping[str, float]) -> bool:
-        record = self.records.get(owner)
+    def _is_dead(self, node: Incarnation, newest: Incarnation, now: float, hung_up: Mapping[str, float]) -> bool:
+        record = self.records.get(node)
         if record and record.end > now:
             return False
         silent_since = record.seen if record else self._silent_since
-        if owner != newest or now - silent_since >= self._timing.silence_s:
+        if node != newest or now - silent_since >= self._timing.silence_s:
             return True
-        since = hung_up.get(owner.name, now)
+        since = hung_up.get(node.name, now)
         return now - since >= self._timing.lease_s and not (record and self._was_partitioned(record, since))
 
     def _was_partitioned(self, record: LeaseRecord, since: float) -> bool:
@@ -279,4 +279,4 @@ class LeaseBook:
 
 def _newest(up: Mapping[Incarnation, int]) -> dict[str, Incarnation]:
     """Map each node name to the incarnation (one run of that node) that joined the cluster last."""
-    return {owner.name: owner for owner, _ in sorted(up.items(), key=lambda item: item[1])}
+    return {node.name: node for node, _ in sorted(up.items(), key=lambda item: item[1])}

@@ -43,7 +43,7 @@ class LocalLedger:
         self,
         *,
         machine: Machine,
-        owner: Incarnation,
+        incarnation: Incarnation,
         clock: Clock,
         events: LedgerEvents,
         version: str = "",
@@ -55,8 +55,8 @@ class LocalLedger:
         `journal` must be the one that loaded `machine`.
         """
         self.machine: Final = machine
-        self.owner: Final = owner
-        self.voters: Final = (owner.name,)
+        self.incarnation: Final = incarnation
+        self.voters: Final = (incarnation.name,)
         self.tables: Final = machine.tables  # never replaced, because there are no snapshots to install
         self.time: Final = ClusterTime(clock)
         self._clock: Final = clock
@@ -74,7 +74,7 @@ class LocalLedger:
         self._flush_follows: Final = flush_follows
 
     def __repr__(self) -> str:
-        return f"<LocalLedger {self.owner.name} serving={self._serving} applied={self.applied}>"
+        return f"<LocalLedger {self.incarnation.name} serving={self._serving} applied={self.applied}>"
 
     @property
     def recovering(self) -> bool:
@@ -168,7 +168,7 @@ class LocalLedger:
         self.flush()
 
     def start(self) -> None:
-        self.propose(Up(self.owner, (), "", self._version, self.machine.reads), _assert_ok)
+        self.propose(Up(self.incarnation, (), "", self._version, self.machine.reads), _assert_ok)
         self._serving = True
         self._events.serving_changed(True)
         self._tick()
@@ -183,13 +183,13 @@ class LocalLedger:
             self._serving = False
             if self.tables.newest >= KEYS_SINCE:
                 self.propose(SetTime(self.time.now_ms()), _assert_ok)
-            self.propose(Leave(self.owner), _assert_ok)
+            self.propose(Leave(self.incarnation), _assert_ok)
         done()
 
     def stop(self) -> None:
         self._stop_serving()
         if self.journal:
-            self.journal.seal = seal_of(self.tables, [self.owner.name], stored=self.applied, last=self.applied)
+            self.journal.seal = seal_of(self.tables, [self.incarnation.name], stored=self.applied, last=self.applied)
             self.journal.close()
 
     def hand_over(self, successor: NodeLedger) -> None:
@@ -210,7 +210,7 @@ class LocalLedger:
 
     def status(self) -> NodeStatus:
         return {
-            "name": self.owner.name,
+            "name": self.incarnation.name,
             "role": "single",
             "has_leader": True,
             "leading": True,

@@ -299,7 +299,7 @@ class RaftMember:
     def check_releases(self) -> None:
         """Note the older voters, and give up the lease beside an outdated member (rule 217), after any change."""
         self.older_voters.update(self.tables, self._context.voters, self._now())
-        self.outdated = [owner.name for owner, node in self.tables.nodes.items() if node.reads < _READS_MIN]
+        self.outdated = [incarnation.name for incarnation, node in self.tables.nodes.items() if node.reads < _READS_MIN]
         if self.outdated:
             self.lease_end = -math.inf
 
@@ -314,7 +314,9 @@ class RaftMember:
         self.safe = index
         return True
 
-    def ping(self, owner: Incarnation, life: int, *, leaving: bool, wants_open: bool, quiet: bool = False) -> Ping:
+    def ping(
+        self, incarnation: Incarnation, life: int, *, leaving: bool, wants_open: bool, quiet: bool = False
+    ) -> Ping:
         """Build the ping with which this node asks the leader for a lease (protocol rule 10).
 
         A node that is `leaving` asks for none, but still sends back the leader's timestamp, which the leader needs for
@@ -326,7 +328,7 @@ class RaftMember:
         return Ping(
             cluster=self.cluster,
             term=term,
-            incarnation=owner.incarnation,
+            incarnation=incarnation.id,
             life=life,
             sent=now,
             echo=self._echo[1] if self._echo and self._echo[0] == term else None,
@@ -338,7 +340,7 @@ class RaftMember:
             wall=self._time.own_offset(now) + self._shift[0],
         )
 
-    def on_ping(self, owner: Incarnation, ping: Ping) -> bool:
+    def on_ping(self, sender: Incarnation, ping: Ping) -> bool:
         """Record a node's ping if this node is the leader (protocol rules 11, 14).
 
         Return True if the reply can be postponed until the leader's next heartbeat, because the sender's lease is long
@@ -349,17 +351,17 @@ class RaftMember:
         if book is None or ping.cluster != self.cluster:
             return False
         echo = ping.echo if ping.term == book.term and ping.echo is not None else -math.inf
-        if echo > -math.inf and owner.name in self._context.voters:  # with an echo, it has measured this node's clock
-            self._walls[owner.name] = ping.wall
+        if echo > -math.inf and sender.name in self._context.voters:  # with an echo, it has measured this node's clock
+            self._walls[sender.name] = ping.wall
             if self._time.state is None:  # before the first lease
                 self.agree_on_time(now)
         if not (ping.recovering and self.engine.has_repair("recovering")):
-            book.record_echo(owner.name, echo, now)
+            book.record_echo(sender.name, echo, now)
             self._extend_lease(book.own_lease_end(now))
-        book.record_ping(owner, ping.applied, now, echo)
-        return not ping.wants_open and echo > -math.inf and book.has_ample_lease(owner, now)
+        book.record_ping(sender, ping.applied, now, echo)
+        return not ping.wants_open and echo > -math.inf and book.has_ample_lease(sender, now)
 
-    def answer(self, owner: Incarnation, ping: Ping, asked: float) -> Reply | None:
+    def answer(self, sender: Incarnation, ping: Ping, asked: float) -> Reply | None:
         """Build the reply to a ping that arrived at `asked` (protocol rule 13), or None unless this node leads."""
         book = self.book
         now = self._now()
@@ -368,17 +370,17 @@ class RaftMember:
         left = 0.0
         opens = None
         if ping.cluster == self.cluster and ping.term == book.term:
-            left = book.grant(owner, ping.applied, self.tables, now, asked)
-            opens = self._life_to_restore(book, owner.name, ping, now)
+            left = book.grant(sender, ping.applied, self.tables, now, asked)
+            opens = self._life_to_restore(book, sender.name, ping, now)
         return Reply(
             cluster=self.cluster,
             term=book.term,
-            incarnation=owner.incarnation,
+            incarnation=sender.id,
             sent=ping.sent,
             left=left,
             stamp=now,
             claim=book.claim,
-            dead=owner.incarnation in self.tables.dead,
+            dead=sender.id in self.tables.dead,
             opens=opens,
             quorate=book.quorate(now),
             held=max(0.0, now - asked),
@@ -406,13 +408,13 @@ class RaftMember:
         self.engine.restore_vote(leader)
         return True
 
-    def on_reply(self, reply: Reply, owner: Incarnation) -> bool:
+    def on_reply(self, reply: Reply, incarnation: Incarnation) -> bool:
         """Extend this node's lease from the leader's reply to a ping (protocol rule 15).
 
         Ignore a reply for another term or member id. Return True if this node must ping again at once. That is the case
         after the term's first reply, and after the leader was silent for more than half of `leader_lease_s`.
         """
-        if reply.term != self.engine.term or reply.incarnation != owner.incarnation or self.book:
+        if reply.term != self.engine.term or reply.incarnation != incarnation.id or self.book:
             return False
         now = self._now()
         if reply.left > 0 and reply.sent <= now:

@@ -21,8 +21,8 @@ class Proposer(Protocol):
 
     def propose(self, command: Command, outcome: Callable[[Outcome], None]) -> None: ...
 
-    def up_refused(self, owner: Incarnation) -> None:
-        """Rejoin under a new identity, because the cluster has refused to let `owner` join: it is declared dead."""
+    def up_refused(self, incarnation: Incarnation) -> None:
+        """Rejoin under a new identity, because the cluster has refused to admit `incarnation`: it is dead."""
 
 
 @attrs.define(eq=False, repr=False, kw_only=True)
@@ -42,43 +42,43 @@ class MembershipProposals:
     _on_left: Callable[[], None] | None = attrs.field(init=False, default=None)
     _in_flight: set[tuple[type[Command], Incarnation]] = attrs.field(init=False, factory=set)
 
-    def propose_up(self, owner: Incarnation, succeeds: Sequence[int], tables: Tables) -> None:
-        """Propose that this node, `owner`, joins the cluster, unless it is a member or that proposal is pending.
+    def propose_up(self, incarnation: Incarnation, succeeds: Sequence[int], tables: Tables) -> None:
+        """Propose that this node's `incarnation` joins the cluster, unless it is a member or that proposal is pending.
 
         `succeeds` lists its earlier member ids, which are dead. A voter joins even before it may vote (rule 25).
         """
-        if owner not in tables.up:
-            self._propose_once(Up(owner, tuple(succeeds), self._address, self._version, self._reads), owner)
+        if incarnation not in tables.up:
+            self._propose_once(Up(incarnation, tuple(succeeds), self._address, self._version, self._reads), incarnation)
 
-    def propose_down(self, owners: Iterable[Incarnation], term: int) -> None:
+    def propose_down(self, incarnations: Iterable[Incarnation], term: int) -> None:
         """Propose to declare these cluster members dead. Only the leader of `term` calls this (protocol rule 26)."""
-        for owner in owners:
-            self._propose_once(Down(owner, term), owner)
+        for incarnation in incarnations:
+            self._propose_once(Down(incarnation, term), incarnation)
 
-    def leave(self, owner: Incarnation, tables: Tables, done: Callable[[], None]) -> None:
-        """Propose to remove this node, `owner`, from the cluster, and retry while the outcome is unknown (rule 5).
+    def leave(self, incarnation: Incarnation, tables: Tables, done: Callable[[], None]) -> None:
+        """Propose to remove this node's `incarnation` from the cluster. Retry while the outcome is unknown (rule 5).
 
-        Call `done()` once the outcome is known, or after `leave_s`. If `owner` is not a member, propose nothing, and
-        call `done()` in the next event-loop iteration.
+        Call `done()` once the outcome is known, or after `leave_s`. If `incarnation` is not a member, propose nothing,
+        and call `done()` in the next event-loop iteration.
         """
         self._on_left = done
-        wait_s = self._leave_s if owner in tables.up else 0.0
+        wait_s = self._leave_s if incarnation in tables.up else 0.0
         self._leave_timer = self._clock.call_later(wait_s, self._finish)
-        if owner in tables.up:
-            self._propose_leave(owner)
+        if incarnation in tables.up:
+            self._propose_leave(incarnation)
 
     def stop(self) -> None:
         if self._leave_timer:
             self._leave_timer.cancel()
 
-    def _propose_leave(self, owner: Incarnation) -> None:
+    def _propose_leave(self, incarnation: Incarnation) -> None:
         def on_outcome(outcome: Outcome) -> None:
             if outcome is not Outcome.UNKNOWN:
                 self._finish()
             elif self._on_left:
-                self._propose_leave(owner)
+                self._propose_leave(incarnation)
 
-        self._propose(Leave(owner), on_outcome)
+        self._propose(Leave(incarnation), on_outcome)
 
     def _propose(self, command: Command, on_outcome: Callable[[Outcome], None]) -> None:
         """Propose a command that may remove a node, after the time for that node's testaments (protocol rule 152)."""
@@ -92,8 +92,8 @@ class MembershipProposals:
         if done:
             done()
 
-    def _propose_once(self, command: Command, owner: Incarnation) -> None:
-        key = (type(command), owner)
+    def _propose_once(self, command: Command, incarnation: Incarnation) -> None:
+        key = (type(command), incarnation)
         if key in self._in_flight:
             return
         self._in_flight.add(key)
@@ -101,6 +101,6 @@ class MembershipProposals:
         def on_outcome(outcome: Outcome) -> None:
             self._in_flight.discard(key)
             if outcome is Outcome.DEAD and isinstance(command, Up):
-                self._ledger.up_refused(owner)
+                self._ledger.up_refused(incarnation)
 
         self._propose(command, on_outcome)

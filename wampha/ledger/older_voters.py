@@ -20,10 +20,10 @@ class OlderVoters:
 
     def update(self, tables: Tables, voters: Container[str], now: float) -> None:
         """Set `tables.older_voters`. Call this when the members may have changed, and regularly while it has any."""
-        for owner, node in tables.nodes.items():
-            if node.reads < self._reads or owner.name in self.formats:
-                self.formats[owner.name] = node.reads
-                self._seen_at[owner.name] = now
+        for incarnation, node in tables.nodes.items():
+            if node.reads < self._reads or incarnation.name in self.formats:
+                self.formats[incarnation.name] = node.reads
+                self._seen_at[incarnation.name] = now
         for name, reads in list(self.formats.items()):
             is_upgraded = reads >= self._reads
             is_locked_out = reads < tables.newest

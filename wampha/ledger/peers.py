@@ -151,9 +151,9 @@ class Peers:
         if identity.leaving:
             return
         identity.restore_vote(name, reply, member)
-        if reply.dead and reply.incarnation == identity.owner.incarnation:
+        if reply.dead and reply.incarnation == identity.incarnation.id:
             identity.fence("the cluster declared this node dead")
-        elif member.on_reply(reply, identity.owner):
+        elif member.on_reply(reply, identity.incarnation):
             self._ping_leader(member)  # the leader needs a recent echo to grant leases, and to keep its own
 
     def _on_claim(self, name: str, claim: Claim) -> None:
@@ -218,14 +218,14 @@ class Peers:
             self._reported = member.engine.applied
             wants_open = identity.bootstrap is not None and identity.bootstrap.wants_open(self._now())
             ping = member.ping(
-                identity.owner, identity.life, leaving=identity.leaving, wants_open=wants_open, quiet=quiet
+                identity.incarnation, identity.life, leaving=identity.leaving, wants_open=wants_open, quiet=quiet
             )
             self._send(leader, ping)
 
     def _probe(self, now: float) -> None:
         identity = self._identity
         probe = Ping(
-            None, 0, identity.owner.incarnation, identity.life, now, None, 0, identity.bootstrap is not None, False
+            None, 0, identity.incarnation.id, identity.life, now, None, 0, identity.bootstrap is not None, False
         )
         for peer in filter(self._roster.may_lead, sorted(self.connected)):
             self._send(peer, probe)

@@ -160,8 +160,8 @@ class RaftLedger:
     # ---- routing.ports.Ledger
 
     @property
-    def owner(self) -> Incarnation:
-        return self._cluster_identity.owner
+    def incarnation(self) -> Incarnation:
+        return self._cluster_identity.incarnation
 
     @property
     def cluster_id(self) -> int | None:
@@ -219,7 +219,7 @@ class RaftLedger:
             member is not None
             and not identity.leaving
             and not member.machine.unsupported
-            and identity.owner in member.machine.tables.up
+            and identity.incarnation in member.machine.tables.up
             and self._clock.now() < member.lease_end
         )
 
@@ -277,7 +277,7 @@ class RaftLedger:
         self._cluster_identity.leaving = True
         if self._member:
             self._member.lease_end = -math.inf
-        self._membership.leave(self.owner, self.tables, done)
+        self._membership.leave(self.incarnation, self.tables, done)
 
     def stop(self) -> None:
         self._running = self._settled = False
@@ -288,7 +288,7 @@ class RaftLedger:
         self._peers.stop()
         self._roster.stop()
         if self._member:
-            if self.owner.name in self._roster.names:
+            if self.incarnation.name in self._roster.names:
                 self._cluster_identity.storage.seal_log(self._member, self._roster.names)
             self._member.stop()
         if journal := self.journal:
@@ -387,7 +387,7 @@ class RaftLedger:
         self._installed = 0
         self._invariants = Invariants()
         self._apply_lag = ApplyLag(self._counters)
-        if self.owner in self.tables.up:  # a former standalone node, whose clients wait for the first election
+        if self.incarnation in self.tables.up:  # a former standalone node, whose clients wait for the first election
             self._suspension.start(extra_s=self._timing.grace_s)
         self._guarded(self._events.installed)
 
@@ -403,8 +403,8 @@ class RaftLedger:
         self._log.warn("fenced: {sentence}", sentence=reason)
         self._guarded(self._events.fenced, reason)
 
-    def up_refused(self, owner: Incarnation) -> None:
-        if owner == self.owner:
+    def up_refused(self, incarnation: Incarnation) -> None:
+        if incarnation == self.incarnation:
             self._cluster_identity.fence("the cluster rejected this node's incarnation as dead")
 
     # ---- ticks
@@ -500,10 +500,10 @@ class RaftLedger:
         if member:
             if member.book:
                 member.book.discount_pause(paused_s, now)
-                dying = member.book.mark_dying(self.owner, member.tables, now, self._peers.hung_up)
+                dying = member.book.mark_dying(self.incarnation, member.tables, now, self._peers.hung_up)
                 self._membership.propose_down(dying, member.book.term)
             if not self._cluster_identity.leaving:
-                self._membership.propose_up(self.owner, self._cluster_identity.predecessors, member.tables)
+                self._membership.propose_up(self.incarnation, self._cluster_identity.predecessors, member.tables)
         self._proposals.expire(now, member.engine if member else None)
         self._process()
         self._fence_if_suspended_for_long(min(passed_s, 2 * self._timing.tick_s))
@@ -598,7 +598,7 @@ class RaftLedger:
             member.check_releases()
             self._guarded(self._events.installed)
         self._report_changes(member)
-        if self.owner.incarnation in member.tables.dead and not self._cluster_identity.leaving:
+        if self.incarnation.id in member.tables.dead and not self._cluster_identity.leaving:
             self._cluster_identity.fence("the cluster declared this node dead")
         self._supervise(member)
         self._apply_lag.update(member.engine.applied, member.safe)
@@ -634,7 +634,7 @@ class RaftLedger:
         return violation is not None
 
     def _supervise(self, member: RaftMember) -> None:
-        if member.supervise(self.owner):
+        if member.supervise(self.incarnation):
             self._peers.send_claim(member)
             self.on_safe_advanced()
 
@@ -713,5 +713,5 @@ class RaftLedger:
             "late_s": round(member.late_s, 3) if member else 0.0,
             "late": member is not None and member.is_late,
             "peers": sorted(self._peers.connected),
-            "members": [f"{owner.name}/{owner.incarnation:x}" for owner in self.tables.up],
+            "members": [f"{incarnation.name}/{incarnation.id:x}" for incarnation in self.tables.up],
         }

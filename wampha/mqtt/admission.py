@@ -128,7 +128,7 @@ class HandOvers:
         return True
 
     def _others(self) -> list[Incarnation]:
-        own = node_of(self._host.ledger.owner.name)
+        own = node_of(self._host.ledger.incarnation.name)
         return [each for each in self._host.ledger.tables.up if node_of(each.name) != own]
 
     async def _offer(self, session: MqttSession, done: Callable[[], None]) -> None:
@@ -148,19 +148,19 @@ class HandOvers:
         others.rotate(next(self._turns))
         nodes = sorted(others, key=self._moves.guests.unlinked.__contains__)
         while nodes and session.state is State.OFFLINE:
-            owner = nodes.pop(0)
+            peer = nodes.pop(0)
             began = now()
-            result = await self._moves.ask(owner, self._question(session))
-            if result.answers.get(owner):
+            result = await self._moves.ask(peer, self._question(session))
+            if result.answers.get(peer):
                 return
-            if owner.name not in causes and now() > began + self._host.limits.decide_timeout_s / 2:
-                nodes.append(owner)
+            if peer.name not in causes and now() > began + self._host.limits.decide_timeout_s / 2:
+                nodes.append(peer)
             if result.answers:
-                causes[owner.name] = _REFUSED
+                causes[peer.name] = _REFUSED
             elif result.unable:
-                causes[owner.name] = _NO_MQTT
+                causes[peer.name] = _NO_MQTT
             else:
-                causes[owner.name] = _NO_LINK
+                causes[peer.name] = _NO_LINK
         if session.state is State.OFFLINE:
             self._lose(session, "; ".join(f"{name} {cause}" for name, cause in sorted(causes.items())) or _ALONE)
 

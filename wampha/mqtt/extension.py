@@ -106,7 +106,8 @@ class MqttExtension(Extension):
         return super().stop()
 
     def gauges(self) -> dict[str, int]:
-        is_first = number_of(self.host.ledger.owner.name) == 1  # all workers have the inboxes, and their gauges add up
+        # All workers have the inboxes, and their gauges add up.
+        is_first = number_of(self.host.ledger.incarnation.name) == 1
         tables = list(self.host.ledger.tables.kept.inboxes.values()) if is_first else []
         offline = sum(1 for table in tables for inbox in table.inboxes.values() if inbox.closed_ms)
         queued = sum(table.queue_bytes for table in tables)

@@ -132,11 +132,11 @@ class Moves:
             slots.reset()
         self.guests.reset()
 
-    async def ask(self, owner: Incarnation, question: Question) -> QueryResult:
+    async def ask(self, member: Incarnation, question: Question) -> QueryResult:
         """Ask one node, and wait as long as its link works. The result is empty if that node is dead."""
-        while owner in self._host.ledger.tables.up:
+        while member in self._host.ledger.tables.up:
             try:
-                ask = partial(self._queries.ask, question, nodes=(owner,), extra_s=SLOW_LINK_S)
+                ask = partial(self._queries.ask, question, nodes=(member,), extra_s=SLOW_LINK_S)
                 result: QueryResult = await self.waiting.callback(ask)
             except Unavailable:
                 await self.waiting.sleep()
@@ -208,7 +208,7 @@ class Moves:
 
     async def arrival(self, holder: SessionRow) -> None:
         """Wait until this node has got all events that were sent so far, unless the holder is on this node too."""
-        if holder.owner != self._host.ledger.owner:
+        if holder.owner != self._host.ledger.incarnation:
             await self.waiting.callback(self.guests.after_flush)
 
     # ---- the holder's side

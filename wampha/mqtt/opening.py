@@ -198,13 +198,13 @@ class Opening:
                 delay_s = min(2 * delay_s, _RETRY_MAX_S)
                 await self._reset()
             else:
-                if state is not None and holder is not None and holder.owner != self._host.ledger.owner:
+                if state is not None and holder is not None and holder.owner != self._host.ledger.incarnation:
                     self._host.counters.add("mqtt_sessions_moved")
                 return state is not None
 
     def _may_act_late(self, holder: SessionRow) -> bool:
         """Return True for an MQTT holder on another node. A WAMP holder stays connected, and may never be idle."""
-        return holder.owner != self._host.ledger.owner and holder.transport.type.startswith("mqtt")
+        return holder.owner != self._host.ledger.incarnation and holder.transport.type.startswith("mqtt")
 
     def _may_continue(self, holder: SessionRow) -> bool:
         user = User.of(self._session.session.grant)

@@ -101,19 +101,19 @@ class LedgerEventDispatcher(LedgerEvents):
 
     def _member_changed(self, change: NodeUp | NodeGone) -> None:
         if self._links and isinstance(change, NodeGone):
-            self._links.owner_dead(change.owner)
+            self._links.member_dead(change.incarnation)
         elif self._links:
-            for owner in self._others():
-                self._links.owner_up(owner)
-        self._update_address(change.owner.name)
+            for peer in self._others():
+                self._links.member_up(peer)
+        self._update_address(change.incarnation.name)
         self._parts.lifecycle.member_changed(change)
 
     def installed(self) -> None:
         self._awake_ticks = _AWAKE_AFTER_LEDGER_TICKS
         if self._links:
             self._links.replace_members(self._others())
-        for owner in self._parts.ledger.tables.up:
-            self._update_address(owner.name)
+        for member in self._parts.ledger.tables.up:
+            self._update_address(member.name)
         skips = self._parts.router.counters["stored_events_skipped"]
         self._parts.router.installed()
         if self._parts.router.counters["stored_events_skipped"] > skips:
@@ -121,7 +121,7 @@ class LedgerEventDispatcher(LedgerEvents):
 
     def _others(self) -> list[Incarnation]:
         """Return all other members, including those without a link: messages can be addressed to any of them."""
-        return [owner for owner in self._parts.ledger.tables.up if owner.name != self._name]
+        return [member for member in self._parts.ledger.tables.up if member.name != self._name]
 
     def _update_address(self, name: str) -> None:
         """Give the links the address of node `name`, or None if it is not a member. Do nothing for this node.
@@ -130,7 +130,7 @@ class LedgerEventDispatcher(LedgerEvents):
         """
         tables = self._parts.ledger.tables
         if self._links and name != self._name:
-            incarnations = [owner for owner in tables.up if owner.name == name]
+            incarnations = [member for member in tables.up if member.name == name]
             self._links.set_address(name, tables.nodes[incarnations[-1]].address if incarnations else None)
 
     def on_safe_advanced(self) -> None:
@@ -186,16 +186,16 @@ class LinkMessageDispatcher(LinkOwner):
 
     def identity(self) -> tuple[int, int]:
         raft = self._raft
-        return raft.life, raft.owner.incarnation
+        return raft.life, raft.incarnation.id
 
     def serving_cluster(self) -> int | None:
         return self._raft.cluster_id if self._raft.serving() else None
 
-    def is_member(self, owner: Incarnation) -> bool:
-        return owner in self._parts.ledger.tables.up
+    def is_member(self, incarnation: Incarnation) -> bool:
+        return incarnation in self._parts.ledger.tables.up
 
-    def is_dead(self, owner: Incarnation) -> bool:
-        return owner.incarnation in self._parts.ledger.tables.dead
+    def is_dead(self, incarnation: Incarnation) -> bool:
+        return incarnation.id in self._parts.ledger.tables.dead
 
     def on_up(self, name: str, life: int, incarnation: int) -> None:
         self._raft.peer_up(name, life, incarnation)
@@ -233,14 +233,14 @@ class LinkMessageDispatcher(LinkOwner):
         if gap.target == self._name:
             self._parts.router.gaps.report()
 
-    def on_owner_lost(self, owner: Incarnation) -> None:
-        self._parts.router.node_lost(owner)
+    def on_peer_lost(self, peer: Incarnation) -> None:
+        self._parts.router.node_lost(peer)
 
-    def on_link_changed(self, owner: Incarnation, is_up: bool, unsent_from: int | None = None) -> None:
-        self._parts.router.link_changed(owner, is_up, unsent_from)
+    def on_link_changed(self, peer: Incarnation, is_up: bool, unsent_from: int | None = None) -> None:
+        self._parts.router.link_changed(peer, is_up, unsent_from)
 
-    def on_relieved(self, owner: Incarnation) -> None:
-        self._parts.delivery.unblock(owner)
+    def on_relieved(self, peer: Incarnation) -> None:
+        self._parts.delivery.unblock(peer)
 
 
 class ClusterFiles(NamedTuple):
@@ -361,7 +361,7 @@ class ClusterLayer:
         return links.on_read if ledger is self.raft else partial(_flush_both, ledger, links)
 
     def linked(self) -> bool:
-        members = {owner.name for owner in self.ledger.tables.up} - {self._name}
+        members = {member.name for member in self.ledger.tables.up} - {self._name}
         return self.links is None or members.issubset(self.links.connected())
 
     def _make_links(self, cluster: ClusterSettings) -> Links:
@@ -389,7 +389,7 @@ class ClusterLayer:
         journal = self._open_journal(machine, None)
         return LocalLedger(
             machine=machine,
-            owner=Incarnation(self._name, self._rng.getrandbits(63)),
+            incarnation=Incarnation(self._name, self._rng.getrandbits(63)),
             clock=self._clock,
             events=LedgerEventDispatcher(self._name, self._parts, None),
             version=__version__,

@@ -91,7 +91,7 @@ class DryRun:
             losses.events_deleted_finally += count
             yield None
         if not stores.unknown:  # otherwise no history shrinks
-            own = node_of(self._ports.ledger.owner.name)  # its workers reload together
+            own = node_of(self._ports.ledger.incarnation.name)  # its workers reload together
             future.set_others([each for each in stores.others if each.name != own], ())
             for count in self._deletions(future):
                 losses.events_deleted_now += count

@@ -168,7 +168,7 @@ class Lifecycle:
         """
         self._move(Event.LEASED if serving else Event.LAPSED)
         if serving:  # a snapshot may have hidden the entry with which this node joined
-            self._joined = self._ledger.owner
+            self._joined = self._ledger.incarnation
         if self.stage is not Stage.LEAVING:
             self._log.info("{name} {verb}", name=self._name, verb="serves" if serving else "is suspended")
             self._recent_events.add("stage", stage=self.stage.value)
@@ -215,21 +215,21 @@ class Lifecycle:
 
     def member_changed(self, change: NodeUp | NodeGone) -> None:
         """Record as an event that a member has joined the cluster, has left it, or was declared dead."""
-        if isinstance(change, NodeUp) and change.owner == self._ledger.owner:
-            self._joined = change.owner
+        if isinstance(change, NodeUp) and change.incarnation == self._ledger.incarnation:
+            self._joined = change.incarnation
         if not self._is_caught_up():
             return
         if isinstance(change, NodeUp):
-            self._recent_events.add("up", name=change.owner.name)
+            self._recent_events.add("up", name=change.incarnation.name)
         else:
-            self._recent_events.add("gone", name=change.owner.name, reason=change.reason)
+            self._recent_events.add("gone", name=change.incarnation.name, reason=change.reason)
 
     def _is_caught_up(self) -> bool:
         """Return True if the log entries that this node applies are news, so that they may get the current time.
 
         Entries before its own `Up` are history. So are those that it finds after a pause in which it was declared dead.
         """
-        return self._joined == self._ledger.owner and self._joined in self._ledger.tables.up
+        return self._joined == self._ledger.incarnation and self._joined in self._ledger.tables.up
 
     def _leads_in(self, term: int) -> bool:
         status = self._ledger.status()

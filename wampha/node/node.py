@@ -315,8 +315,8 @@ class Node:
     def is_linked(self, name: str) -> bool:
         return self.links is not None and name in self.links.connected()
 
-    def has_restarted(self, owner: Incarnation) -> bool:
-        return self.links is not None and self.links.has_restarted(owner)
+    def has_restarted(self, peer: Incarnation) -> bool:
+        return self.links is not None and self.links.has_restarted(peer)
 
     def has_hung_up(self, name: str) -> bool:
         return self.cluster.raft is not None and self.cluster.raft.has_hung_up(name)

@@ -72,7 +72,7 @@ class JobQueues:
         The status must not name a template's realms, so they share one problem of each kind.
         """
         found: dict[tuple[str, str], list[Queue]] = {}  # (kind, subject) -> the queue in each affected realm
-        if self._ledger.tables.leader not in ("", self._ledger.owner.name):
+        if self._ledger.tables.leader not in ("", self._ledger.incarnation.name):
             return
         for queue in self.queues():
             for kind in self.problems_of(queue):
@@ -109,7 +109,7 @@ class JobQueues:
         return f"sees different procedures for {name} ({shown}); {advice}"
 
     def _members(self) -> set[str]:
-        return {node_of(owner.name) for owner in (self._ledger.owner, *self._ledger.tables.up)}
+        return {node_of(member.name) for member in (self._ledger.incarnation, *self._ledger.tables.up)}
 
     def _differing(self, realm: str) -> dict[str, tuple[QueueRule, ...]]:
         """Return the realm's queues at each other node, or nothing if all nodes have the same settings."""
@@ -119,14 +119,14 @@ class JobQueues:
     def _calls(self, queue: Queue) -> dict[str, str]:
         """Return the queue's procedure at this node and at those of `_differing`, if they have the queue."""
         rules = self._router.rules_of(queue.realm)
-        own = {node_of(self._ledger.owner.name): rules.queues if rules else ()}
+        own = {node_of(self._ledger.incarnation.name): rules.queues if rules else ()}
         nodes = {**self._differing(queue.realm), **own}
         return {node: rule.call for node, queues in nodes.items() for rule in queues if rule.name == queue.name}
 
     def _why_unknown(self, queue: Queue, absent: Iterable[str]) -> str:
         """Explain a queue that no member has declared. Suggest a deletion only if no other node can have it."""
         stores = self._router.stores
-        undeclared = self._members() - {node_of(self._ledger.owner.name), *stores.other_queues(queue.realm)}
+        undeclared = self._members() - {node_of(self._ledger.incarnation.name), *stores.other_queues(queue.realm)}
         down = {node_of(voter) for voter in self._ledger.voters} - self._members()
         if nodes := ", ".join(sorted({*absent, *stores.unknown, *undeclared, *down})):
             return f"which only absent or older nodes may have ({nodes}); configure it on all nodes"

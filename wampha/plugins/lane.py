@@ -19,14 +19,14 @@ ITERATION_S: Final = 0.01  # for all plug-ins together; a node loses its lease a
 PLUGIN_WAITING_MAX: Final = 20_000  # calls of one plug-in; one for each connection by default
 _DEBT_MAX_S: Final = 0.2  # the most that one call must repay; a longer one probably includes a pause of the process
 
-Job = Callable[[bool], None]  # gets False if it must fail without running, because the plug-in is overloaded
+Task = Callable[[bool], None]  # gets False if it must fail without running, because the plug-in is overloaded
 
 
 class Lane:
     """The share of time and the waiting calls of one plug-in. It outlasts a change of the module."""
 
     def __init__(self, clock: Clock, limits: Limits, counters: Counters) -> None:
-        self._waiting: Final[deque[tuple[float, Job]]] = deque()  # with the time of arrival
+        self._waiting: Final[deque[tuple[float, Task]]] = deque()  # with the time of arrival
         self._clock: Final = clock
         self._limits: Final = limits
         self._counters: Final = counters
@@ -35,22 +35,22 @@ class Lane:
         self._is_running = False
         self._is_scheduled = False
 
-    def run(self, job: Job) -> None:
-        """Run the job now if the plug-in has time left, and otherwise in a later event-loop iteration."""
+    def run(self, task: Task) -> None:
+        """Run the task now if the plug-in has time left, and otherwise in a later event-loop iteration."""
         if len(self._waiting) >= PLUGIN_WAITING_MAX:
-            job(False)
+            task(False)
         elif self._waiting or self._is_running or self._spent_s >= self.share_s:
             self._counters.add("plugin_calls_delayed")
-            self._waiting.append((self._clock.now(), job))
+            self._waiting.append((self._clock.now(), task))
             self._schedule()
         else:
-            self._run(job, in_time=True)
+            self._run(task, in_time=True)
 
-    def _run(self, job: Job, *, in_time: bool) -> None:
+    def _run(self, task: Task, *, in_time: bool) -> None:
         began = self._clock.now()
         self._is_running = True
         try:
-            job(in_time)
+            task(in_time)
         finally:
             spent_s = self._clock.now() - began
             self._is_running = False
@@ -67,6 +67,6 @@ class Lane:
         self._is_scheduled = False
         self._spent_s = max(0.0, self._spent_s - self.share_s)
         while self._waiting and self._spent_s < self.share_s:
-            since, job = self._waiting.popleft()
-            self._run(job, in_time=self._clock.now() - since < self._limits.authenticator_timeout_s)
+            since, task = self._waiting.popleft()
+            self._run(task, in_time=self._clock.now() - since < self._limits.authenticator_timeout_s)
         self._schedule()

@@ -63,7 +63,7 @@ class _Stage(enum.Enum):
 class _Peer:
     """Another node, with the state of both directions."""
 
-    owner: Incarnation
+    incarnation: Incarnation
     users: dict[User, None] | None = None  # those with a session there; None until its first update
     heard_until: float = -math.inf  # this node has all its changes before that time
     stage: _Stage = _Stage.RESTARTING
@@ -111,7 +111,7 @@ class Peers:
     _own: dict[User, None] = attrs.Factory(dict)  # the users with a session on this node
     _changed: dict[User, None] = attrs.Factory(dict)  # not yet in each peer's `unsent`
     _changed_since: float = math.inf
-    _releases: int = 0  # unfinished jobs of `_release`
+    _releases: int = 0  # unfinished tasks of `_release`
     _serves_since: float = math.inf
     _last_death: float = -math.inf
     _complete_since: float = math.inf
@@ -149,12 +149,12 @@ class Peers:
     def _follow_members(self) -> None:
         """Compare the peers with the replicated table, and pass the latest changes to each."""
         up = self._ledger.tables.up
-        own = self._ledger.owner
-        for owner in [each for each in self._peers if each not in up]:
+        own = self._ledger.incarnation
+        for member in [each for each in self._peers if each not in up]:
             self._last_death = self._clock.now()
-            self._release(self._peers.pop(owner), is_dead=True)
+            self._release(self._peers.pop(member), is_dead=True)
         if own in up:
-            self._peers.update({owner: _Peer(owner) for owner in up if owner not in self._peers and owner != own})
+            self._peers.update({member: _Peer(member) for member in up if member not in self._peers and member != own})
         if self._changed:
             for peer in self._peers.values():
                 peer.mark(self._changed, self._changed_since)
@@ -212,12 +212,14 @@ class Peers:
             peer.unsent = {}
             peer.unsent_since = math.inf
         now = self._clock.now()
-        update = PresenceUpdate(self._ledger.owner, peer.stage is _Stage.RESTARTING, self._take(peer.sending, now))
+        update = PresenceUpdate(
+            self._ledger.incarnation, peer.stage is _Stage.RESTARTING, self._take(peer.sending, now)
+        )
         peer.is_asked = True
         peer.ask_at = now + _PROBE_S
         with suppress(Unavailable):
             answered = partial(self._answered, peer, now)
-            self._cluster_queries.ask(update, answered, nodes=(peer.owner,), extra_s=SLOW_LINK_S)
+            self._cluster_queries.ask(update, answered, nodes=(peer.incarnation,), extra_s=SLOW_LINK_S)
             return
         self._answered(peer, now, QueryResult({}, ()))
 
@@ -243,13 +245,13 @@ class Peers:
 
     def _answered(self, peer: _Peer, asked_at: float, result: QueryResult) -> None:
         peer.is_asked = False
-        if self._peers.get(peer.owner) is not peer:
+        if self._peers.get(peer.incarnation) is not peer:
             return
-        receipt: PresenceReceipt | None = result.answers.get(peer.owner)
+        receipt: PresenceReceipt | None = result.answers.get(peer.incarnation)
         if receipt is not None and receipt.is_accepted:
             self._acknowledged(peer, asked_at, receipt)
         else:
-            if peer.stage is _Stage.SENDING and peer.owner in self._ledger.tables.up:
+            if peer.stage is _Stage.SENDING and peer.incarnation in self._ledger.tables.up:
                 self._counters.add("presence_restarts")
             peer.restart()
             peer.ask_at = self._clock.now() + _RETRY_S

@@ -50,7 +50,7 @@ class Presence:
             outbox=host.outbox,
             clock=host.clock,
             counters=host.counters,
-            incarnation=host.ledger.owner.incarnation,
+            incarnation=host.ledger.incarnation.id,
         )
         self.table: Final = Table(self._feeds)
         self.peers: Final = Peers(

@@ -82,7 +82,7 @@ class _PendingQuery:
     timer: Cancellable | None = None
 
     def result(self) -> QueryResult:
-        answers = {owner: self.answers[owner] for owner in self.asked if owner in self.answers}
+        answers = {member: self.answers[member] for member in self.asked if member in self.answers}
         return QueryResult(answers, tuple(self.missing), tuple(self.unable), tuple(self.unreachable))
 
 
@@ -137,9 +137,9 @@ class ClusterQueries(Part):
 
         This process counts even while it is not a member. Its earlier membership, which may still be listed, does not.
         """
-        own = self._ledger.owner
-        members = [own, *(owner for owner in self._ledger.tables.up if owner.name != own.name)]
-        return [owner for owner in members if node in (None, node_of(owner.name))]
+        own = self._ledger.incarnation
+        members = [own, *(member for member in self._ledger.tables.up if member.name != own.name)]
+        return [member for member in members if node in (None, node_of(member.name))]
 
     def ask(
         self,
@@ -168,13 +168,13 @@ class ClusterQueries(Part):
         if not (is_limited or self.stopped):
             self._exempt.add(pending.number)
         message = Query(pending.number, _encode(question))
-        for owner in pending.asked:
-            if owner == self._ledger.owner:
-                kind.handler(question, partial(self._answered_here, pending, owner))
-            elif not self._outbox.forward(owner, message):
-                if not self._node.has_restarted(owner):
-                    pending.unreachable.append(owner)
-                self._record_missing(pending, owner)
+        for member in pending.asked:
+            if member == self._ledger.incarnation:
+                kind.handler(question, partial(self._answered_here, pending, member))
+            elif not self._outbox.forward(member, message):
+                if not self._node.has_restarted(member):
+                    pending.unreachable.append(member)
+                self._record_missing(pending, member)
         if self.stopped:
             del self._pending[pending.number]
         elif not self._finish(pending):
@@ -218,22 +218,22 @@ class ClusterQueries(Part):
             self._record_answer(pending, source, *answer)
         self._finish(pending)
 
-    def node_lost(self, owner: Incarnation) -> None:
-        """Stop waiting for the answers of node `owner`, which died or whose link lost messages.
+    def node_lost(self, member: Incarnation) -> None:
+        """Stop waiting for the answers of node `member`, which died or whose link lost messages.
 
         The results list the node as `missing` unless the cluster has declared it dead.
         """
         for pending in list(self._pending.values()):
-            if owner in pending.waiting and pending.number in self._pending:  # a callback may stop this node
-                if not self._ledger.tables.is_dead(owner):
-                    self._record_missing(pending, owner)
+            if member in pending.waiting and pending.number in self._pending:  # a callback may stop this node
+                if not self._ledger.tables.is_dead(member):
+                    self._record_missing(pending, member)
                 else:
-                    del pending.waiting[owner]
+                    del pending.waiting[member]
                 self._finish(pending)
 
     def nodes(self) -> list[Incarnation]:
         """Return the nodes that still owe an answer to one of this node's queries."""
-        return list(dict.fromkeys(owner for pending in self._pending.values() for owner in pending.waiting))
+        return list(dict.fromkeys(member for pending in self._pending.values() for member in pending.waiting))
 
     def reset(self) -> None:
         """Drop this node's pending requests to other nodes without calling their callbacks."""
@@ -250,17 +250,17 @@ class ClusterQueries(Part):
 
     # ---- one query
 
-    def _record_answer(self, pending: _PendingQuery, owner: Incarnation, answer: Any) -> None:
-        del pending.waiting[owner]
-        pending.answers[owner] = answer
+    def _record_answer(self, pending: _PendingQuery, member: Incarnation, answer: Any) -> None:
+        del pending.waiting[member]
+        pending.answers[member] = answer
 
-    def _record_missing(self, pending: _PendingQuery, owner: Incarnation) -> None:
-        del pending.waiting[owner]
-        pending.missing[owner.name] = None
+    def _record_missing(self, pending: _PendingQuery, member: Incarnation) -> None:
+        del pending.waiting[member]
+        pending.missing[member.name] = None
 
     def _time_out(self, pending: _PendingQuery) -> None:
-        for owner in list(pending.waiting):
-            self._record_missing(pending, owner)
+        for member in list(pending.waiting):
+            self._record_missing(pending, member)
         self._finish(pending)
 
     def _finish(self, pending: _PendingQuery) -> bool:
@@ -276,9 +276,9 @@ class ClusterQueries(Part):
         pending.done(pending.result())
         return True
 
-    def _answered_here(self, pending: _PendingQuery, owner: Incarnation, answer: Any) -> None:
-        if owner in pending.waiting and pending.number in self._pending:
-            self._record_answer(pending, owner, answer)
+    def _answered_here(self, pending: _PendingQuery, member: Incarnation, answer: Any) -> None:
+        if member in pending.waiting and pending.number in self._pending:
+            self._record_answer(pending, member, answer)
             if pending.timer is not None:  # otherwise `ask` is still running and will finish the query
                 self._finish(pending)
 

@@ -72,16 +72,16 @@ class ConfigurationCheck(Part):
         """Store this node's configuration hashes, and schedule a new request for those of all other nodes."""
         self._own = dict(fingerprint)
         self._keys = keys
-        for owner, theirs in self._others.items():
-            self._compare_keys(owner, theirs.keys)
+        for peer, theirs in self._others.items():
+            self._compare_keys(peer, theirs.keys)
         self._retries.clear()
         self._retries.update(dict.fromkeys(self._other_nodes(), (self._clock.now(), _AGAIN_S[0])))
 
-    def fingerprint_of(self, owner: Incarnation) -> Mapping[str, str]:
+    def fingerprint_of(self, member: Incarnation) -> Mapping[str, str]:
         """Return a node's hash for each part of its configuration, or {} if they are unknown."""
-        if owner == self._ledger.owner:
+        if member == self._ledger.incarnation:
             return self._own
-        return self._others[owner].fingerprint if owner in self._others else {}
+        return self._others[member].fingerprint if member in self._others else {}
 
     def status(self) -> ConfigStatus:
         """Return a hash of this node's configuration, and the nodes with a different one, for the status report."""
@@ -90,26 +90,26 @@ class ConfigurationCheck(Part):
     def differing(self) -> Differing:
         """Return the nodes whose configuration is known to differ, each with the differing parts."""
         found = {}
-        for owner, theirs in self._others.items():
+        for peer, theirs in self._others.items():
             if theirs.fingerprint != self._own and (parts := self._parts_that_differ(theirs.fingerprint)):
-                found[owner.name] = parts
+                found[peer.name] = parts
         return found
 
     def differing_keys(self) -> dict[str, list[str]]:
         """Return the other nodes that differ from this process in any of their workers, each with the keys."""
         found: dict[str, list[str]] = {}
-        for owner, keys in self._differing_keys.items():
-            node = node_of(owner.name)
-            if keys and node != node_of(self._ledger.owner.name):
+        for peer, keys in self._differing_keys.items():
+            node = node_of(peer.name)
+            if keys and node != node_of(self._ledger.incarnation.name):
                 found[node] = sorted({*keys, *found.get(node, ())})
         return found
 
-    def _record(self, owner: Incarnation, theirs: Configuration) -> None:
-        self._others[owner] = theirs
-        self._compare_keys(owner, theirs.keys)
+    def _record(self, peer: Incarnation, theirs: Configuration) -> None:
+        self._others[peer] = theirs
+        self._compare_keys(peer, theirs.keys)
 
-    def _compare_keys(self, owner: Incarnation, theirs: KeyDigests | None) -> None:
-        self._differing_keys[owner] = differing_keys(self._keys, theirs) if self._keys and theirs else []
+    def _compare_keys(self, peer: Incarnation, theirs: KeyDigests | None) -> None:
+        self._differing_keys[peer] = differing_keys(self._keys, theirs) if self._keys and theirs else []
 
     def _parts_that_differ(self, theirs: Mapping[str, str]) -> list[str]:
         return [part for part in {**self._own, **theirs} if theirs.get(part) != self._own.get(part)]
@@ -121,41 +121,41 @@ class ConfigurationCheck(Part):
             return
         self._check_at = now + _CHECK_INTERVAL_S
         self._sync_nodes(now)
-        for owner, (at, wait_s) in list(self._retries.items()):
-            if at <= now and self._node.is_linked(owner.name):
-                self._retries[owner] = (now + wait_s, min(2 * wait_s, _AGAIN_S[1]))
-                self._ask(owner)
+        for peer, (at, wait_s) in list(self._retries.items()):
+            if at <= now and self._node.is_linked(peer.name):
+                self._retries[peer] = (now + wait_s, min(2 * wait_s, _AGAIN_S[1]))
+                self._ask(peer)
         self._report_if_due(now)
 
     def _other_nodes(self) -> list[Incarnation]:
-        return [owner for owner in self._ledger.tables.up if owner != self._ledger.owner]
+        return [member for member in self._ledger.tables.up if member != self._ledger.incarnation]
 
     def _sync_nodes(self, now: float) -> None:
         """Forget the configuration hashes of nodes that are gone, and schedule a request for those of new nodes."""
         others = self._other_nodes()
         for table in (self._others, self._differing_keys, self._retries):
-            for owner in [owner for owner in table if owner not in others]:
-                table.pop(owner)
-        for owner in others:
-            if owner not in self._others:
-                self._retries.setdefault(owner, (now, _AGAIN_S[0]))
+            for peer in [peer for peer in table if peer not in others]:
+                table.pop(peer)
+        for peer in others:
+            if peer not in self._others:
+                self._retries.setdefault(peer, (now, _AGAIN_S[0]))
 
-    def _ask(self, owner: Incarnation) -> None:
-        question = ConfigurationOf(self._ledger.owner, {}, self._own, self._keys)
+    def _ask(self, peer: Incarnation) -> None:
+        question = ConfigurationOf(self._ledger.incarnation, {}, self._own, self._keys)
         try:
-            self._cluster_queries.ask(question, partial(self._answered, owner, self._own), nodes=(owner,))
+            self._cluster_queries.ask(question, partial(self._answered, peer, self._own), nodes=(peer,))
         except Unavailable:
             return  # a later tick retries
 
-    def _answered(self, owner: Incarnation, mine: dict[str, str], result: QueryResult) -> None:
-        theirs = result.answers.get(owner)
+    def _answered(self, peer: Incarnation, mine: dict[str, str], result: QueryResult) -> None:
+        theirs = result.answers.get(peer)
         if theirs is not None:
-            self._record(owner, theirs if isinstance(theirs, Configuration) else Configuration(theirs))
+            self._record(peer, theirs if isinstance(theirs, Configuration) else Configuration(theirs))
             if mine is self._own:
-                self._retries.pop(owner, None)
+                self._retries.pop(peer, None)
 
     def _asked(self, question: ConfigurationOf) -> Configuration | dict[str, str]:
-        if question.asker != self._ledger.owner:
+        if question.asker != self._ledger.incarnation:
             self._record(question.asker, Configuration(question.present, question.keys))
         return self._own if question.keys is None else Configuration(self._own, self._keys)
 

@@ -9,7 +9,7 @@ import msgspec
 
 from wampha.errors import WampError
 from wampha.names.redaction import without_tokens
-from wampha.state.commands import StoreEvent
+from wampha.state.commands import EventToStore
 
 # The groups of failures. Each has its own limit, so that a flood in one group displaces nothing in the others.
 UNREGISTERED: Final = "unregistered"  # calls to a procedure that has no callee
@@ -60,7 +60,7 @@ class FailureWatcher(Protocol):
 
     def failed(self, failure: Failure) -> None: ...
 
-    def repeated(self, request: StoreEvent, first: int) -> None:
+    def repeated(self, request: EventToStore, first: int) -> None:
         """Note that an event was dropped, because it has the key of the publication `first`. That is no failure."""
 
 

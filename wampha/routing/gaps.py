@@ -32,7 +32,7 @@ class Gaps(Part):
             now = self._clock.now()
             up = self._ledger.tables.up
             former = self._lasting
-            self._since = {owner: self._since.get(owner, now) for owner in self.unlinked if owner in up}
-            self._lasting = {owner for owner, since in self._since.items() if now > since + LINK_DECIDED_S}
+            self._since = {peer: self._since.get(peer, now) for peer in self.unlinked if peer in up}
+            self._lasting = {peer for peer, since in self._since.items() if now > since + LINK_DECIDED_S}
             if self._lasting - former or former - up.keys():
                 self.report()

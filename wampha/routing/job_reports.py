@@ -115,4 +115,4 @@ class JobReports:
         try:
             self._queries.ask(question, done)
         except Unavailable:  # too many queries are pending
-            done(QueryResult({}, tuple(owner.name for owner in self._queries.members_of(None))))
+            done(QueryResult({}, tuple(member.name for member in self._queries.members_of(None))))

@@ -152,7 +152,7 @@ class Outbox(Protocol):
         `awaited` identifies the cause of the wait, such as a rate limiter or a node whose queue was full.
         """
 
-    def forward(self, owner: Incarnation, relayed: Relayed) -> bool:
+    def forward(self, peer: Incarnation, relayed: Relayed) -> bool:
         """Queue a message for another node. Return False, dropping it, if it is too large or the node unreachable.
 
         True does not promise delivery. An event that is too large returns True and is dropped later.
@@ -244,7 +244,7 @@ class Ledger(Protocol):
     throttles: bool  # this node leads, and publishers must slow down so that a node can catch up (protocol rule 251)
 
     @property
-    def owner(self) -> Incarnation:
+    def incarnation(self) -> Incarnation:
         """This node's name and incarnation. The incarnation changes whenever the node restarts or rejoins."""
 
     @property
@@ -315,7 +315,7 @@ class LedgerEvents(Protocol):
     def fenced(self, reason: str) -> None:
         """Drop all sessions and local state, because the cluster has declared this node dead (protocol rule 4).
 
-        The node rejoins as a new incarnation, which `Ledger.owner` already returns.
+        The node rejoins as a new incarnation, which `Ledger.incarnation` already returns.
         """
 
     def ticked(self) -> None:
@@ -337,7 +337,7 @@ class LocalNode(Protocol):
     def is_linked(self, name: str) -> bool:
         """Return True if this node's cluster connection (link) to the named node is up."""
 
-    def has_restarted(self, owner: Incarnation) -> bool:
+    def has_restarted(self, peer: Incarnation) -> bool:
         """Return True if a later incarnation of this member has connected. The member is then about to be removed."""
 
     def has_hung_up(self, name: str) -> bool:

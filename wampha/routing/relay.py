@@ -90,7 +90,7 @@ class Relay(Part):
 
         Drop the message if the cluster has declared its sender dead.
         """
-        if source.incarnation in self._ledger.tables.dead:
+        if source.id in self._ledger.tables.dead:
             # Invariant 3. The sender was paused, does not know that it was declared dead, and resends old messages.
             self._counters.add("forwards_of_the_dead")
             return
@@ -104,28 +104,28 @@ class Relay(Part):
             return
         self._handlers[type(relayed)](source, relayed)
 
-    def lost(self, owner: Incarnation) -> None:
-        """Fail or reroute the calls to node `owner`, cancel the calls from it, and stop awaiting its query answers.
+    def lost(self, peer: Incarnation) -> None:
+        """Fail or reroute the calls to node `peer`, cancel the calls from it, and stop awaiting its query answers.
 
         Called when that node has died, or its link has lost messages.
         """
         keep_job_calls = self._calls.keep_job_calls
-        if keep_job_calls is not None and (self._ledger.tables.is_dead(owner) or self._node.has_restarted(owner)):
-            keep_job_calls(owner)
-        for pending, reason in self._calls.node_lost(owner):
+        if keep_job_calls is not None and (self._ledger.tables.is_dead(peer) or self._node.has_restarted(peer)):
+            keep_job_calls(peer)
+        for pending, reason in self._calls.node_lost(peer):
             self._realms[pending.caller.realm].dealer.declined(pending, reason)
-        self._cluster_queries.node_lost(owner)
+        self._cluster_queries.node_lost(peer)
 
-    def link_broke(self, owner: Incarnation) -> None:
-        """Have other callees take the router's own calls to node `owner`, unless its link resumes soon (rule 121)."""
-        if self._calls.outgoing(owner) and owner not in self._bypasses:
-            self._bypasses[owner] = self._clock.call_later(_BYPASS_S, self._bypass, owner)
+    def link_broke(self, peer: Incarnation) -> None:
+        """Have other callees take the router's own calls to node `peer`, unless its link resumes soon (rule 121)."""
+        if self._calls.outgoing(peer) and peer not in self._bypasses:
+            self._bypasses[peer] = self._clock.call_later(_BYPASS_S, self._bypass, peer)
 
-    def _bypass(self, owner: Incarnation) -> None:
-        del self._bypasses[owner]
-        for pending in [each for each in self._calls.outgoing(owner) if each.caller.is_internal]:
+    def _bypass(self, peer: Incarnation) -> None:
+        del self._bypasses[peer]
+        for pending in [each for each in self._calls.outgoing(peer) if each.caller.is_internal]:
             dealer = self._realms[pending.caller.realm].dealer
-            if owner in dealer.failovers.unlinked and dealer.available(pending.call.procedure) and not pending.ended:
+            if peer in dealer.failovers.unlinked and dealer.available(pending.call.procedure) and not pending.ended:
                 self._calls.abandon(pending, KILLNOWAIT, Canceled.uri)
                 if JOB in pending.details:
                     self._calls.refuse(

@@ -26,7 +26,7 @@ from wampha.routing.realms.realm import Realm
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rules.slow_policy import ABOUT_SLOW, ON_SLOW
 from wampha.routing.sessions.session import PendingCall, Session
-from wampha.state.commands import JOBS, StoreEvent
+from wampha.state.commands import JOBS, EventToStore
 from wampha.state.tables import Route
 
 _TRACES_MAX: Final = 8  # a further trace ends the oldest one
@@ -181,7 +181,7 @@ class Tracer:
         for trace in self._of(failure.key.realm):
             _add_failure(trace, failure)
 
-    def repeated(self, request: StoreEvent, first: int) -> None:
+    def repeated(self, request: EventToStore, first: int) -> None:
         note = f"Not delivered: its publisher has already used its key, for the publication {first}."
         user = self._authid(request.realm, request.event.publisher)
         for trace in self._of(request.realm):
@@ -267,7 +267,7 @@ class Tracer:
         self, trace: Trace, event: Delivered, local: list[Subscription], user: str, unsendable: int
     ) -> Iterator[str]:
         """Yield a sentence for each outcome among the local subscribers, or among those of one `user`."""
-        node = node_of(self._ledger.owner.name)
+        node = node_of(self._ledger.incarnation.name)
         wanted = event.receiver_filter or ReceiverFilter({})
         found: dict[str, list[Session]] = {}  # outcome -> sessions
         if len(trace.receivers) > 10 * _EXPLAINED_MAX:
@@ -286,7 +286,7 @@ class Tracer:
         for outcome, sessions in found.items():
             yield f"{_list_sessions(sessions)} on {node}: {outcome}."
         if user and local and not found:
-            yield f"The subscribers in the process {self._ledger.owner.name} do not include {user!r}."
+            yield f"The subscribers in the process {self._ledger.incarnation.name} do not include {user!r}."
         if unsendable:
             yield f"But on {node}, it was too large or unreadable for {unsendable} of them. The log has the cause."
 

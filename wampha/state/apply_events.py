@@ -19,16 +19,16 @@ from wampha.state.changes import EventsStored
 from wampha.state.commands import (
     Clear,
     Command,
+    EventToStore,
     Expire,
+    ExtendedEventToStore,
     ExtendedStoreBatch,
-    ExtendedStoreEvent,
     HistorySpec,
     InboxStoreBatch,
     Incarnation,
     Outcome,
     Posted,
     StoreBatch,
-    StoreEvent,
 )
 from wampha.state.event_table import EventTable, Handled
 from wampha.state.history import History
@@ -62,16 +62,16 @@ class EventRules:
         run = _Run(kept)
         inbox_changes = InboxChanges() if type(batch) is InboxStoreBatch else None
         for place, item in enumerate(batch.requests):
-            if type(item) is StoreEvent:
+            if type(item) is EventToStore:
                 event = StoredEvent(index, place, item.event)
-            elif not isinstance(item, StoreEvent):
+            elif not isinstance(item, EventToStore):
                 run.finish()
                 self._change(item, inbox_changes)
                 continue
             elif inbox_changes is not None and type(item) is Posted and kept.is_of_former_holder(item):
                 refused.append(place)
                 continue
-            elif isinstance(item, ExtendedStoreEvent):
+            elif isinstance(item, ExtendedEventToStore):
                 is_job = apply_histories.is_job(item)
                 if item.key or is_job or item.specs != run.specs:
                     run.finish()
@@ -123,7 +123,7 @@ class _Run:
         self.specs: tuple[HistorySpec, ...] = ()
         self.events: list[StoredEvent] = []
 
-    def begin(self, request: StoreEvent) -> None:
+    def begin(self, request: EventToStore) -> None:
         self.finish()
         in_realm = self._kept.in_realm
         self._histories = [(in_realm(request.realm).history(spec.match, spec.topic), spec) for spec in request.specs]

@@ -16,12 +16,12 @@ from wampha.state.commands import (
     SINCE,
     Command,
     DeclareOrdered,
+    EventToStore,
     Expire,
-    ExtendedStoreEvent,
+    ExtendedEventToStore,
     Incarnation,
     KeptEvent,
     Outcome,
-    StoreEvent,
 )
 from wampha.state.event_table import Archive, EventTable
 from wampha.state.history import DROPS_MAX
@@ -64,7 +64,7 @@ class OrderingRules:
         return Outcome.OK
 
 
-def first_with_key(archive: Archive, request: ExtendedStoreEvent) -> int:
+def first_with_key(archive: Archive, request: ExtendedEventToStore) -> int:
     """Return the publication id of the stored event with the request's key, or 0 if there is none."""
     if not request.key:
         return 0
@@ -82,7 +82,7 @@ def first_with_key(archive: Archive, request: ExtendedStoreEvent) -> int:
     return 0
 
 
-def stored_event(context: ApplyContext, index: int, place: int, request: ExtendedStoreEvent) -> StoredEvent:
+def stored_event(context: ApplyContext, index: int, place: int, request: ExtendedEventToStore) -> StoredEvent:
     """Return the event to store. If it enters an ordered history, number it, and make that history record losses."""
     kept = context.tables.kept
     is_ordered = False
@@ -101,7 +101,7 @@ def stored_event(context: ApplyContext, index: int, place: int, request: Extende
     )
 
 
-def is_job(request: StoreEvent) -> bool:
+def is_job(request: EventToStore) -> bool:
     """Return True if the event enters a job queue. The queues come last among its histories."""
     return bool(request.specs) and request.specs[-1].match == JOBS
 

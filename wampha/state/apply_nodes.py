@@ -47,20 +47,20 @@ class NodeRules:
         Refuse if this run (incarnation) of the node was already declared dead, or if its release cannot read the log.
         """
         tables = self._apply_context.tables
-        if up.owner.incarnation in tables.dead:
+        if up.owner.id in tables.dead:
             return self._apply_context.dead()
         if up.reads < tables.newest:
             return Outcome.REFUSED
-        live = {owner.incarnation: owner for owner in tables.up}
-        named = [live[each] for each in (up.owner.incarnation, *up.succeeds) if each in live]
-        if up.owner.incarnation in up.succeeds or any(owner.name != up.owner.name for owner in named):
+        live = {member.id: member for member in tables.up}
+        named = [live[each] for each in (up.owner.id, *up.succeeds) if each in live]
+        if up.owner.id in up.succeeds or any(member.name != up.owner.name for member in named):
             return Outcome.REFUSED  # a node may only name incarnations of its own name, and cannot succeed itself
         first = len(self._apply_context.changes)
-        for incarnation in dict.fromkeys(up.succeeds):
-            if incarnation in live:
-                self._remove_node(index, live[incarnation], "succeeded")
+        for former_id in dict.fromkeys(up.succeeds):
+            if former_id in live:
+                self._remove_node(index, live[former_id], "succeeded")
             else:
-                self._remember_dead(incarnation)
+                self._remember_dead(former_id)
         self._store_testaments(index, up.owner, first)
         if up.owner not in tables.up:
             other_worker_up = self._other_worker_is_up(up.owner)
@@ -79,32 +79,32 @@ class NodeRules:
     def _leave(self, index: int, leave: Leave) -> Outcome:
         return self._end(index, leave.owner, "left")
 
-    def _end(self, index: int, owner: Incarnation, reason: str) -> Outcome:
-        if owner not in self._apply_context.tables.up:
+    def _end(self, index: int, incarnation: Incarnation, reason: str) -> Outcome:
+        if incarnation not in self._apply_context.tables.up:
             return self._apply_context.dead()
         first = len(self._apply_context.changes)
-        self._remove_node(index, owner, reason)
-        self._store_testaments(index, owner, first)
+        self._remove_node(index, incarnation, reason)
+        self._store_testaments(index, incarnation, first)
         return Outcome.OK
 
-    def _store_testaments(self, index: int, owner: Incarnation, first: int) -> None:
+    def _store_testaments(self, index: int, incarnation: Incarnation, first: int) -> None:
         if self._apply_context.tables.newest >= KEYS_SINCE:
-            store_due(self._apply_context, index, owner, first)
+            store_due(self._apply_context, index, incarnation, first)
 
-    def _remove_node(self, index: int, owner: Incarnation, reason: str) -> None:
+    def _remove_node(self, index: int, incarnation: Incarnation, reason: str) -> None:
         """Remove the incarnation from all tables, and mark it as dead so it cannot return (protocol rule 28)."""
         self._apply_context.index = index
         for rows in self._owned:
-            rows.remove_node(owner)
+            rows.remove_node(incarnation)
         tables = self._apply_context.tables
-        del tables.up[owner], tables.nodes[owner], tables.number[owner]
-        self._remember_dead(owner.incarnation)
-        self._apply_context.changes.append(NodeGone(owner, reason, self._other_worker_is_up(owner)))
+        del tables.up[incarnation], tables.nodes[incarnation], tables.number[incarnation]
+        self._remember_dead(incarnation.id)
+        self._apply_context.changes.append(NodeGone(incarnation, reason, self._other_worker_is_up(incarnation)))
 
-    def _other_worker_is_up(self, owner: Incarnation) -> bool:
+    def _other_worker_is_up(self, incarnation: Incarnation) -> bool:
         """Return True if another worker of the same node is up. Other incarnations of this worker do not count."""
-        node = node_of(owner.name)
-        names = {each.name for each in self._apply_context.tables.up} - {owner.name}
+        node = node_of(incarnation.name)
+        names = {each.name for each in self._apply_context.tables.up} - {incarnation.name}
         return any(node_of(name) == node for name in names)
 
     def _remember_dead(self, incarnation: int) -> None:

@@ -248,7 +248,7 @@ class SessionRules:
 
     def _subscribing(self, report: Report, place: int, fact: Subscribing) -> None:
         """Emit `SubscriberChanged` for meta events. Store nothing: each node tracks only its own subscribers."""
-        number = (report.owner.incarnation << 96) + (report.number << 16) + place
+        number = (report.owner.id << 96) + (report.number << 16) + place
         self._apply_context.changes.append(
             SubscriberChanged(report.owner, fact.realm, fact.session, fact.subscription, fact.begins, number)
         )

@@ -16,7 +16,7 @@ from wampha.names.uri import EXACT
 from wampha.state.apply_context import ApplyContext
 from wampha.state.apply_inboxes import REFERENCES_PER_CHANGE
 from wampha.state.changes import Change, EventsStored, SessionLeft, TestamentsDue
-from wampha.state.commands import Clear, Incarnation, KeptEvent, Posted, StoreEvent
+from wampha.state.commands import Clear, EventToStore, Incarnation, KeptEvent, Posted
 from wampha.state.inbox_table import InboxChanges, InboxTable
 from wampha.state.session_table import Terms
 from wampha.state.session_updates import CLEAR, EVERYBODY, Testament
@@ -37,7 +37,7 @@ def store_due(context: ApplyContext, index: int, owner: Incarnation, first: int)
     changes = context.changes
     tables = context.tables
     events: list[tuple[str, StoredEvent]] = []
-    effects: list[StoreEvent | Clear] = []
+    effects: list[EventToStore | Clear] = []
     refused = []
     report = 0
     inbox_changes = InboxChanges()
@@ -89,7 +89,7 @@ def _takes_log(change: SessionLeft | TestamentsDue) -> bool:
 
 
 def _post(
-    table: InboxTable, stored: StoredEvent, inbox_changes: InboxChanges, effects: list[StoreEvent | Clear]
+    table: InboxTable, stored: StoredEvent, inbox_changes: InboxChanges, effects: list[EventToStore | Clear]
 ) -> None:
     """Append a testament to the matching inboxes, and add that change to `effects` (protocol rule 225)."""
     matches = table.index.match(stored.event.topic)
@@ -105,7 +105,7 @@ def _post(
 
 
 def _retain(
-    tables: Tables, realm: str, stored: StoredEvent, testament: Testament, effects: list[StoreEvent | Clear]
+    tables: Tables, realm: str, stored: StoredEvent, testament: Testament, effects: list[EventToStore | Clear]
 ) -> bool:
     """Change the topic's retained events, and add that change to `effects`. Return False if the realm has no room.
 
@@ -125,7 +125,7 @@ def _retain(
         return True
     bytes_max = terms.bytes_max + archive.large_bytes  # a standalone node's large events have a budget of their own
     if archive.retain(stored, terms.topics_max, bytes_max):
-        effects.append(StoreEvent(realm, event, True, ()))
+        effects.append(EventToStore(realm, event, True, ()))
         return True
     if not event.lists:  # an event for all receivers would have replaced the others
         clear_topic()

@@ -24,14 +24,14 @@ class LeaderChanged(Change, frozen=True, gc=False):
 
 
 class NodeUp(Change, frozen=True, gc=False):
-    owner: Incarnation
+    incarnation: Incarnation
     other_worker_up: bool = False  # another worker of the same node was already up
 
 
 class NodeGone(Change, frozen=True, gc=False):
     """A node left the cluster or died. The changes that remove its sessions, routes and registrations come first."""
 
-    owner: Incarnation
+    incarnation: Incarnation
     reason: str  # "down", "left" or "succeeded"
     other_worker_up: bool = False  # another worker of the same node is still up
 

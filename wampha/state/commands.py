@@ -24,7 +24,7 @@ class Incarnation(msgspec.Struct, frozen=True, array_like=True, order=True, gc=F
     """
 
     name: str
-    incarnation: int
+    id: int
 
 
 class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -179,7 +179,7 @@ class ExtendedHistorySpec(HistorySpec, frozen=True, gc=False):
         return spec if type(spec) is ExtendedHistorySpec else ExtendedHistorySpec(*msgspec.structs.astuple(spec))
 
 
-class StoreEvent(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
+class EventToStore(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
     """A request to store an event: as its topic's retained event if `retain` is set, and in the histories `specs`."""
 
     realm: str
@@ -188,7 +188,7 @@ class StoreEvent(msgspec.Struct, frozen=True, array_like=True, gc=False, tag=1):
     specs: tuple[HistorySpec, ...]
 
 
-class ExtendedStoreEvent(StoreEvent, frozen=True, gc=False, tag=4):
+class ExtendedEventToStore(EventToStore, frozen=True, gc=False, tag=4):
     """A request to store an event in histories of which at least one has the settings of `ExtendedHistorySpec`.
 
     `key` is a digest of the publisher's identity, the topic and the publisher's key, or empty. If an ordered history or
@@ -199,7 +199,7 @@ class ExtendedStoreEvent(StoreEvent, frozen=True, gc=False, tag=4):
     key: bytes = b""
 
 
-class Posted(ExtendedStoreEvent, frozen=True, gc=False, tag=6):
+class Posted(ExtendedEventToStore, frozen=True, gc=False, tag=6):
     """A request that also appends its event to the matching inboxes (protocol rule 222).
 
     With a `receipt`, it is refused if another session than the publisher holds `inbox`. Otherwise that inbox gets it.
@@ -243,19 +243,19 @@ class StoreBatch(Command, frozen=True, gc=False, tag=10):
     number: int
     topics_max: int
     bytes_max: int
-    requests: tuple[StoreEvent | Clear, ...]
+    requests: tuple[EventToStore | Clear, ...]
 
 
 class ExtendedStoreBatch(StoreBatch, frozen=True, gc=False, tag=16):
     """A `StoreBatch` with requests that need version 3. It shares the numbers of `StoreBatch`."""
 
-    requests: tuple[StoreEvent | Clear | ExtendedStoreEvent | Expire, ...]  # type: ignore[assignment]  # read by one handler
+    requests: tuple[EventToStore | Clear | ExtendedEventToStore | Expire, ...]  # type: ignore[assignment]  # read by one handler
 
 
 class InboxStoreBatch(StoreBatch, frozen=True, gc=False, tag=20):
     """A `StoreBatch` with requests for inboxes. It shares the numbers of `StoreBatch`."""
 
-    requests: tuple[StoreEvent | Clear | ExtendedStoreEvent | Expire | Posted | AnyInboxRequest, ...]  # type: ignore[assignment]  # as above
+    requests: tuple[EventToStore | Clear | ExtendedEventToStore | Expire | Posted | AnyInboxRequest, ...]  # type: ignore[assignment]  # as above
 
 
 class UseInboxes(Command, frozen=True, gc=False, tag=21):

@@ -20,11 +20,11 @@ from wampha.state.commands import (
     EXTENDED_INBOXES_SINCE,
     INBOXES_SINCE,
     Clear,
+    EventToStore,
     HistorySpec,
     Incarnation,
     KeptEvent,
     Posted,
-    StoreEvent,
 )
 from wampha.state.history import History
 from wampha.state.inbox_table import InboxTable
@@ -143,7 +143,7 @@ class EventTable:
         self.inboxes: Final[dict[str, InboxTable]] = {}  # by realm; a realm without inboxes has no entry
         self.inbox_epoch = 0  # of `UseInboxes`; a restart of all nodes forgets it
         self.last_index = 0  # of the last batch that was applied to these tables; snapshots omit it
-        self.by_testaments: tuple[StoreEvent | Clear, ...] = ()  # the last changes by testaments, for the journal
+        self.by_testaments: tuple[EventToStore | Clear, ...] = ()  # the last changes by testaments, for the journal
         self.cuts = Counter[Cut]()  # the items that lowered limits have deleted since `take_cuts`; snapshots omit it
 
     def take_cuts(self) -> Counter[Cut]:

@@ -42,7 +42,7 @@ class Ordering:
 
     def agreed(self, members: Collection[Incarnation]) -> frozenset[bytes]:
         """Return the histories that all `members` have declared."""
-        if not members or any(owner not in self.declared for owner in members):
+        if not members or any(member not in self.declared for member in members):
             return frozenset()
-        first, *others = (self.declared[owner].histories for owner in members)
+        first, *others = (self.declared[member].histories for member in members)
         return frozenset(first).intersection(*others)

@@ -24,7 +24,7 @@ _ROWS_MAX: Final = 400  # per piece: under 2 ms to encode, 3 ms to decode, and 2
 
 
 class _Member(msgspec.Struct, frozen=True, array_like=True):
-    owner: Incarnation
+    incarnation: Incarnation
     index: int
     number: int
     node: NodeRow
@@ -55,7 +55,7 @@ class Encoder:
     """
 
     def __init__(self, tables: Tables) -> None:
-        self.position: Final = {owner: place for place, owner in enumerate(tables.up)}
+        self.position: Final = {member: place for place, member in enumerate(tables.up)}
         self._former: Final[dict[Route, list[tuple[int, int]]]] = {}  # changed route -> its original owners
         self._cleared: Final[dict[int, tuple[object, dict[Incarnation, int]]]] = {}  # id of `owners` -> it, and a copy
         rows = [section.rows(tables) for section in SECTIONS]
@@ -68,7 +68,10 @@ class Encoder:
             tables.previous_leader,
             tables.newest,
             list(tables.dead),
-            [_Member(owner, index, tables.number[owner], tables.nodes[owner]) for owner, index in tables.up.items()],
+            [
+                _Member(member, index, tables.number[member], tables.nodes[member])
+                for member, index in tables.up.items()
+            ],
             counts[:ORIGINAL_SECTIONS],
             counts[ORIGINAL_SECTIONS:],
         )
@@ -133,7 +136,7 @@ class Decoder:
         self._added = 0  # rows
         self._reads: Final = reads
         self._tables: Final = Tables()
-        self._owners: list[Incarnation] | None = None  # by position
+        self._members: list[Incarnation] | None = None  # by position
         self._missing: list[int] = []  # rows still expected, by section
 
     def add(self, piece: bytes) -> int:
@@ -156,7 +159,7 @@ class Decoder:
 
     def tables(self) -> Tables:
         """Return the decoded tables. Raise UnreadableError if pieces are missing."""
-        if self._owners is None or any(self._missing):
+        if self._members is None or any(self._missing):
             raise UnreadableError(f"The snapshot is incomplete. Missing rows by section: {self._missing}.")
         return self._tables
 
@@ -165,7 +168,7 @@ class Decoder:
         return self._tables
 
     def _restore_header(self, header: _Facts) -> None:
-        assert self._owners is None, "it has a second header"
+        assert self._members is None, "it has a second header"
         if header.newest > self._reads:
             raise UnsupportedError(f"The snapshot needs version {header.newest}; this release reads {self._reads}.")
         assert len(header.rows) == ORIGINAL_SECTIONS, "the header must count the rows of each section"
@@ -177,19 +180,19 @@ class Decoder:
         tables.newest = header.newest
         tables.dead = dict.fromkeys(header.dead)
         for member in header.members:
-            tables.up[member.owner] = member.index
-            tables.number[member.owner] = member.number
-            tables.nodes[member.owner] = member.node
-        self._owners = [member.owner for member in header.members]
+            tables.up[member.incarnation] = member.index
+            tables.number[member.incarnation] = member.number
+            tables.nodes[member.incarnation] = member.node
+        self._members = [member.incarnation for member in header.members]
         self._missing = header.rows + header.more + [0] * (len(SECTIONS) - ORIGINAL_SECTIONS - len(header.more))
 
     def _restore_rows(self, piece: Piece) -> None:
-        assert self._owners is not None, "rows came before the header"
+        assert self._members is not None, "rows came before the header"
         place = _PLACES[type(piece)]
         if field := SECTIONS[place].event_field:
             share_events(piece.rows, field, (*self._former, self._tables))
         self._added += len(piece.rows)
-        SECTIONS[place].restore(piece.rows, self._tables, self._owners)
+        SECTIONS[place].restore(piece.rows, self._tables, self._members)
         self._missing[place] -= len(piece.rows)
 
 

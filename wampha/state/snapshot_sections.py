@@ -88,7 +88,7 @@ class Section(Protocol):
         """Convert the rows of one piece, each with its key."""
         return [self.pack(key, row, start) for key, row in zip(keys, rows, strict=True)]
 
-    def restore(self, rows: Sequence[Any], tables: Tables, owners: Sequence[Incarnation]) -> None:
+    def restore(self, rows: Sequence[Any], tables: Tables, members: Sequence[Incarnation]) -> None:
         """Add a piece's rows to the new tables. Raise LookupError or AssertionError if they are inconsistent."""
 
 
@@ -114,12 +114,12 @@ class RouteSection(Section):
     def pack(self, realm: str, route: Route, start: SnapshotStart) -> tuple[object, ...]:
         return (realm, route.match, route.topic, route.id, start.owners_of(route), route.created)
 
-    def restore(self, rows: Sequence[_RouteRow], tables: Tables, owners: Sequence[Incarnation]) -> None:
+    def restore(self, rows: Sequence[_RouteRow], tables: Tables, members: Sequence[Incarnation]) -> None:
         for row in rows:
             route = Route(row.id, row.realm, intern(row.match), row.topic, row.created, {})
-            tables.add_route(route, owners[row.owners[0][0]], row.owners[0][1])
+            tables.add_route(route, members[row.owners[0][0]], row.owners[0][1])
             for position, index in row.owners[1:]:
-                tables.add_route_owner(route, owners[position], index)
+                tables.add_route_owner(route, members[position], index)
 
 
 class _RegistrationRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -150,10 +150,10 @@ class RegistrationSection(Section):
         ]
         return (realm, row.match, row.procedure, row.policy, row.id, callees, row.created)
 
-    def restore(self, rows: Sequence[_RegistrationRow], tables: Tables, owners: Sequence[Incarnation]) -> None:
+    def restore(self, rows: Sequence[_RegistrationRow], tables: Tables, members: Sequence[Incarnation]) -> None:
         for row in rows:
             callees = tuple(
-                Callee(owners[position], session, index, concurrency, repeatable)
+                Callee(members[position], session, index, concurrency, repeatable)
                 for position, session, index, concurrency, repeatable in row.callees
             )
             registration = Registration(row.id, row.match, row.procedure, row.policy, callees, row.created)
@@ -189,10 +189,10 @@ class SessionSection(Section):
         auth = (row.authid, row.authrole, row.authmethod, row.authprovider)
         return (row.id, row.realm, start.position[row.owner], *auth, row.transport, row.more)
 
-    def restore(self, rows: Sequence[_SessionRow], tables: Tables, owners: Sequence[Incarnation]) -> None:
+    def restore(self, rows: Sequence[_SessionRow], tables: Tables, members: Sequence[Incarnation]) -> None:
         for row in rows:
             join = Join(row.id, row.realm, row.authid, row.authrole, row.authmethod, row.authprovider, row.transport)
-            tables.session_table.add(SessionRow.of(join, owners[row.member], row.more))
+            tables.session_table.add(SessionRow.of(join, members[row.member], row.more))
 
 
 class _TestamentRow(msgspec.Struct, frozen=True, array_like=True):
@@ -225,7 +225,7 @@ class TestamentSection(Section):
     def pack(self, _: str, row: tuple[str, int, str, Testament], start: SnapshotStart) -> tuple[object, ...]:
         return row
 
-    def restore(self, rows: Sequence[_TestamentRow], tables: Tables, owners: Sequence[Incarnation]) -> None:
+    def restore(self, rows: Sequence[_TestamentRow], tables: Tables, members: Sequence[Incarnation]) -> None:
         table = tables.session_table
         for row in rows:
             assert table.get(row.realm, row.session) is not None, "a testament belongs to an unknown session"
@@ -263,11 +263,11 @@ class HomeSection(Section):
     def pack(self, _: str, row: tuple[Incarnation, int, int, list[int]], start: SnapshotStart) -> tuple[object, ...]:
         return (start.position[row[0]], *row[1:])
 
-    def restore(self, rows: Sequence[_HomeRow], tables: Tables, owners: Sequence[Incarnation]) -> None:
+    def restore(self, rows: Sequence[_HomeRow], tables: Tables, members: Sequence[Incarnation]) -> None:
         for row in rows:
-            tables.session_table.report(owners[row.member], row.number, row.index)
+            tables.session_table.report(members[row.member], row.number, row.index)
             for session in row.killed:
-                tables.session_table.kill(owners[row.member], session)
+                tables.session_table.kill(members[row.member], session)
 
 
 class _LockRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -295,7 +295,7 @@ class LockSection(Section):
             return (row.id, row.digest, row)
         return (row.session, row.digest, None, row.evidence)
 
-    def restore(self, rows: Sequence[_LockRow], tables: Tables, owners: Sequence[Incarnation]) -> None:
+    def restore(self, rows: Sequence[_LockRow], tables: Tables, members: Sequence[Incarnation]) -> None:
         locks = tables.session_table.locks
         for row in rows:
             if row.lost is None:
@@ -362,7 +362,7 @@ class RetainedSection(Section):
     def weigh(self, row: StoredEvent) -> int:
         return 1 + weight(row.event) // _BYTES_PER_ROW
 
-    def restore(self, rows: Sequence[_RetainedRow], tables: Tables, owners: Sequence[Incarnation]) -> None:
+    def restore(self, rows: Sequence[_RetainedRow], tables: Tables, members: Sequence[Incarnation]) -> None:
         for row in rows:
             tables.kept.in_realm(row.realm).restore(row.kept)
 
@@ -426,7 +426,7 @@ class HistorySection(Section):
         histories = zip(keys, rows, strict=True)
         return [(realm, match, topic, kept) for (realm, match, topic), events in histories for kept in events]
 
-    def restore(self, rows: Sequence[_HistoryRow], tables: Tables, owners: Sequence[Incarnation]) -> None:
+    def restore(self, rows: Sequence[_HistoryRow], tables: Tables, members: Sequence[Incarnation]) -> None:
         for (realm, match, topic), same in groupby(rows, attrgetter("realm", "match", "topic")):
             tables.kept.in_realm(realm).history(match, topic).restore_all([row.kept for row in same])
 
@@ -452,9 +452,9 @@ class HandledSection(Section):
         owner, handled = row
         return (start.position[owner], handled)
 
-    def restore(self, rows: Sequence[_HandledRow], tables: Tables, owners: Sequence[Incarnation]) -> None:
+    def restore(self, rows: Sequence[_HandledRow], tables: Tables, members: Sequence[Incarnation]) -> None:
         for row in rows:
-            tables.kept.handled[owners[row.member]] = row.handled
+            tables.kept.handled[members[row.member]] = row.handled
 
 
 # ---- cookies
@@ -482,7 +482,7 @@ class CookieSection(Section):
     def pack(self, realm: str, row: Cookie, start: SnapshotStart) -> tuple[object, ...]:
         return (row.digest, row.identity, row.ends, row.void)
 
-    def restore(self, rows: Sequence[Cookie], tables: Tables, owners: Sequence[Incarnation]) -> None:
+    def restore(self, rows: Sequence[Cookie], tables: Tables, members: Sequence[Incarnation]) -> None:
         for row in rows:
             if row.digest:
                 tables.cookies.put(row)
@@ -518,11 +518,11 @@ class OrderingSection(Section):
         declared, *rest = row
         return (epoch, [(start.position[owner], each) for owner, each in declared], *rest)
 
-    def restore(self, rows: Sequence[_OrderingRow], tables: Tables, owners: Sequence[Incarnation]) -> None:
+    def restore(self, rows: Sequence[_OrderingRow], tables: Tables, members: Sequence[Incarnation]) -> None:
         table = tables.kept.ordering
         for row in rows:
             table.epoch, table.since, table.floor = row.epoch, dict(row.since), row.floor
-            table.declared = {owners[member]: each for member, each in row.declared}
+            table.declared = {members[member]: each for member, each in row.declared}
 
 
 class _LossRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -556,7 +556,7 @@ class LossSection(Section):
     def pack(self, history: tuple[str, str, str], row: Loss | tuple[int, ...], _: SnapshotStart) -> tuple[object, ...]:
         return (*history, row) if isinstance(row, Loss) else (*history, None, row)
 
-    def restore(self, rows: Sequence[_LossRow], tables: Tables, owners: Sequence[Incarnation]) -> None:
+    def restore(self, rows: Sequence[_LossRow], tables: Tables, members: Sequence[Incarnation]) -> None:
         for row in rows:
             history = tables.kept.in_realm(row.realm).history(row.match, row.topic)
             if row.totals is not None:
@@ -590,7 +590,7 @@ class KeySection(Section):
     def pack(self, _: str, row: SessionRow, start: SnapshotStart) -> tuple[object, ...]:
         return (row.realm, row.id, row.key)
 
-    def restore(self, rows: Sequence[_KeyRow], tables: Tables, owners: Sequence[Incarnation]) -> None:
+    def restore(self, rows: Sequence[_KeyRow], tables: Tables, members: Sequence[Incarnation]) -> None:
         table = tables.session_table
         for row in rows:
             assert row.key and table.holder(row.realm, row.key) is None, "a session key is empty or not unique"
@@ -613,7 +613,7 @@ class TermsSection(Section):
     def pack(self, _: str, row: Terms, start: SnapshotStart) -> tuple[object, ...]:
         return msgspec.structs.astuple(row)
 
-    def restore(self, rows: Sequence[Terms], tables: Tables, owners: Sequence[Incarnation]) -> None:
+    def restore(self, rows: Sequence[Terms], tables: Tables, members: Sequence[Incarnation]) -> None:
         tables.session_table.terms = rows[0]
 
 
@@ -680,7 +680,7 @@ class InboxSection(Section):
             return 1 + (number - value.head) // 32 + value.record_bytes // 1024
         return 1 + weight(value.event) // _BYTES_PER_ROW if isinstance(value, StoredEvent) else 1
 
-    def restore(self, rows: Sequence[_InboxRow], tables: Tables, owners: Sequence[Incarnation]) -> None:
+    def restore(self, rows: Sequence[_InboxRow], tables: Tables, members: Sequence[Incarnation]) -> None:
         kept = tables.kept
         for row in rows:
             if row.limits is not None:

@@ -26,10 +26,12 @@ _event_of: Final = attrgetter("event")
 
 
 class StoredEvent(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """An event that the log has stored, with its position there."""
+
     index: int  # of the log entry
     place: int  # position within that entry
     event: KeptEvent
-    key: bytes = b""  # see `ExtendedStoreEvent`
+    key: bytes = b""  # see `ExtendedEventToStore`
 
     @property
     def order(self) -> tuple[int, int]:

@@ -99,9 +99,9 @@ class Tables:
         """Return the newest log format version that all live nodes can read. Newer commands are refused."""
         return min((node.reads for node in self.nodes.values()), default=self.newest)
 
-    def is_dead(self, owner: Incarnation) -> bool:
+    def is_dead(self, incarnation: Incarnation) -> bool:
         """Return True if the log has ended this incarnation. One that is only missing in `up` may be new (rule 29)."""
-        return owner.incarnation in self.dead
+        return incarnation.id in self.dead
 
     def route(self, realm: str, match: str, topic: str) -> Route | None:
         """Look up the subscription for exactly this realm, match policy and topic, without pattern matching."""

@@ -185,7 +185,7 @@ class FetchedKeys:
 
     def _ask_nodes(self, search: _Search) -> None:
         ledger = self._host.ledger
-        others = [owner for owner in ledger.tables.up if owner != ledger.owner]
+        others = [member for member in ledger.tables.up if member != ledger.incarnation]
         if others and ledger.serving() and not search.has_asked:
             search.has_asked = True
             search.awaited.add("nodes")

@@ -105,7 +105,7 @@ class LongPollSessions:
         router.cluster_queries.answer_later(LongPollReply, self._on_reply, answers=bool)
 
     def add(self, path: str, session: LongPollSession) -> str:
-        session_id = f"{self._ledger.owner.incarnation}-{secrets.token_urlsafe(_ID_BYTES)}"
+        session_id = f"{self._ledger.incarnation.id}-{secrets.token_urlsafe(_ID_BYTES)}"
         self._sessions[session_id] = (path, session)
         return session_id
 
@@ -118,33 +118,33 @@ class LongPollSessions:
         if local is not None:
             return local[1] if local[0] == path else None
         incarnation = session_id.partition("-")[0]
-        for owner in self._ledger.tables.up:
-            if str(owner.incarnation) == incarnation and owner != self._ledger.owner:
-                return _RemoteSession(self, owner, path, session_id)
+        for peer in self._ledger.tables.up:
+            if str(peer.id) == incarnation and peer != self._ledger.incarnation:
+                return _RemoteSession(self, peer, path, session_id)
         return None
 
     def may_appear(self, session_id: str) -> bool:
         """Return True if the id may be from a member that is so new that this node has not applied its `Up` yet."""
         tables = self._ledger.tables
         incarnation = session_id.partition("-")[0]
-        known = map(str, (*tables.dead, *(owner.incarnation for owner in tables.up)))
+        known = map(str, (*tables.dead, *(member.id for member in tables.up)))
         return len(tables.up) > 1 and incarnation.isdecimal() and incarnation not in known
 
     # ---- to other nodes
 
-    def can_send_to(self, owner: Incarnation) -> bool:
-        return owner not in self._unlinked and owner not in self._outbox.behind
+    def can_send_to(self, peer: Incarnation) -> bool:
+        return peer not in self._unlinked and peer not in self._outbox.behind
 
     def forward(self, request: _ForwardedRequest) -> None:
         """Send a request to the node that holds its session. `request.on_reply` gets the reply or an error."""
         self._number += 1
         request.number = self._number
-        request.asker = self._ledger.owner
+        request.asker = self._ledger.incarnation
         self._requests[request.number] = request
         self._schedule_check()
         session = request.session
         question = LongPollRequest(
-            self._ledger.owner, request.number, session.path, session.session_id, request.step, request.body
+            self._ledger.incarnation, request.number, session.path, session.session_id, request.step, request.body
         )
         request.body = b""
 
@@ -175,7 +175,7 @@ class LongPollSessions:
         """
         self._timer = None
         for request in list(self._requests.values()):
-            if request.session.owner not in self._ledger.tables.up or request.asker != self._ledger.owner:
+            if request.session.owner not in self._ledger.tables.up or request.asker != self._ledger.incarnation:
                 self._end(request, UNREACHABLE)
             elif self._cluster_queries.stopped:
                 self._end(request, None if request.step == "receive" else UNREACHABLE)
@@ -183,12 +183,12 @@ class LongPollSessions:
 
     def query(
         self,
-        owner: Incarnation,
+        peer: Incarnation,
         question: Question,
         on_answer: Callable[[bool | None], None],
         tries: int = _QUERY_TRIES,
     ) -> None:
-        """Send `question` to the node `owner`, and pass the outcome to `on_answer`.
+        """Send `question` to the node `peer`, and pass the outcome to `on_answer`.
 
         The outcome is the node's answer, False if the node is dead, or None if no answer arrived. While the send
         queue to that node is long or too many queries are pending, retry for about 5 s. Then give up, with None.
@@ -196,20 +196,20 @@ class LongPollSessions:
         """
 
         def on_result(result: QueryResult) -> None:
-            on_answer(result.answers.get(owner))
+            on_answer(result.answers.get(peer))
 
-        if self._ledger.tables.is_dead(owner):
+        if self._ledger.tables.is_dead(peer):
             on_answer(False)
             return
-        if owner not in self._outbox.behind:
+        if peer not in self._outbox.behind:
             try:
-                self._cluster_queries.ask(question, on_result, nodes=[owner], extra_s=LINK_DECIDED_S)
+                self._cluster_queries.ask(question, on_result, nodes=[peer], extra_s=LINK_DECIDED_S)
             except Unavailable:  # too many pending queries
                 pass
             else:
                 return
         if tries > 1:
-            self._reactor.callLater(_RETRY_S, self.query, owner, question, on_answer, tries - 1)
+            self._reactor.callLater(_RETRY_S, self.query, peer, question, on_answer, tries - 1)
         else:
             on_answer(None)
 

@@ -42,7 +42,7 @@ class RealPeer:
         self.name = name
         self.told: list[tuple[Any, ...]] = []
         self.counters = Counters()
-        self.owner = Incarnation(name, sum(name.encode()))
+        self.incarnation = Incarnation(name, sum(name.encode()))
         settings: dict[str, Any] = {
             "reactor": reactor,
             "name": name,
@@ -56,19 +56,19 @@ class RealPeer:
             "wait_s": 2.75,
         }
         node = SimpleNamespace(
-            identity=lambda: (1, self.owner.incarnation),
-            is_dead=lambda owner: False,
+            identity=lambda: (1, self.incarnation.id),
+            is_dead=lambda peer: False,
             serving_cluster=lambda: None,
             on_control=lambda *told: self.told.append(("control", *told)),
             on_data=lambda *told: self.told.append(("data", *told)),
             on_up=lambda *told: self.told.append(("up", *told)),
             on_down=lambda name, hung_up: self.told.append(("hung up" if hung_up else "down", name)),
-            on_owner_lost=lambda *told: self.told.append(("lost", *told)),
+            on_peer_lost=lambda *told: self.told.append(("lost", *told)),
             on_gap=lambda gap: self.told.append(("gap", gap.source, gap.target, gap.frames)),
             on_chunk=lambda link: None,
             on_chunk_end=lambda _: None,
             on_link_changed=lambda *_: None,
-            on_relieved=lambda owner: None,
+            on_relieved=lambda peer: None,
         )
         self.links = Links(**(settings | changes), node=node)
 
@@ -76,7 +76,7 @@ class RealPeer:
         return [told[2] for told in self.told if told[0] == "data"]
 
     def forward(self, to: RealPeer, *messages: Any) -> list[bool]:
-        return in_reactor(lambda: [self.links.forward(to.owner, message) for message in messages])
+        return in_reactor(lambda: [self.links.forward(to.incarnation, message) for message in messages])
 
     def reaches(self, *others: RealPeer) -> bool:
         return all((other.name, Channel.DATA) in self.links._current for other in others)
@@ -215,10 +215,10 @@ def test_a_restarted_node_is_found_again_at_its_address(started):
     eventually(lambda: one.reaches(two))
     _, _, port = started.voters["n1"].rpartition(":")
     in_reactor(one.links.stop)
-    eventually(lambda: ("hung up", "n1") in two.told and ("lost", one.owner) in two.told)
+    eventually(lambda: ("hung up", "n1") in two.told and ("lost", one.incarnation) in two.told)
     again = started("n1", listen=f"tcp:{port}:interface=127.0.0.1")
     eventually(lambda: two.reaches(again))
-    assert two.told.count(("up", "n1", 1, one.owner.incarnation)) == 2
+    assert two.told.count(("up", "n1", 1, one.incarnation.id)) == 2
 
 
 @pytest.mark.parametrize("started", ["tls"], indirect=True)
@@ -247,7 +247,7 @@ def test_a_peer_that_stops_reading_is_disconnected_and_its_queue_is_limited(star
 
     def press() -> tuple[int, int]:
         transport, unsent, waiting = below_tls(one.links._current["n2", Channel.DATA]), 0, 0
-        while one.links.forward(two.owner, forward(0, bytes(MIB))):
+        while one.links.forward(two.incarnation, forward(0, bytes(MIB))):
             one.links.flush()
             unsent = max(unsent, unsent_bytes(transport))
             waiting = max(waiting, one.links.status()["n2"]["queue_bytes"])
@@ -256,7 +256,7 @@ def test_a_peer_that_stops_reading_is_disconnected_and_its_queue_is_limited(star
     waiting, unsent = in_reactor(press)
     assert 7 * MIB < waiting < 9 * MIB
     assert unsent < MIB + 128 * 1024, "what waits stays in the queue, which is bounded; the transport's buffers are not"
-    eventually(lambda: ("lost", two.owner) in one.told)
+    eventually(lambda: ("lost", two.incarnation) in one.told)
     assert one.counters["link_queue_resets"] == 1
     assert not {("down", "n2"), ("hung up", "n2")}.intersection(told[:2] for told in one.told)
 
@@ -308,7 +308,7 @@ def test_a_link_that_reconnects_too_late_reports_a_gap_at_both_ends(started):
     in_reactor(data.transport.abortConnection)
     eventually(lambda: not one.reaches(two) and not two.reaches(one))
     assert all(one.forward(two, *(forward(number) for number in range(5))))
-    eventually(lambda: ("gap", "n1", "n2", 5) in one.told and one.told[-1] == ("lost", two.owner))
+    eventually(lambda: ("gap", "n1", "n2", 5) in one.told and one.told[-1] == ("lost", two.incarnation))
     assert one.forward(two, forward(5)) == [False]
     in_reactor(one.links.listen, f"tcp:{port}:interface=127.0.0.1")
     eventually(lambda: ("gap", "n1", "n2", 6) in two.told)

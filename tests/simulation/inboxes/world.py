@@ -115,13 +115,13 @@ class World(Cluster):
         )
         node.router.stores.declare({EXTENDED: int(self._is_extended)})
         self._connect(node)
-        self._commit(Up(node.owner, (), "", "", VERSION))
+        self._commit(Up(node.incarnation, (), "", "", VERSION))
         node.ledger.install(self.machine, len(self.log.entries))
         self.alive.append(node)
 
     def _elect(self) -> None:
         self._term += 1
-        self._commit(Lead(self._term, self.alive[0].owner.name))
+        self._commit(Lead(self._term, self.alive[0].incarnation.name))
 
     def _commit(self, command: Command) -> int:
         index = self.log.append(command)
@@ -144,11 +144,11 @@ class World(Cluster):
             self._bury(self._deaths.pop()[1])
 
     def _bury(self, dead: Node) -> None:
-        del self.nodes[dead.owner.name]
+        del self.nodes[dead.incarnation.name]
         self._elect()
-        self._commit(Down(dead.owner, self._term))
+        self._commit(Down(dead.incarnation, self._term))
         for node in self.alive:
-            node.router.node_lost(dead.owner)
+            node.router.node_lost(dead.incarnation)
         self._add_node()
 
     def _run_node(self, node: Node) -> None:
@@ -165,7 +165,7 @@ class World(Cluster):
         if (safe := min(each.ledger.applied for each in self.alive)) > ledger.safe:
             ledger.claim(safe)
         for source, target in list(self.wires):
-            if target == node.owner.name and source in self.nodes:
+            if target == node.incarnation.name and source in self.nodes:
                 self.carry(source, target)
         node.clock.advance(ROUND_S)
         if not self.now % 5:
@@ -182,8 +182,8 @@ class World(Cluster):
         if lost_entries:
             self._cut.update(each.will for each in self._wills if each.will and self._is_up(each))
         else:
-            for owner in list(self.machine.tables.up):
-                self._commit(Down(owner, self._term))
+            for incarnation in list(self.machine.tables.up):
+                self._commit(Down(incarnation, self._term))
         self._journal.close()
         before = encode(persistent_part(self.machine.tables))
         self._cut_journal(min(lost_entries, len(self.log.entries) - self.spared))

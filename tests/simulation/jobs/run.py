@@ -115,7 +115,9 @@ class Operator:
             if host.serves():
                 ledger = host.node.ledger
                 world.note(f"the operator {'repeats' if target else 'deletes'} {job} at {host.name}")
-                ledger.propose(MoveJobs(ledger.owner, REALM, job.queue.name, source, target, rows), lambda _: None)
+                ledger.propose(
+                    MoveJobs(ledger.incarnation, REALM, job.queue.name, source, target, rows), lambda _: None
+                )
 
         host.process.enter(propose)
 

@@ -47,8 +47,8 @@ def _stuck_data_dialer(patch: Patch) -> None:
 def _claim_waits_only_for_holders(patch: Patch) -> None:
     grant = LeaseBook.grant
 
-    def only_after_the_claim(self: LeaseBook, owner: Any, applied: int, *args: Any, **kwargs: Any) -> float:
-        return grant(self, owner, applied, *args, **kwargs) if applied >= self.claim else 0.0
+    def only_after_the_claim(self: LeaseBook, node: Any, applied: int, *args: Any, **kwargs: Any) -> float:
+        return grant(self, node, applied, *args, **kwargs) if applied >= self.claim else 0.0
 
     patch.setattr(LeaseBook, "grant", only_after_the_claim)
 
@@ -94,7 +94,7 @@ def _local_calls_first(patch: Patch) -> None:
     in_turns = free_slots._in_turns
 
     def prefer_local(self: FreeSlots, registration: int) -> bool:
-        local = self.demands.get(registration, {}).get(self._ledger.owner)
+        local = self.demands.get(registration, {}).get(self._ledger.incarnation)
         if local is None or not local.wants_offer():
             return offer(self, registration)
         with Patch.context() as hidden:

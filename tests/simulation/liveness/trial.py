@@ -80,7 +80,7 @@ class Trial:
     def _knows(self, one: str, two: str) -> bool:
         """Return True if the configuration or the tables of `one` have the address of `two`."""
         members = self._world.hosts[one].node.ledger.tables.up
-        return two in self._world.voters or any(owner.name == two for owner in members)
+        return two in self._world.voters or any(incarnation.name == two for incarnation in members)
 
     def run(self, seconds: float, *, moves: bool) -> None:
         """Watch the load for at least `seconds`. With `moves`, move a session of each kind out of each member."""
@@ -156,7 +156,7 @@ class Trial:
                     yield "messages", f"{client.name} got {error} for {uri}, which it asked for at {asked:.2f}"
 
     def _unlisted(self, room: str) -> Iterator[tuple[str, str]]:
-        members = {owner.name for owner in self._leader.node.ledger.tables.up}
+        members = {incarnation.name for incarnation in self._leader.node.ledger.tables.up}
         for watcher in self._residents:
             present = {other.node for one, other in self._pairs if one is watcher}
             for topic in (LOBBY, room):
@@ -175,7 +175,7 @@ class Trial:
 
     def _move(self) -> None:
         trips = [trip for movers in self._clients.movers for trip in self._plan(movers)]
-        members = [owner.name for owner in self._leader.node.ledger.tables.up]
+        members = [incarnation.name for incarnation in self._leader.node.ledger.tables.up]
         apart = {one for one, two in itertools.permutations(members, 2) if not self._lasting.reaches(one, two)}
         for mover, source, _ in trips:
             if source in apart:  # the mover's session may be at a member that `source` does not reach

@@ -14,7 +14,7 @@ from wampha.messages.values import Family
 from wampha.metrics import Counters
 from wampha.routing.pubsub.retention import payload_of
 from wampha.state.changes import EventsStored, NodeGone
-from wampha.state.commands import Incarnation, Outcome, StoreBatch, StoreEvent, decode
+from wampha.state.commands import EventToStore, Incarnation, Outcome, StoreBatch, decode
 from wampha.state.machine import Machine
 from wampha.state.tables import Tables
 
@@ -46,7 +46,7 @@ class WatchedMachine(Machine):
         outcome = super().apply(index, data)
         for change in self._apply_context.changes[known:]:
             if isinstance(change, NodeGone):
-                watch.check_end(host, place, change.owner)
+                watch.check_end(host, place, change.incarnation)
             elif isinstance(change, EventsStored):
                 watch.on_stored(self._cluster, change)
         watch.on_applied(self._cluster, index, data, self.tables)
@@ -97,12 +97,12 @@ class Watch:
         if self._digests.setdefault(place, digest) != digest:
             self._world.violated("P9", f"{host.name}: other tables at {place[1]} than elsewhere")
 
-    def check_end(self, host: Host, place: tuple[int | None, int], owner: Incarnation) -> None:
+    def check_end(self, host: Host, place: tuple[int | None, int], incarnation: Incarnation) -> None:
         """P8: an incarnation ends once, by the same entry everywhere."""
         cluster, index = place
-        if self._ends.setdefault((cluster, owner), index) != index:
-            self._world.violated("P8", f"{host.name}: {owner.name} ended at {index} and at another entry")
-        self.buried[owner] = None
+        if self._ends.setdefault((cluster, incarnation), index) != index:
+            self._world.violated("P8", f"{host.name}: {incarnation.name} ended at {index} and at another entry")
+        self.buried[incarnation] = None
 
     # ---- all nodes
 
@@ -152,7 +152,7 @@ class Watch:
             self._world.violated(
                 "state", f"{host.name} serves and has applied {status['applied']}, but {claim} was claimed"
             )
-        if host.node.ledger.owner in self.buried:
+        if host.node.ledger.incarnation in self.buried:
             self._world.violated("P8", f"{host.name} serves as a dead incarnation")
 
     def _look_at_bounds(self) -> None:
@@ -210,7 +210,7 @@ class Watch:
         cluster, indexes = ledger.status()["cluster"], range(self.before_snapshot[name] + 1, ledger.applied + 1)
         commands = (decode(self.log[cluster, index]) for index in indexes if (cluster, index) in self.log)
         requests = (each for command in commands if isinstance(command, StoreBatch) for each in command.requests)
-        events = [payload_of(each.event).args()[:2] for each in requests if isinstance(each, StoreEvent)]
+        events = [payload_of(each.event).args()[:2] for each in requests if isinstance(each, EventToStore)]
         self._world.history.add(h.Gap(name, name, now, now, events))
 
     def _gap(self, source: str, target: str) -> h.Gap:
@@ -248,8 +248,8 @@ class Watch:
             if not isinstance(command, StoreBatch) or command.number != handled.get((cluster, command.owner), 0) + 1:
                 continue
             handled[cluster, command.owner] = command.number
-            for store_event in (each for each in command.requests if isinstance(each, StoreEvent)):
-                event = store_event.event
+            for request in (each for each in command.requests if isinstance(each, EventToStore)):
+                event = request.event
                 args = Payload(Family(event.family), event.count, event.data).args()
                 logs.setdefault(cluster, []).append(StoredEvent(event.topic, args[0], args[1]))
         return list(logs.values())

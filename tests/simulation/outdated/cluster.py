@@ -30,7 +30,7 @@ class Tenure:
 
     @property
     def binds(self) -> bool:
-        return self.owner is not None and not self.awaited
+        return self.incarnation is not None and not self.awaited
 
 
 class MixedCluster(Cluster):

@@ -232,17 +232,17 @@ class Peer:
         }
         node = {
             "identity": lambda: self.identity,
-            "is_dead": lambda owner: False,
-            "is_member": lambda owner: True,
+            "is_dead": lambda peer: False,
+            "is_member": lambda peer: True,
             "serving_cluster": lambda: None,
             "on_control": lambda name, data: self.events.append(("control", name, data)),
-            "on_data": lambda owner, relayed: self.events.append(("data", owner, relayed)),
+            "on_data": lambda peer, relayed: self.events.append(("data", peer, relayed)),
             "on_up": lambda name, life, incarnation: self.events.append(("up", name, life, incarnation)),
             "on_down": lambda name, hung_up: self.events.append(("hung up" if hung_up else "down", name)),
-            "on_owner_lost": lambda owner: self.events.append(("lost", owner)),
+            "on_peer_lost": lambda peer: self.events.append(("lost", peer)),
             "on_chunk_end": lambda _: self.events.append(("chunk",)),
             "on_gap": lambda gap: self.events.append(("gap", gap.source, gap.target, gap.frames)),
-            "on_relieved": lambda owner: self.events.append(("relieved", owner)),
+            "on_relieved": lambda peer: self.events.append(("relieved", peer)),
             "on_link_changed": lambda *_: None,
             "on_chunk": lambda link: None,
         }
@@ -252,7 +252,7 @@ class Peer:
         self.address = settings["advertise"]
 
     @property
-    def owner(self) -> Incarnation:
+    def incarnation(self) -> Incarnation:
         return Incarnation(self.name, self.identity[1])
 
     def start(self) -> Peer:

@@ -20,7 +20,7 @@ def cluster(network: Network, *observers: str, **changes) -> list[Peer]:
         for other in peers:
             if other is not peer:
                 peer.links.set_address(other.name, other.address)
-                peer.links.owner_up(other.owner)
+                peer.links.member_up(other.incarnation)
     settle(network.clock, 2)
     for peer in peers:
         peer.take()
@@ -44,13 +44,15 @@ def cut(network: Network, dialer: Peer, acceptor: Peer, how: str = "drop", chann
 def exchange(network: Network, one: Peer, two: Peer, seconds: float, first: int = 0) -> int:
     """Send ten messages a second each way, and return the number of the next one."""
     for number in range(first, first + round(10 * seconds)):
-        assert one.links.forward(two.owner, forward(number)) and two.links.forward(one.owner, forward(number))
+        assert one.links.forward(two.incarnation, forward(number)) and two.links.forward(
+            one.incarnation, forward(number)
+        )
         settle(network.clock, 0.1)
     return number + 1
 
 
 def received(peer: Peer, source: Peer) -> list[int]:
-    return [event[2].publication for event in peer.of_kind("data") if event[1] == source.owner]
+    return [event[2].publication for event in peer.of_kind("data") if event[1] == source.incarnation]
 
 
 def detours(peer: Peer) -> dict[str, str]:
@@ -168,9 +170,9 @@ def test_a_slow_receiver_pauses_the_sender_and_fills_no_memory_of_the_intermedia
     ((near, _),) = wires(network, three, two, Channel.DATA)
     near.blocked = True
     for number in range(200):
-        one.links.forward(two.owner, forward(number, bytes(100_000)))
+        one.links.forward(two.incarnation, forward(number, bytes(100_000)))
     settle(network.clock, 0.5)
-    assert list(one.links.behind) == [two.owner]
+    assert list(one.links.behind) == [two.incarnation]
     assert three.counters["link_detour_bytes_passed"] < 1.1 * DATA_WINDOW_BYTES
     near.unblock()
     settle(network.clock, 0.5)
@@ -180,7 +182,7 @@ def test_a_slow_receiver_pauses_the_sender_and_fills_no_memory_of_the_intermedia
 def test_a_receiver_that_stops_its_flow_pauses_the_tunnel_until_it_resumes(network):
     links, heard = [], []
 
-    def hear(_owner, relayed):
+    def hear(_peer, relayed):
         heard.append(relayed.publication)
         if relayed.publication == 2:
             links[-1].stop_flow()
@@ -189,9 +191,9 @@ def test_a_receiver_that_stops_its_flow_pauses_the_tunnel_until_it_resumes(netwo
     cut(network, two, one, "reset")
     settle(network.clock, 1)
     for number in range(200):
-        one.links.forward(two.owner, forward(number, bytes(100_000)))
+        one.links.forward(two.incarnation, forward(number, bytes(100_000)))
     settle(network.clock, 0.5)
-    assert (heard, list(one.links.behind), via(one, two)) == ([0, 1, 2], [two.owner], "n3")
+    assert (heard, list(one.links.behind), via(one, two)) == ([0, 1, 2], [two.incarnation], "n3")
     links[-1].resume()
     settle(network.clock, 0.5)
     assert heard == list(range(200)) and not one.links.behind
@@ -205,7 +207,7 @@ def test_the_intermediary_sends_its_own_messages_between_the_pieces(network):
     near.blocked = True
     for number in range(100):
         for sender in (one, three):
-            sender.links.forward(two.owner, forward(number, bytes(100_000)))
+            sender.links.forward(two.incarnation, forward(number, bytes(100_000)))
     settle(network.clock, 0.1)
     near.unblock()
     settle(network.clock, 0.1)

@@ -33,7 +33,7 @@ def _pair(network: Network, **changes) -> tuple[Peer, Peer]:
     """Connect n2 to n1. `changes` overrides the settings of n2."""
     one, two = Peer(network, "n1").start(), Peer(network, "n2", **changes).start()
     settle(network.clock)
-    one.links.owner_up(two.owner)
+    one.links.member_up(two.incarnation)
     one.take(), two.take()
     return one, two
 
@@ -52,7 +52,7 @@ def _problems(peer: Peer) -> dict[str, str]:
 def test_a_link_that_breaks_at_the_same_frame_again_causes_a_gap_and_continues(network, clock, logged):
     one, two = _pair(network)
     for number in range(20):
-        one.links.forward(two.owner, forward(number, bytes(8000 if number == 1 else 10)))
+        one.links.forward(two.incarnation, forward(number, bytes(8000 if number == 1 else 10)))
         settle(clock, 0.5)
         if number == 8:
             assert "n2 has not acknowledged a frame of 80" in _problems(one)["link_faulty"]
@@ -60,8 +60,8 @@ def test_a_link_that_breaks_at_the_same_frame_again_causes_a_gap_and_continues(n
             assert one.of_kind("gap"), "within 3 s to notice the silence, and 2.75 s more"
     first, *later = _received(two)
     assert first == 0 and later == list(range(later[0], 20)) and later[0] <= 12
-    assert two.of_kind("gap", "lost") == [("gap", "n1", "n2", later[0] - 1), ("lost", one.owner)]
-    assert ("lost", two.owner) in one.events, "both nodes end their calls"
+    assert two.of_kind("gap", "lost") == [("gap", "n1", "n2", later[0] - 1), ("lost", one.incarnation)]
+    assert ("lost", two.incarnation) in one.events, "both nodes end their calls"
     assert one.counters["link_gaps"] == two.counters["link_gaps"] == 1
     assert sum("breaks each time a frame of 80" in line and "MTU" in line for line in logged) == 1
     settle(clock, 15)
@@ -83,11 +83,11 @@ def test_a_link_that_delivers_one_frame_per_connection_causes_a_gap_if_its_backl
     monkeypatch.setattr(Wire, "write", write_one_message)
     one, two = _pair(network)
     for number in range(6):
-        one.links.forward(two.owner, forward(number))
+        one.links.forward(two.incarnation, forward(number))
         one.links.flush()
     for number in range(6, 26):
         if growing:
-            one.links.forward(two.owner, forward(number))
+            one.links.forward(two.incarnation, forward(number))
         settle(clock, 0.5)
     assert bool(one.of_kind("gap")) == growing
     assert _received(two)[:3] == [0, 1, 2]
@@ -96,10 +96,10 @@ def test_a_link_that_delivers_one_frame_per_connection_causes_a_gap_if_its_backl
 def test_a_link_that_flaps_but_makes_progress_loses_nothing_and_is_reported(network, clock):
     one, two = _pair(network)
     for number in range(20):
-        one.links.forward(two.owner, forward(number))
+        one.links.forward(two.incarnation, forward(number))
         settle(clock, 0.05)
         network.pipes[-1][0].abortConnection()  # mostly before the acknowledgement
-        one.links.forward(two.owner, forward(100 + number))
+        one.links.forward(two.incarnation, forward(100 + number))
         settle(clock, 1.05)
     assert len(set(_received(two))) == len(_received(two)) == 40 and one.of_kind("gap", "lost") == []
     for peer in (one, two):
@@ -121,15 +121,15 @@ def test_a_control_link_that_breaks_at_large_frames_names_the_size_and_the_mtu(n
 
 def test_a_message_above_the_peers_frame_limit_is_dropped_alone(network, clock, logged):
     def announce(gap) -> None:
-        one.links.forward(two.owner, forward(99))
+        one.links.forward(two.incarnation, forward(99))
 
     one = Peer(network, "n1", on_gap=announce).start()
     two = Peer(network, "n2", limits=Limits(link_frame_bytes_max=MIB)).start()
     settle(clock)
     for number in range(5):
-        assert one.links.forward(two.owner, forward(number, bytes(2 * MIB if number % 2 else 10)))
+        assert one.links.forward(two.incarnation, forward(number, bytes(2 * MIB if number % 2 else 10)))
     result = Reply(1, CallEnd.RESULT, "", NO_OPTIONS, Payload(Family.MSGPACK, 1, bytes(2 * MIB)))
-    assert not one.links.forward(two.owner, result)
+    assert not one.links.forward(two.incarnation, result)
     settle(clock, 1)
     assert _received(two) == [0, 99, 2, 99, 4], "each gap is announced before the later messages"
     assert (one.counters["link_frames_lost"], one.counters["link_losses"]) == (2, 0)
@@ -200,6 +200,6 @@ def test_the_data_link_of_an_observer_is_repaired_after_its_predecessor_was_decl
     settle(clock, 1)
     network.pipes[-1][0].abortConnection()
     settle(clock, 1)
-    assert second.links.forward(first.owner, forward(7))
+    assert second.links.forward(first.incarnation, forward(7))
     settle(clock)
     assert _received(first) == [7]

@@ -37,8 +37,8 @@ def _pair(network: Network, **changes) -> tuple[Peer, Peer]:
     return one, two
 
 
-def _data_frame(owner: Incarnation, sequence: int, relayed=None) -> bytes:
-    return encode_batch(owner.incarnation, sequence, [relayed or forward(sequence)])
+def _data_frame(target: Incarnation, sequence: int, relayed=None) -> bytes:
+    return encode_batch(target.id, sequence, [relayed or forward(sequence)])
 
 
 # ---- coming up
@@ -55,11 +55,11 @@ def test_both_sides_report_the_peer_up_with_its_life_and_incarnation(network, lo
 
 def test_repr_shows_the_state_of_links_and_streams(network):
     one, two = _pair(network)
-    one.links.forward(two.owner, forward())
+    one.links.forward(two.incarnation, forward())
     settle(network.clock)
     assert repr(one.links) == "<Links of 'n1' up=['n2'] behind=0>"
     assert repr(one.links._current["n2", Channel.DATA]) == "<Link data to 'n2' at n2:1 OPEN>"
-    stream = one.links._streams._streams[two.owner]
+    stream = one.links._streams._streams[two.incarnation]
     assert repr(stream) == "<Stream to 'n2' FLOWING sent=1 acked=0 received=0 queued_bytes=0>"
     assert repr(Puppet().connect(network).accepted) == "<Link ? to '' at elsewhere:1 HANDSHAKING>"
 
@@ -109,16 +109,16 @@ def test_the_control_link_of_a_peer_that_never_came_up_is_freed_too(network):
 def test_messages_arrive_in_order_and_each_chunk_ends(network):
     one, two = _pair(network)
     for number in range(3):
-        assert one.links.forward(two.owner, forward(number))
+        assert one.links.forward(two.incarnation, forward(number))
     settle(network.clock)
-    assert two.take() == [*(("data", one.owner, forward(number)) for number in range(3)), ("chunk",)]
+    assert two.take() == [*(("data", one.incarnation, forward(number)) for number in range(3)), ("chunk",)]
     assert two.counters["forwards_received"] == one.counters["forwards_sent"] == 3
 
 
 def test_ten_thousand_messages_arrive_once_and_in_order(network):
     one, two = _pair(network)
     for number in range(10_000):
-        assert one.links.forward(two.owner, forward(number))
+        assert one.links.forward(two.incarnation, forward(number))
     settle(network.clock)
     assert [events[2].publication for events in two.of_kind("data")] == list(range(10_000))
 
@@ -128,7 +128,7 @@ def test_an_event_loop_iteration_makes_one_write_per_link(network):
     ends = [wire for pair in network.pipes for wire in pair]
     before = sum(len(wire.written) for wire in ends)
     for number in range(50):
-        one.links.forward(two.owner, forward(number))
+        one.links.forward(two.incarnation, forward(number))
         one.links.send_control("n2", b"raft")
     settle(network.clock)
     assert sum(len(wire.written) for wire in ends) - before == 2
@@ -136,7 +136,7 @@ def test_an_event_loop_iteration_makes_one_write_per_link(network):
 
 def test_flush_writes_before_the_event_loop_iteration_ends(network):
     one, two = _pair(network)
-    one.links.forward(two.owner, forward())
+    one.links.forward(two.incarnation, forward())
     before = [len(wire.written) for pair in network.pipes for wire in pair]
     one.links.flush()
     assert sum(len(wire.written) for pair in network.pipes for wire in pair) == sum(before) + 1
@@ -152,7 +152,7 @@ def test_the_messages_of_several_reads_share_a_write_but_the_ledger_does_not_wai
     one, two = _pair(network, flush_follows=lambda: True)
     before = _writes(network)
     for number in range(10):
-        one.links.forward(two.owner, forward(number))
+        one.links.forward(two.incarnation, forward(number))
         one.links.on_read()
     assert _writes(network) == before
     one.links.send_control("n2", b"raft")
@@ -170,7 +170,7 @@ def test_large_messages_do_not_wait_for_further_reads(network, kind):
     before = _writes(network)
     payload = Payload.of(["x" * 2 * MIB])
     message = replace(forward(), payload=payload) if kind == "event" else Reply(1, CallEnd.RESULT, "", {}, payload)
-    one.links.forward(two.owner, message)
+    one.links.forward(two.incarnation, message)
     one.links.on_read()
     assert _writes(network) > before
 
@@ -180,7 +180,7 @@ def test_the_node_learns_if_a_read_was_large(network, size, is_large):
     reads = []
     one, two = _pair(network, on_chunk_end=reads.append)
     for each in (size, 1):
-        two.links.forward(one.owner, replace(forward(), payload=Payload.of(["x" * each])))
+        two.links.forward(one.incarnation, replace(forward(), payload=Payload.of(["x" * each])))
         settle(network.clock)
     assert reads == [is_large, False]
 
@@ -190,11 +190,11 @@ def test_no_timer_is_set_if_a_flush_follows(network):
     one, two = _pair(network, flush_follows=lambda: follows[0])
     calls = len(network.clock.getDelayedCalls())
     follows[0] = True
-    one.links.forward(two.owner, forward())
+    one.links.forward(two.incarnation, forward())
     assert len(network.clock.getDelayedCalls()) == calls
     one.links.flush()
     follows[0] = False
-    one.links.forward(two.owner, forward())
+    one.links.forward(two.incarnation, forward())
     assert len(network.clock.getDelayedCalls()) > calls
     settle(network.clock)
     assert len(two.of_kind("data")) == 2
@@ -202,11 +202,11 @@ def test_no_timer_is_set_if_a_flush_follows(network):
 
 def test_replies_are_written_at_the_end_of_the_iteration(network):
     answer = Reply(1, CallEnd.RESULT, "", {}, NOTHING)
-    one = Peer(network, "n1", on_data=lambda owner, relayed: one.links.forward(owner, answer)).start()
+    one = Peer(network, "n1", on_data=lambda peer, relayed: one.links.forward(peer, answer)).start()
     data = data_puppet(network)
     written = data.accepted.transport.written
     before = len(written)
-    data.accepted.dataReceived(_data_frame(one.owner, 1) + _data_frame(one.owner, 2))
+    data.accepted.dataReceived(_data_frame(one.incarnation, 1) + _data_frame(one.incarnation, 2))
     network.clock.advance(0)
     assert len(written) == before + 1  # both replies
 
@@ -222,7 +222,7 @@ def test_control_frames_are_opaque_and_keep_their_order(network):
 
 def test_a_message_of_16_mib_does_not_block_control_frames(network):
     one, two = _pair(network)
-    assert one.links.forward(two.owner, forward(1, bytes(16 * MIB - 1)))
+    assert one.links.forward(two.incarnation, forward(1, bytes(16 * MIB - 1)))
     assert one.links.send_control("n2", b"beat")
     settle(network.clock)
     kinds = [events[0] for events in two.events]
@@ -240,8 +240,8 @@ def test_sending_to_an_unknown_peer_fails(network):
 
 def test_nothing_is_queued_for_a_node_that_died_before_it_connected(network, clock):
     one, _two = _pair(network)
-    one.links.owner_up(Incarnation("n3", 1))
-    one.links.owner_dead(Incarnation("n3", 1))
+    one.links.member_up(Incarnation("n3", 1))
+    one.links.member_dead(Incarnation("n3", 1))
     assert not one.links.forward(Incarnation("n3", 1), forward())
     settle(clock, 5)
     assert one.of_kind("gap", "lost") == []
@@ -250,9 +250,9 @@ def test_nothing_is_queued_for_a_node_that_died_before_it_connected(network, clo
 @pytest.mark.limit("link_frame_bytes_max")
 def test_an_unencodable_message_is_refused_and_the_link_stays_up(network):
     one, two = _pair(network)
-    assert not one.links.forward(two.owner, Reply(1, CallEnd.RESULT, "", {"n": 2**70}, NOTHING))
-    assert one.links.forward(two.owner, forward(1, bytes(18 * MIB)))  # an event is only encoded at the flush
-    assert one.links.forward(two.owner, forward(2))
+    assert not one.links.forward(two.incarnation, Reply(1, CallEnd.RESULT, "", {"n": 2**70}, NOTHING))
+    assert one.links.forward(two.incarnation, forward(1, bytes(18 * MIB)))  # an event is only encoded at the flush
+    assert one.links.forward(two.incarnation, forward(2))
     assert not one.links.send_control("n2", bytes(18 * MIB))
     settle(network.clock)
     assert [events[2] for events in two.of_kind("data")] == [forward(2)]
@@ -263,7 +263,7 @@ def test_frames_for_another_incarnation_are_dropped_and_counted(network):
     one = Peer(network, "n1").start()
     Puppet(member()).connect(network)
     data = data_puppet(network)
-    data.transport.write(_data_frame(Incarnation("n1", 4711), 1) + _data_frame(one.owner, 2))
+    data.transport.write(_data_frame(Incarnation("n1", 4711), 1) + _data_frame(one.incarnation, 2))
     settle(network.clock)
     assert [events[2] for events in one.of_kind("data")] == [forward(2)]
     assert one.counters["forwards_misaddressed"] == 1
@@ -280,7 +280,7 @@ def test_a_malformed_frame_only_resets_the_link(network, logged, frame):
     one, _two = _pair(network)
     Puppet(member("n3")).connect(network)
     data = data_puppet(network, "n3")
-    data.transport.write(_data_frame(one.owner, 1) + frame + _data_frame(one.owner, 2))
+    data.transport.write(_data_frame(one.incarnation, 1) + frame + _data_frame(one.incarnation, 2))
     settle(network.clock)
     assert one.of_kind("data", "lost") == [("data", Incarnation("n3", 2), forward(1))]
     assert data.closed
@@ -292,7 +292,9 @@ def test_a_malformed_frame_only_resets_the_link(network, logged, frame):
 def test_a_sequence_that_does_not_ascend_resets_the_link(network):
     one = Peer(network, "n1").start()
     data = data_puppet(network)
-    data.transport.write(_data_frame(one.owner, 1) + _data_frame(one.owner, 2) + _data_frame(one.owner, 2))
+    data.transport.write(
+        _data_frame(one.incarnation, 1) + _data_frame(one.incarnation, 2) + _data_frame(one.incarnation, 2)
+    )
     settle(network.clock)
     assert len(one.of_kind("data")) == 2
     assert data.closed
@@ -327,7 +329,7 @@ def test_a_lost_connection_is_reported_once_and_redialled(network, clock):
     assert one.counters["link_losses"] == two.counters["link_losses"] == 2
     settle(clock, 0.3)
     assert one.take() == [("up", "n2", *two.identity)]
-    assert one.links.forward(two.owner, forward())
+    assert one.links.forward(two.incarnation, forward())
 
 
 def test_data_is_not_dialled_while_control_is_down(network, clock):
@@ -344,18 +346,18 @@ def test_data_is_not_dialled_while_control_is_down(network, clock):
     while not two.links.connected():
         settle(clock, 0.05)
     assert len(network.dials) == dials + 2
-    assert two.take() == [("up", "n1", *one.identity), ("lost", one.owner)]  # both had given up
-    assert one.links.forward(two.owner, forward())
+    assert two.take() == [("up", "n1", *one.identity), ("lost", one.incarnation)]  # both had given up
+    assert one.links.forward(two.incarnation, forward())
 
 
 def test_a_lost_data_link_keeps_control_up_and_loses_no_message(network, clock):
     one, two = _pair(network)
-    one.links.forward(two.owner, forward(1))
+    one.links.forward(two.incarnation, forward(1))
     network.pipes[1][0].abortConnection()
     settle(clock)
-    assert one.links.forward(two.owner, forward(2))
+    assert one.links.forward(two.incarnation, forward(2))
     settle(clock, 0.2)
-    assert one.links.forward(two.owner, forward(3))
+    assert one.links.forward(two.incarnation, forward(3))
     settle(clock)
     assert one.take() == []
     assert [events[2].publication for events in two.take() if events[0] == "data"] == [1, 2, 3]
@@ -367,11 +369,11 @@ def test_messages_written_to_a_dead_connection_are_resent_once(network, clock):
     one, two = _pair(network)
     near, far = network.pipes[1]
     for number in range(1, 4):
-        one.links.forward(two.owner, forward(number))
+        one.links.forward(two.incarnation, forward(number))
     settle(clock)
     near.blocked = far.blocked = True  # from now on data is lost silently
     for number in range(4, 7):
-        one.links.forward(two.owner, forward(number))
+        one.links.forward(two.incarnation, forward(number))
     settle(clock, 4)
     assert [events[2].publication for events in two.of_kind("data")] == [1, 2, 3, 4, 5, 6]
     assert one.of_kind("lost", "gap") == two.of_kind("lost", "gap") == []
@@ -385,8 +387,8 @@ def test_the_stream_resumes_if_one_end_notices_the_loss_late(network, clock):
     near.other = Wire(clock, "nobody")
     near.other.protocol, near.other.other = Puppet(), near
     for number in range(3):
-        one.links.forward(two.owner, forward(number))
-        two.links.forward(one.owner, forward(number))
+        one.links.forward(two.incarnation, forward(number))
+        two.links.forward(one.incarnation, forward(number))
     near.abortConnection()
     settle(clock, 1)
     assert [events[2].publication for events in two.of_kind("data")] == [0, 1, 2]
@@ -400,22 +402,22 @@ def test_a_link_that_does_not_reconnect_in_time_is_reported_as_a_gap(network, cl
         near.abortConnection()
     settle(clock)
     for number in range(3):
-        assert one.links.forward(two.owner, forward(number))
+        assert one.links.forward(two.incarnation, forward(number))
     settle(clock, 2.6)
     assert one.of_kind("gap", "lost") == []
     settle(clock, 0.5)
-    assert one.of_kind("gap", "lost") == [("gap", "n1", "n2", 3), ("lost", two.owner)]
-    assert two.of_kind("gap", "lost") == [("lost", one.owner)]  # nothing was in flight in this direction
+    assert one.of_kind("gap", "lost") == [("gap", "n1", "n2", 3), ("lost", two.incarnation)]
+    assert two.of_kind("gap", "lost") == [("lost", one.incarnation)]  # nothing was in flight in this direction
     assert sum("3 frame(s) at most to n2 are lost" in line for line in logged) == 1
-    assert not one.links.forward(two.owner, forward(3))
+    assert not one.links.forward(two.incarnation, forward(3))
     one.take(), two.take()
     network.down.clear()
     settle(clock, 2)
-    assert two.of_kind("gap", "lost") == [("gap", "n1", "n2", 4), ("lost", one.owner)]
-    assert one.of_kind("gap", "lost") == [("lost", two.owner), ("gap", "n1", "n2", 1), ("lost", two.owner)]
+    assert two.of_kind("gap", "lost") == [("gap", "n1", "n2", 4), ("lost", one.incarnation)]
+    assert one.of_kind("gap", "lost") == [("lost", two.incarnation), ("gap", "n1", "n2", 1), ("lost", two.incarnation)]
     assert (one.counters["link_gaps"], one.counters["link_frames_lost"]) == (1, 4)  # one outage is one gap
     assert (two.counters["link_gaps"], two.counters["link_frames_lost"]) == (1, 4)
-    assert one.links.forward(two.owner, forward(4))
+    assert one.links.forward(two.incarnation, forward(4))
     settle(clock)
     assert [events[2].publication for events in two.of_kind("data")] == [4]
 
@@ -430,8 +432,8 @@ def test_the_reconnect_timeout_does_not_depend_on_when_the_link_is_lost(network,
     settle(clock, WAIT_S - 0.1)
     assert one.of_kind("lost") == two.of_kind("lost") == []
     settle(clock, 0.2)
-    assert one.of_kind("lost") == [("lost", two.owner)]
-    assert two.of_kind("lost") == [("lost", one.owner)]
+    assert one.of_kind("lost") == [("lost", two.incarnation)]
+    assert two.of_kind("lost") == [("lost", one.incarnation)]
 
 
 def test_a_pause_of_this_process_does_not_count_towards_the_reconnect_timeout(network, clock):
@@ -454,7 +456,7 @@ def test_a_second_outage_is_a_second_gap(network, clock):
         for near, _far in list(network.pipes):
             near.abortConnection()
         settle(clock)
-        one.links.forward(two.owner, forward(count))
+        one.links.forward(two.incarnation, forward(count))
         settle(clock, 3)
         network.down.clear()
         settle(clock, 2)
@@ -463,8 +465,8 @@ def test_a_second_outage_is_a_second_gap(network, clock):
 
 def test_messages_for_a_member_are_queued_until_its_first_link(network, clock):
     one, two = Peer(network, "n1").start(), Peer(network, "n2")
-    one.links.owner_up(two.owner)
-    assert one.links.forward(two.owner, forward(1))
+    one.links.member_up(two.incarnation)
+    assert one.links.forward(two.incarnation, forward(1))
     two.start()
     settle(clock, 1)
     assert [events[2].publication for events in two.of_kind("data")] == [1]
@@ -473,11 +475,11 @@ def test_messages_for_a_member_are_queued_until_its_first_link(network, clock):
 
 def test_messages_dropped_for_an_unconnected_member_are_reported_once(network, clock, logged):
     one, two = Peer(network, "n1").start(), Peer(network, "n2")
-    one.links.owner_up(two.owner)
+    one.links.member_up(two.incarnation)
     settle(clock, 3.5)
     assert one.of_kind("gap") == []  # no message was sent to it
     for number in range(3):
-        assert not one.links.forward(two.owner, forward(number))
+        assert not one.links.forward(two.incarnation, forward(number))
     settle(clock)
     assert one.of_kind("gap") == [("gap", "n1", "n2", None)]
     two.start()
@@ -494,13 +496,13 @@ def test_a_gap_is_reported_before_later_messages(network, clock):
     for near, _far in list(network.pipes):
         near.abortConnection()
     settle(clock)
-    sent = sum(one.links.forward(two.owner, forward(number, bytes(100_000))) for number in range(60))
+    sent = sum(one.links.forward(two.incarnation, forward(number, bytes(100_000))) for number in range(60))
     settle(clock)
-    assert one.of_kind("gap", "lost") == [("gap", "n1", "n2", sent), ("lost", two.owner)]
+    assert one.of_kind("gap", "lost") == [("gap", "n1", "n2", sent), ("lost", two.incarnation)]
     two.take()
     network.down.clear()
     settle(clock, 1.5)
-    one.links.forward(two.owner, forward(60))
+    one.links.forward(two.incarnation, forward(60))
     settle(clock)
     assert [events[:1] for events in two.events if events[0] in ("gap", "data")] == [("gap",), ("data",)]
 
@@ -513,12 +515,12 @@ def test_messages_evicted_from_the_resend_buffer_are_a_gap_if_the_link_drops(net
         near.blocked = far.blocked = True
     far._producer = None  # this transport takes everything
     for number in range(3):
-        one.links.forward(two.owner, forward(number, bytes(MIB)))
+        one.links.forward(two.incarnation, forward(number, bytes(MIB)))
         one.links.flush()
     network.pipes[1][0].abortConnection()
     settle(clock, 1)
-    assert one.of_kind("gap", "lost") == [("gap", "n1", "n2", 2), ("lost", two.owner)]
-    assert two.of_kind("gap", "lost") == [("gap", "n1", "n2", 2), ("lost", one.owner)]
+    assert one.of_kind("gap", "lost") == [("gap", "n1", "n2", 2), ("lost", two.incarnation)]
+    assert two.of_kind("gap", "lost") == [("gap", "n1", "n2", 2), ("lost", one.incarnation)]
     assert [events[2].publication for events in two.of_kind("data")] == [2]
     assert one.counters["link_gaps"] == two.counters["link_gaps"] == 1
 
@@ -527,30 +529,30 @@ def test_a_dead_incarnation_causes_no_gap_and_keeps_no_queue(network, clock):
     one, two = _pair(network)
     two.links.stop()
     settle(clock)
-    one.links.forward(two.owner, forward(1))
-    one.links.owner_dead(two.owner)
-    assert not one.links.forward(two.owner, forward(2))
+    one.links.forward(two.incarnation, forward(1))
+    one.links.member_dead(two.incarnation)
+    assert not one.links.forward(two.incarnation, forward(2))
     settle(clock, 5)
     assert one.of_kind("gap", "lost") == []
 
 
 def test_a_connected_dead_incarnation_is_forgotten_when_its_link_closes(network, clock):
     one, two = _pair(network)
-    one.links.owner_dead(two.owner)
-    assert one.links.forward(two.owner, forward(1))
+    one.links.member_dead(two.incarnation)
+    assert one.links.forward(two.incarnation, forward(1))
     two.links.stop()
     settle(clock)
-    assert not one.links.forward(two.owner, forward(2))
+    assert not one.links.forward(two.incarnation, forward(2))
     settle(clock, 5)
     assert one.of_kind("gap", "lost") == []
 
 
 def test_a_dead_incarnation_that_reconnects_delivers_no_duplicates(network, clock):
     one, two = _pair(network)
-    two.links.forward(one.owner, forward(1))
+    two.links.forward(one.incarnation, forward(1))
     settle(clock)
-    one.links.owner_dead(two.owner)
-    two.links.forward(one.owner, forward(2))
+    one.links.member_dead(two.incarnation)
+    two.links.forward(one.incarnation, forward(2))
     for near, _far in list(network.pipes):
         near.abortConnection()
     settle(clock, 1)
@@ -560,16 +562,16 @@ def test_a_dead_incarnation_that_reconnects_delivers_no_duplicates(network, cloc
 def test_a_death_learned_from_a_snapshot_is_no_gap(network, clock):
     one, two = _pair(network)
     three = Incarnation("n3", 7)
-    one.links.owner_up(two.owner)
-    one.links.owner_up(three)
+    one.links.member_up(two.incarnation)
+    one.links.member_up(three)
     network.down.add("one:1")
     for near, _far in list(network.pipes):
         near.abortConnection()
     settle(clock)
-    assert one.links.forward(two.owner, forward(1))
+    assert one.links.forward(two.incarnation, forward(1))
     assert one.links.forward(three, forward(1))
     one.links.replace_members([three])
-    assert not one.links.forward(two.owner, forward(2))
+    assert not one.links.forward(two.incarnation, forward(2))
     assert one.links.forward(three, forward(2))
     settle(clock, 4)
     assert one.of_kind("gap") == [("gap", "n1", "n3", 2)]
@@ -581,15 +583,15 @@ def test_a_connected_peer_that_has_not_joined_yet_survives_a_snapshot(network, c
     for near, _far in list(network.pipes):
         near.abortConnection()
     settle(clock)
-    assert one.links.forward(two.owner, forward(1))
+    assert one.links.forward(two.incarnation, forward(1))
     settle(clock, 1)
     assert [events[2].publication for events in two.of_kind("data")] == [1]
 
 
 def _lose_many(peer: Peer, count: int) -> None:
     for number in range(count):
-        peer.links.owner_up(Incarnation(f"pod-{number}", number))
-        peer.links.owner_dead(Incarnation(f"pod-{number}", number))
+        peer.links.member_up(Incarnation(f"pod-{number}", number))
+        peer.links.member_dead(Incarnation(f"pod-{number}", number))
 
 
 @pytest.mark.limit("GONE_MAX")  # a forgotten peer cannot resume, so its unacknowledged frames are a gap
@@ -600,33 +602,33 @@ def test_the_number_of_remembered_streams_is_limited(network, clock):
     for near, _far in list(network.pipes):
         near.abortConnection()
     settle(clock, 4)
-    assert not one.links.forward(two.owner, forward(1))
+    assert not one.links.forward(two.incarnation, forward(1))
     one.take()
     _lose_many(one, GONE_MAX + 50)
     streams = one.links._streams
     assert len(streams._entries) == len(streams._streams) == len(streams._gone) == GONE_MAX
-    assert two.owner in streams._entries  # the ledger may still count on it
+    assert two.incarnation in streams._entries  # the ledger may still count on it
     for number in range(GONE_MAX):
-        one.links.owner_up(Incarnation(f"cut-off-{number}", number))
+        one.links.member_up(Incarnation(f"cut-off-{number}", number))
     settle(clock, 4)
     assert len(streams._entries) == len(streams._gone) == GONE_MAX
-    assert two.owner not in streams._entries
+    assert two.incarnation not in streams._entries
     assert one.of_kind("gap") == [("gap", "n1", "n2", None), ("gap", "n1", "n2", 1)]  # the loss is reported
 
 
 @pytest.mark.limit("GONE_MAX")
 def test_a_forgotten_peer_resends_nothing_and_reports_the_possible_loss(network, clock):
     one, two = _pair(network)
-    one.links.forward(two.owner, forward(1))
+    one.links.forward(two.incarnation, forward(1))
     settle(clock)
-    two.links.owner_dead(one.owner)
+    two.links.member_dead(one.incarnation)
     network.down.add("one:1")
     for near, _far in list(network.pipes):
         near.abortConnection()
     settle(clock)
-    one.links.forward(two.owner, forward(2))
+    one.links.forward(two.incarnation, forward(2))
     _lose_many(two, GONE_MAX)
-    assert one.owner not in two.links._streams._entries
+    assert one.incarnation not in two.links._streams._entries
     network.down.clear()
     settle(clock, 1)
     assert [events[2].publication for events in two.of_kind("data")] == [1, 2]
@@ -648,7 +650,7 @@ def test_a_member_that_sends_no_resume_is_disconnected(network, clock, logged):
 def test_received_frames_are_acknowledged_with_the_next_keep_alive(network, clock):
     one = Peer(network, "n1").start()
     puppet = data_puppet(network)
-    puppet.transport.write(_data_frame(one.owner, 1) + _data_frame(one.owner, 2))
+    puppet.transport.write(_data_frame(one.incarnation, 1) + _data_frame(one.incarnation, 2))
     settle(clock)
     puppet.heard.clear()
     settle(clock, 1.1)
@@ -660,7 +662,7 @@ def test_many_received_bytes_are_acknowledged_at_once(network, clock):
     one = Peer(network, "n1").start()
     puppet = data_puppet(network)
     puppet.heard.clear()
-    puppet.transport.write(_data_frame(one.owner, 1, forward(1, bytes(2 * MIB))))
+    puppet.transport.write(_data_frame(one.incarnation, 1, forward(1, bytes(2 * MIB))))
     settle(clock)
     assert [decode_data(body) for body in puppet.heard if body] == [Ack(1)]
 
@@ -691,7 +693,7 @@ def test_an_unauthenticated_second_connection_has_no_effect(network):
     Puppet(member(secrets=[b"guessed"])).connect(network)
     Puppet(member(channel=Channel.DATA, secrets=[b"guessed"])).connect(network)
     assert one.take() == []
-    assert one.links.forward(two.owner, forward())
+    assert one.links.forward(two.incarnation, forward())
 
 
 @pytest.mark.parametrize("channel", Channel)
@@ -721,7 +723,7 @@ def test_a_second_process_with_a_peers_name_is_refused_while_the_peer_responds(n
         near.blocked = far.blocked = True
     settle(clock, 1.6)
     assert not Puppet(member(identity=(7, 8))).connect(network).closed
-    assert one.take() == [("down", "n2"), ("lost", two.owner)]
+    assert one.take() == [("down", "n2"), ("lost", two.incarnation)]
 
 
 def test_a_peer_is_up_when_both_channels_are(network):
@@ -755,7 +757,7 @@ def test_a_peer_whose_data_link_does_not_come_up_is_disconnected(network, clock)
 
 def test_a_changed_identity_repeats_the_handshake_and_ends_the_old_one_at_peers(network, clock):
     one, two = _pair(network)
-    old, two.identity = two.owner, (7, 8)
+    old, two.identity = two.incarnation, (7, 8)
     two.links.identity_changed()
     assert not two.links.send_control("n1", b"x")
     assert two.take() == []  # reported in a later event-loop iteration
@@ -810,7 +812,7 @@ class BusyReceiver:
         assert self._link is None
         self._link = link
 
-    def _hear(self, owner, relayed) -> None:
+    def _hear(self, peer, relayed) -> None:
         assert self._link is not None, "each group has a begin"
         self.heard.append(relayed.publication)
         if len(self.heard) % self._each == 0:
@@ -828,7 +830,7 @@ class BusyReceiver:
 
 def _send(peer: Peer, to: Peer, numbers) -> None:
     for number in numbers:
-        assert peer.links.forward(to.owner, forward(number))
+        assert peer.links.forward(to.incarnation, forward(number))
 
 
 def test_a_paused_link_delivers_nothing_and_resumes_in_order(network):
@@ -856,7 +858,7 @@ def test_data_that_arrives_on_a_paused_link_keeps_its_order(network):
     _send(sated.two, sated.one, range(5))
     settle(network.clock)
     (link,) = sated.stopped
-    late = _data_frame(sated.one.owner, 6) + _data_frame(sated.one.owner, 7)
+    late = _data_frame(sated.one.incarnation, 6) + _data_frame(sated.one.incarnation, 7)
     for piece in (late[:7], late[7:]):  # as a layer between the socket and the link may do
         link.dataReceived(piece)
     assert sated.heard == [0, 1, 2]
@@ -932,7 +934,7 @@ def test_a_paused_link_that_closes_delivers_nothing(network, clock):
 def test_an_error_in_a_postponed_message_closes_the_link_and_is_logged(network, clock):
     sated = BusyReceiver(network)
     puppet = data_puppet(network, "n3")
-    frames = [_data_frame(sated.one.owner, number) for number in (1, 2, 3)] + [framed(b"nonsense")]
+    frames = [_data_frame(sated.one.incarnation, number) for number in (1, 2, 3)] + [framed(b"nonsense")]
     puppet.transport.write(b"".join(frames))
     settle(clock)
     assert sated.heard == [1, 2, 3]
@@ -965,13 +967,13 @@ def test_a_peer_that_does_not_read_is_reset_at_the_limit_and_counted(network, cl
     one, two = _pair(network, limits=_small())
     _block(network, "n1")
     sent = 0
-    while one.links.forward(two.owner, forward(sent, bytes(100_000))) and sent < 1000:
+    while one.links.forward(two.incarnation, forward(sent, bytes(100_000))) and sent < 1000:
         sent += 1
         one.links.flush()
     assert 30 <= sent <= 45
     assert one.of_kind("lost") == []  # never from inside forward
     settle(clock)
-    assert one.of_kind("gap", "lost") == [("gap", "n1", "n2", sent), ("lost", two.owner)]
+    assert one.of_kind("gap", "lost") == [("gap", "n1", "n2", sent), ("lost", two.incarnation)]
     assert one.counters["link_queue_resets"] == 1
     assert sum("is reset: the peer reads too slowly" in line for line in logged) == 1
 
@@ -982,13 +984,13 @@ def test_resent_data_does_not_count_towards_the_queue_limit(network, clock):
     near.blocked = far.blocked = True
     far._producer = None  # this transport takes everything
     for number in range(30):
-        one.links.forward(two.owner, forward(number, bytes(100_000)))
+        one.links.forward(two.incarnation, forward(number, bytes(100_000)))
         one.links.flush()
     network.down.add("one:1")
     near.abortConnection()
     settle(clock)
     for number in range(30, 60):
-        assert one.links.forward(two.owner, forward(number, bytes(100_000)))
+        assert one.links.forward(two.incarnation, forward(number, bytes(100_000)))
     network.down.clear()
     settle(clock, 2)
     assert [events[2].publication for events in two.of_kind("data")] == list(range(60))
@@ -999,15 +1001,15 @@ def test_a_peer_is_behind_until_it_has_caught_up(network, clock):
     one, two = _pair(network, limits=_small())
     _block(network, "n1")
     for number in range(20):
-        one.links.forward(two.owner, forward(number, bytes(100_000)))
+        one.links.forward(two.incarnation, forward(number, bytes(100_000)))
         one.links.flush()
-        assert (two.owner in one.links.behind) == (number >= 11)  # a quarter of the limit, plus the written data
+        assert (two.incarnation in one.links.behind) == (number >= 11)  # a quarter of the limit, plus the written data
     settle(clock)
     assert one.of_kind("relieved") == []
     for near, far in network.pipes:
         near.unblock(), far.unblock()
     settle(clock)
-    assert one.of_kind("relieved") == [("relieved", two.owner)]
+    assert one.of_kind("relieved") == [("relieved", two.incarnation)]
     assert not one.links.behind
     assert [events[2].publication for events in two.of_kind("data")] == list(range(20))
 
@@ -1015,22 +1017,25 @@ def test_a_peer_is_behind_until_it_has_caught_up(network, clock):
 def test_a_burst_that_is_written_at_once_ends_the_backpressure(network, clock):
     one, two = _pair(network, limits=_small())
     for number in range(20):
-        one.links.forward(two.owner, forward(number, bytes(100_000)))
+        one.links.forward(two.incarnation, forward(number, bytes(100_000)))
     settle(clock)
-    assert one.of_kind("relieved") == [("relieved", two.owner)]
+    assert one.of_kind("relieved") == [("relieved", two.incarnation)]
 
 
 def test_a_lost_peer_is_no_longer_behind(network, clock):
     one, two = _pair(network, limits=_small())
     _block(network, "n1")
     for number in range(20):
-        one.links.forward(two.owner, forward(number, bytes(100_000)))
+        one.links.forward(two.incarnation, forward(number, bytes(100_000)))
     settle(clock)
     one.take()
     one.identity = (one.identity[0], 4711)
     one.links.identity_changed()
     settle(clock)
-    assert [events for events in one.take() if events[0] != "down"] == [("relieved", two.owner), ("lost", two.owner)]
+    assert [events for events in one.take() if events[0] != "down"] == [
+        ("relieved", two.incarnation),
+        ("lost", two.incarnation),
+    ]
 
 
 def test_giving_up_a_disconnected_peer_ends_its_backpressure(network, clock):
@@ -1040,14 +1045,14 @@ def test_giving_up_a_disconnected_peer_ends_its_backpressure(network, clock):
         near.abortConnection()
     settle(clock)
     for number in range(20):
-        one.links.forward(two.owner, forward(number, bytes(100_000)))
+        one.links.forward(two.incarnation, forward(number, bytes(100_000)))
     one.links.flush()
-    assert two.owner in one.links.behind
+    assert two.incarnation in one.links.behind
     settle(clock, 4)
     assert one.of_kind("gap", "relieved", "lost")[-3:] == [
         ("gap", "n1", "n2", 20),
-        ("lost", two.owner),
-        ("relieved", two.owner),
+        ("lost", two.incarnation),
+        ("relieved", two.incarnation),
     ]
 
 
@@ -1063,21 +1068,21 @@ def _confirmation(peer: Peer) -> list[bool]:
 def test_confirm_waits_for_the_peers_acknowledgement(network, clock):
     one, two = _pair(network)
     assert _confirmation(one) == [True]  # nothing was sent yet
-    one.links.forward(two.owner, forward(1))
+    one.links.forward(two.incarnation, forward(1))
     confirmed = _confirmation(one)
     settle(clock, 0.05)
     assert two.of_kind("data") and not confirmed
-    one.links.forward(two.owner, forward(2))  # later messages do not delay the confirmation
+    one.links.forward(two.incarnation, forward(2))  # later messages do not delay the confirmation
     for _ in range(11):
         settle(clock, 0.05)
-        one.links.forward(two.owner, forward(3))
+        one.links.forward(two.incarnation, forward(3))
     assert confirmed
 
 
 def test_confirm_waits_for_the_messages_behind_oversized_events(network: Network, clock: task.Clock) -> None:
     one, two = _pair(network, limits=Limits(link_frame_bytes_max=MIB))
     for number in range(4):
-        one.links.forward(two.owner, forward(number, bytes(10 if number % 2 else 2 * MIB)))
+        one.links.forward(two.incarnation, forward(number, bytes(10 if number % 2 else 2 * MIB)))
     received: list[int] = []
     one.links.confirm(lambda: received.append(len(two.of_kind("data"))))
     settle(clock, 1)
@@ -1091,7 +1096,7 @@ def test_confirm_waits_for_a_reconnect(network, clock):
     for near, _far in list(network.pipes):
         near.abortConnection()
     settle(clock)
-    one.links.forward(two.owner, forward(1))
+    one.links.forward(two.incarnation, forward(1))
     confirmed = _confirmation(one)
     settle(clock, 1.5)
     assert not confirmed
@@ -1104,7 +1109,7 @@ def test_confirm_waits_for_a_reconnect(network, clock):
 def test_confirm_does_not_wait_for_peers_that_cannot_receive(network, clock, end):
     one, two = _pair(network)
     _block(network, "n1")
-    one.links.forward(two.owner, forward(1))
+    one.links.forward(two.incarnation, forward(1))
     confirmed = _confirmation(one)
     settle(clock, 1)
     assert not confirmed
@@ -1112,7 +1117,7 @@ def test_confirm_does_not_wait_for_peers_that_cannot_receive(network, clock, end
         network.down.add("one:1")
         settle(clock, 6)
     elif end == "dead":
-        one.links.owner_dead(two.owner)
+        one.links.member_dead(two.incarnation)
     elif end == "fenced":
         one.identity = (1, 4711)
         one.links.identity_changed()
@@ -1124,7 +1129,7 @@ def test_confirm_does_not_wait_for_peers_that_cannot_receive(network, clock, end
 
 def test_stop_sends_what_is_queued_closes_everything_and_leaves_no_timer(network, clock):
     one, two = _pair(network)
-    one.links.forward(two.owner, forward(1))
+    one.links.forward(two.incarnation, forward(1))
     stopped = one.links.stop()
     assert not stopped.called
     settle(clock)
@@ -1141,7 +1146,7 @@ def test_stop_sends_what_is_queued_closes_everything_and_leaves_no_timer(network
 def test_stop_does_not_wait_for_a_peer_that_does_not_read(network, clock):
     one, two = _pair(network)
     _block(network, "n1")
-    one.links.forward(two.owner, forward(1))
+    one.links.forward(two.incarnation, forward(1))
     stopped = one.links.stop()
     settle(clock, 2)
     assert stopped.called
@@ -1160,6 +1165,6 @@ def test_a_stopped_node_starts_no_timer_for_a_new_member(network, clock):
     one = Peer(network, "a").start()
     settle(clock, 1)
     one.links.stop()
-    one.links.owner_up(Incarnation("c", 77))
+    one.links.member_up(Incarnation("c", 77))
     settle(clock, 0.1)
     assert not clock.getDelayedCalls()

@@ -62,7 +62,7 @@ def test_a_stale_incarnation_keeps_the_link_only_until_the_live_one_redials(netw
 @pytest.mark.parametrize("channel", Channel)
 def test_a_dead_incarnation_cannot_replace_the_live_ones_link(network, logged, channel):
     dead: list[int] = []
-    one = Peer(network, "n1", is_dead=lambda owner: owner.incarnation in dead).start()
+    one = Peer(network, "n1", is_dead=lambda incarnation: incarnation.id in dead).start()
     two = Peer(network, "n2").start()
     settle(network.clock)
     one.take()
@@ -71,18 +71,18 @@ def test_a_dead_incarnation_cannot_replace_the_live_ones_link(network, logged, c
     assert stale.closed
     assert sum("the cluster declared this incarnation dead" in line for line in logged) == 1
     assert one.counters["links_refused"] == 1
-    assert one.links.forward(two.owner, forward(1))
+    assert one.links.forward(two.incarnation, forward(1))
     settle(network.clock, 2)
     assert one.take() == []
     assert len(two.of_kind("data")) == 1
 
 
 def test_a_dead_incarnation_may_connect_alone_but_gets_no_messages_for_the_live_one(network, clock):
-    one = Peer(network, "n1", is_dead=lambda owner: owner.incarnation == 7).start()
+    one = Peer(network, "n1", is_dead=lambda incarnation: incarnation.id == 7).start()
     two = Peer(network, "n2")
-    one.links.owner_up(two.owner)
-    assert one.links.forward(two.owner, forward(1))
-    stale_owner = Incarnation("n2", 7)
+    one.links.member_up(two.incarnation)
+    assert one.links.forward(two.incarnation, forward(1))
+    dead = Incarnation("n2", 7)
     stale = Puppet(member("n2", identity=(160, 7))).connect(network)
     Puppet(member("n2", identity=(160, 7), channel=Channel.DATA)).connect(network)
     assert not stale.closed
@@ -90,7 +90,7 @@ def test_a_dead_incarnation_may_connect_alone_but_gets_no_messages_for_the_live_
     two.start()
     settle(clock, 1)
     assert stale.closed
-    assert one.of_kind("gap", "lost") == [("lost", stale_owner)]
+    assert one.of_kind("gap", "lost") == [("lost", dead)]
     assert len(two.of_kind("data")) == 1
 
 

@@ -41,7 +41,7 @@ def test_a_rotation_loses_no_message_and_resets_one_voter_at_a_time(network):
             peer.links.set_secrets(secrets)
             for _ in range(30):
                 sent.append(forward(len(sent)))
-                assert one.links.forward(others[1].owner, sent[-1])
+                assert one.links.forward(others[1].incarnation, sent[-1])
                 settle(network.clock, 0.05)
                 assert one.links.connected()
     assert [event[2] for event in others[1].of_kind("data")] == sent
@@ -136,7 +136,7 @@ class Member(Peer):
             network,
             name,
             serving_cluster=lambda: self.serves,
-            is_member=lambda owner: all(owner != each.owner for each in self.strangers),
+            is_member=lambda incarnation: all(incarnation != each.incarnation for each in self.strangers),
             **changes,
         )
 

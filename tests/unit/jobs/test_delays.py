@@ -28,7 +28,7 @@ def stored(world, kind=JOBS):
 
 def move(world, jobs, target, text="", source=JOBS):
     ledger, rows = world["a"].ledger, tuple((*each.order, each.event.publication, text) for each in jobs)
-    ledger.propose(MoveJobs(ledger.owner, "app", "mail", source, target, rows), lambda _: None)
+    ledger.propose(MoveJobs(ledger.incarnation, "app", "mail", source, target, rows), lambda _: None)
     world.cluster.settle()
 
 

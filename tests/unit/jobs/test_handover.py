@@ -302,11 +302,11 @@ def test_a_job_goes_to_another_worker_each_time_the_link_to_its_worker_breaks():
         assert len(calls(remote)) == 1
         local = world.worker("a")
         world.cut("a", "b")
-        world["a"].router.link_changed(world["b"].owner, False)
+        world["a"].router.link_changed(world["b"].incarnation, False)
         assert finish(world, local, seconds=5) == [0]
         local.goodbye()
         world.heal(gap=False)
-        world["a"].router.link_changed(world["b"].owner, True)
+        world["a"].router.link_changed(world["b"].incarnation, True)
         world.run(0.5)
 
 

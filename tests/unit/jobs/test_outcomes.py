@@ -26,7 +26,7 @@ class Log:
         self.clock = FakeClock()
         self.counters = Counters()
         self.counters.define(JobsExtension.COUNTERS)
-        self.owner = Incarnation("a", 1)
+        self.incarnation = Incarnation("a", 1)
         self.time = SimpleNamespace(now_ms=self.clock.wall_ms)
         self.has_lease = True
         self.written: list[int] = []

@@ -15,9 +15,9 @@ from wampha.state.commands import (
     JOBS,
     AddRoute,
     Erase,
+    ExtendedEventToStore,
     ExtendedHistorySpec,
     ExtendedStoreBatch,
-    ExtendedStoreEvent,
     MoveJobs,
 )
 
@@ -26,16 +26,19 @@ QUEUE = (ExtendedHistorySpec(JOBS, "mail", 10_000, 10_000),)
 
 
 def publish(process: Process, *numbers: int) -> None:
-    process.execute(AddRoute(process.owner, process.index, "realm1", "exact", "x"))  # the journal omits this entry
-    jobs = tuple(ExtendedStoreEvent("realm1", event(each, "jobs.mail"), False, QUEUE, b"%d" % each) for each in numbers)
-    number = process.machine.tables.kept.handled_of(process.owner).number + 1
-    process.execute(ExtendedStoreBatch(process.owner, number, 9, 9999, jobs))
+    # The journal omits this entry.
+    process.execute(AddRoute(process.incarnation, process.index, "realm1", "exact", "x"))
+    jobs = tuple(
+        ExtendedEventToStore("realm1", event(each, "jobs.mail"), False, QUEUE, b"%d" % each) for each in numbers
+    )
+    number = process.machine.tables.kept.handled_of(process.incarnation).number + 1
+    process.execute(ExtendedStoreBatch(process.incarnation, number, 9, 9999, jobs))
 
 
 def move(process: Process, number: int, source: str, target: str, error: str = "") -> None:
     jobs = process.machine.tables.kept.archives["realm1"].histories[source, "mail"].events
     rows = tuple((*each.order, number, error) for each in jobs if each.event.publication == number)
-    process.execute(MoveJobs(process.owner, "realm1", "mail", source, target, rows))
+    process.execute(MoveJobs(process.incarnation, "realm1", "mail", source, target, rows))
 
 
 def write_sample(directory: Path) -> None:
@@ -82,9 +85,9 @@ def test_restarts_keep_the_jobs_their_errors_and_their_keys(tmp_path: Path, is_s
 def test_the_deletion_of_a_topic_or_a_realm_takes_its_jobs(tmp_path: Path) -> None:
     write_sample(tmp_path)
     process = Process(tmp_path)
-    process.execute(Erase(process.owner, "realm1", "exact", "jobs.mail", 1))
+    process.execute(Erase(process.incarnation, "realm1", "exact", "jobs.mail", 1))
     assert jobs_of(process) == {JOBS: [], FAILED_JOBS: [], JOB_KEYS: [1, 5]}
-    process.execute(Erase(process.owner, "realm1", "", "", 1))
+    process.execute(Erase(process.incarnation, "realm1", "", "", 1))
     process.settle()
     process.end()
     assert not process.machine.tables.kept.archives

@@ -17,6 +17,7 @@ from wampha.metrics import Counters
 from wampha.state.commands import (
     Clear,
     Command,
+    EventToStore,
     ForgetCookie,
     HistorySpec,
     Identity,
@@ -26,7 +27,6 @@ from wampha.state.commands import (
     Outcome,
     RememberCookie,
     StoreBatch,
-    StoreEvent,
     Up,
 )
 from wampha.state.machine import Machine
@@ -49,8 +49,8 @@ class Process:
         self.machine = Machine(Counters())
         self.journal = Journal(DataDirectory(directory), self.machine, wall_ms)
         self.index = self.journal.index
-        self.owner = Incarnation("node", self.index + 1)
-        self.execute(Up(self.owner, (), "", "", self.machine.reads))
+        self.incarnation = Incarnation("node", self.index + 1)
+        self.execute(Up(self.incarnation, (), "", "", self.machine.reads))
 
     def execute(self, command: Command) -> Outcome:
         self.index += 1
@@ -59,18 +59,18 @@ class Process:
             self.journal.add(self.index, command)
         return outcome
 
-    def keep(self, *requests: StoreEvent | Clear) -> None:
-        number = self.machine.tables.kept.handled_of(self.owner).number + 1
-        assert self.execute(StoreBatch(self.owner, number, 50, 100_000, requests)) is Outcome.OK
+    def keep(self, *requests: EventToStore | Clear) -> None:
+        number = self.machine.tables.kept.handled_of(self.incarnation).number + 1
+        assert self.execute(StoreBatch(self.incarnation, number, 50, 100_000, requests)) is Outcome.OK
 
     def remember(self, cookie: bytes, periods: int = 100) -> None:
-        self.execute(RememberCookie(self.owner, cookie, JOE, periods, 100))
+        self.execute(RememberCookie(self.incarnation, cookie, JOE, periods, 100))
 
     def forget(self, cookie: bytes) -> None:
-        self.execute(ForgetCookie(self.owner, cookie, JOE, 100, 100))
+        self.execute(ForgetCookie(self.incarnation, cookie, JOE, 100, 100))
 
     def end(self) -> None:
-        self.execute(Leave(self.owner))
+        self.execute(Leave(self.incarnation))
         self.journal.close()
 
     def rewrite(self, now: float = 0.0) -> None:
@@ -89,8 +89,8 @@ def event(publication: int, topic: str, *, lists: bytes = b"", data: bytes = b"x
     return KeptEvent(publication, topic, NOW_MS, 1, False, lists, b"", 1, 1, data)
 
 
-def retained(publication: int, topic: str = "com.h.a", **more: Any) -> StoreEvent:
-    return StoreEvent("realm1", event(publication, topic, **more), True, (SPEC,))
+def retained(publication: int, topic: str = "com.h.a", **more: Any) -> EventToStore:
+    return EventToStore("realm1", event(publication, topic, **more), True, (SPEC,))
 
 
 def content(machine: Machine) -> Any:
@@ -125,7 +125,7 @@ class Voter(Process):
         self.machine = Machine(Counters())
         self.journal = Journal(DataDirectory(directory), self.machine, lambda: NOW_MS, VoterRecord(cluster, node))
         self.storage = Storage(self.journal)
-        self.owner = Incarnation(node, 1)
+        self.incarnation = Incarnation(node, 1)
         self.index = 0
 
     def found(self, generation: int = GENERATION, now_ms: int = NOW_MS) -> None:
@@ -135,7 +135,7 @@ class Voter(Process):
         self.storage.adopt(data)
         self.settle()
         self.index = data.last_index
-        self.execute(Up(self.owner, (), "", "", self.machine.reads))
+        self.execute(Up(self.incarnation, (), "", "", self.machine.reads))
 
 
 def copy_sample(name: str, directory: Path) -> bytes:

@@ -43,10 +43,10 @@ def test_up_lists_only_the_newest_predecessors() -> None:
     host = world.alive[0]
     former = []
     for _ in range(PREDECESSORS_MAX + 5):
-        former.append(host.ledger.owner.incarnation)
+        former.append(host.ledger.incarnation.id)
         host.ledger._cluster_identity.fence("the test says so")
     world.until_serving()
     ups = [command for command in map(decode, world.commands()) if isinstance(command, Up)]
-    assert ups[-1].owner == host.ledger.owner
+    assert ups[-1].owner == host.ledger.incarnation
     assert list(ups[-1].succeeds) == former[-PREDECESSORS_MAX:]
     assert host.counters["fences"] == len(former)

@@ -26,11 +26,11 @@ from wampha.messages.payload import Family, Payload
 from wampha.state.commands import (
     Clear,
     EndPeriod,
+    EventToStore,
     ExtendedReport,
     HistorySpec,
     Outcome,
     StoreBatch,
-    StoreEvent,
     encode,
 )
 from wampha.state.cookie_table import PERIOD_S
@@ -54,7 +54,7 @@ def test_data_survives_a_restart(tmp_path: Path) -> None:
     assert second.machine.tables.cookies.identity(b"1") == JOE
     assert second.machine.tables.cookies.identity(b"2") is None, "a logout survives the restart"
     assert second.index > first.index - 3
-    assert list(second.machine.tables.up) == [second.owner], "no earlier incarnation remains"
+    assert list(second.machine.tables.up) == [second.incarnation], "no earlier incarnation remains"
     second.end()
 
 
@@ -88,7 +88,7 @@ def test_a_restart_changes_nothing_after_any_sequence_of_commands(steps: list[tu
             elif kind == "forget":
                 node.forget(bytes([of[0]]))
             elif kind == "period":
-                node.execute(EndPeriod(node.owner, node.machine.tables.cookies.period))
+                node.execute(EndPeriod(node.incarnation, node.machine.tables.cookies.period))
             elif kind == "rewrite":
                 node.rewrite()
             else:
@@ -113,7 +113,7 @@ def test_a_restart_knows_the_time_of_the_stop_and_reports_no_earlier_cut(tmp_pat
     times = [NOW_MS]
     node = Process(tmp_path, lambda: times[-1])
     node.keep(*map(retained, range(5)))
-    node.keep(StoreEvent("realm1", event(5, "com.h.a"), False, (HistorySpec("prefix", "com.h.", 2, 10_000),)))
+    node.keep(EventToStore("realm1", event(5, "com.h.a"), False, (HistorySpec("prefix", "com.h.", 2, 10_000),)))
     assert node.machine.tables.kept.cuts.total() == 3
     times.append(NOW_MS + 60_000)
     node.end()
@@ -249,7 +249,7 @@ def test_damage_is_not_taken_for_a_torn_write(tmp_path: Path, harm: str) -> None
 
 def test_a_frame_inside_the_payload_of_a_torn_write_is_not_read(tmp_path: Path) -> None:
     node = Process(tmp_path)
-    inner = pack(Frame(COMMAND, NOW_MS, encode(StoreBatch(node.owner, 1, 50, 100_000, (retained(7),)))))
+    inner = pack(Frame(COMMAND, NOW_MS, encode(StoreBatch(node.incarnation, 1, 50, 100_000, (retained(7),)))))
     node.keep(retained(1, data=inner + b"x" * 100))
     node.end()
     (tmp_path / "journal").write_bytes((tmp_path / "journal").read_bytes()[:-50])
@@ -296,7 +296,7 @@ def test_each_downtime_counts_once_towards_cookie_expiry(tmp_path: Path) -> None
         assert node.machine.tables.cookies.identity(b"day") == JOE
         if hour == 20:
             node.remember(b"later", periods=int(2 * 3600 / PERIOD_S))
-        node.execute(EndPeriod(node.owner, node.machine.tables.cookies.period))
+        node.execute(EndPeriod(node.incarnation, node.machine.tables.cookies.period))
         assert (node.machine.tables.cookies.identity(b"later") == JOE) == (20 <= hour < 22)
         node.end()
     last = Process(tmp_path, lambda: NOW_MS + 24 * hour_ms)
@@ -410,7 +410,7 @@ def test_closing_writes_the_data_that_a_full_disk_missed(tmp_path: Path) -> None
 
 def test_an_abandoned_rewrite_leaves_nothing_in_the_next_file(tmp_path: Path) -> None:
     node = Process(tmp_path)
-    node.keep(StoreEvent("realm1", event(1, "com.a", data=b"x" * 3000), True, ()))
+    node.keep(EventToStore("realm1", event(1, "com.a", data=b"x" * 3000), True, ()))
     node.journal._begin_rewrite()
     for _ in range(2):  # the snapshot's first piece, then the event
         node.journal.ticked(0.0)
@@ -555,11 +555,13 @@ def bequeath(process: Process, *topics: str, data: bytes = b"x", **details: Any)
     """Join a session that has a retained testament for each topic."""
     payload, number = (
         Payload(Family.MSGPACK, 1, data),
-        process.machine.tables.session_table.reported(process.owner).number,
+        process.machine.tables.session_table.reported(process.incarnation).number,
     )
     facts = [Bequeath(number + 1, "detached", Will(9, each, payload, {"retain": True}, details)) for each in topics]
     join = Join(number + 1, "realm1", "joe", "user", "ticket", "static")
-    assert process.execute(ExtendedReport(process.owner, number + 1, (join, *facts), NOW_MS, 3, 2**30)) is Outcome.OK
+    assert (
+        process.execute(ExtendedReport(process.incarnation, number + 1, (join, *facts), NOW_MS, 3, 2**30)) is Outcome.OK
+    )
 
 
 def test_retained_testaments_are_stored_as_commands_that_all_releases_read(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ def erased(directory: Path) -> Process:
     """Return a process that has stored and deleted a secret, but not rewritten its journal yet."""
     process = Process(directory)
     process.keep(retained(1, data=b"secret"))
-    process.execute(Erase(process.owner, "realm1", "", "", NOW_MS))
+    process.execute(Erase(process.incarnation, "realm1", "", "", NOW_MS))
     process.settle()
     (directory / "journal.former").write_bytes(b"secret")
     return process
@@ -43,7 +43,7 @@ def test_the_rewrites_for_deletions_have_a_limited_rate(tmp_path: Path) -> None:
     process = erased(tmp_path)
     assert secret_files(process, 0.0) == []
     process.keep(retained(2, data=b"secret"))
-    process.execute(Erase(process.owner, "realm1", "", "", NOW_MS))
+    process.execute(Erase(process.incarnation, "realm1", "", "", NOW_MS))
     process.settle()
     assert secret_files(process, 0.5) == ["journal"]
     assert secret_files(process, 1.5) == []
@@ -55,7 +55,7 @@ def test_a_larger_journal_waits_longer_for_the_next_rewrite(tmp_path: Path) -> N
     process.journal._writer.snapshot_bytes = 8 * MIB
     assert secret_files(process, 0.0) == []
     process.keep(retained(2, data=b"secret"))
-    process.execute(Erase(process.owner, "realm1", "", "", NOW_MS))
+    process.execute(Erase(process.incarnation, "realm1", "", "", NOW_MS))
     process.settle()
     assert (secret_files(process, 2.9), secret_files(process, 3.0)) == (["journal"], [])
     process.end()

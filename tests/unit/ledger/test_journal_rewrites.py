@@ -14,7 +14,7 @@ from wampha.ledger.disk import journal as module
 from wampha.ledger.disk.journal import REFRESH_S, Journal
 from wampha.metrics import Counters
 from wampha.state import snapshot
-from wampha.state.commands import Clear, HistorySpec, Incarnation, StoreEvent, Up
+from wampha.state.commands import Clear, EventToStore, HistorySpec, Incarnation, Up
 from wampha.state.machine import Machine
 
 DATA_BYTES = 4_000_000
@@ -26,8 +26,8 @@ class Node(Process):
     def __init__(self, disk: Disk) -> None:
         self.disk, self.clock, self.machine = disk, VirtualClock(), Machine(Counters())
         self.journal = Journal(SimulatedDirectory(disk, self.clock, Random(1)), self.machine, lambda: NOW_MS)
-        self.index, self.owner, self.now = self.journal.index, Incarnation("node", 1), 1.0
-        self.execute(Up(self.owner, (), "", "", self.machine.reads))
+        self.index, self.incarnation, self.now = self.journal.index, Incarnation("node", 1), 1.0
+        self.execute(Up(self.incarnation, (), "", "", self.machine.reads))
 
     def tick(self, times: int = 1, operations: int = 3) -> None:
         for _ in range(times):
@@ -38,7 +38,7 @@ class Node(Process):
 
     def publish(self) -> None:
         spec = HistorySpec("prefix", "", 10**6, DATA_BYTES)
-        self.keep(StoreEvent("realm1", event(self.index, "a", data=bytes(40_000)), False, (spec,)))
+        self.keep(EventToStore("realm1", event(self.index, "a", data=bytes(40_000)), False, (spec,)))
 
     def publish_until_paused(self) -> None:
         for _ in range(1000):
@@ -101,7 +101,7 @@ def test_a_disk_that_hangs_during_a_rewrite_ends_the_pause(node: Node) -> None:
 
 def test_deleted_events_leave_the_disk_in_time_and_an_unchanged_file_stays(node: Node) -> None:
     for restarts, wait_s in ((True, 3600), (False, REFRESH_S)):
-        node.keep(retained(1), StoreEvent("realm1", event(2, "gone", data=b"private"), True, ()))
+        node.keep(retained(1), EventToStore("realm1", event(2, "gone", data=b"private"), True, ()))
         node.keep(Clear("realm1", "exact", "gone"))
         node.tick(30)
         node = Node(node.disk) if restarts else node
@@ -130,7 +130,7 @@ def test_a_nearly_full_disk_postpones_the_periodic_rewrite(node: Node, monkeypat
 def test_a_sync_makes_the_next_commands_share_one_that_needs_no_question(node: Node) -> None:
     def publish_twice() -> bool:
         for _ in range(2):
-            node.keep(StoreEvent("realm1", event(node.index, f"topic{node.index}"), True, ()))
+            node.keep(EventToStore("realm1", event(node.index, f"topic{node.index}"), True, ()))
         for _ in range(3):
             node.journal._writer.step(node.now, wait=False)
         stored_too_soon = node.journal._writer.synced >= (0, node.index - 1)

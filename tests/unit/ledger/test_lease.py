@@ -20,7 +20,7 @@ START = 10  # index of the leader's first command
 
 def tables(*up: Incarnation, previous: str = "") -> Tables:
     result = Tables()
-    result.up = {owner: index for index, owner in enumerate(up, start=2)}
+    result.up = {node: index for index, node in enumerate(up, start=2)}
     result.previous_leader = previous
     return result
 
@@ -73,9 +73,9 @@ class TestQuorum:
 
 
 class TestGrants:
-    def grant(self, book: LeaseBook, owner: Incarnation, applied: int, table: Tables, now: float) -> float:
-        book.record_ping(owner, applied, now)
-        return book.grant(owner, applied, table, now, now)
+    def grant(self, book: LeaseBook, node: Incarnation, applied: int, table: Tables, now: float) -> float:
+        book.record_ping(node, applied, now)
+        return book.grant(node, applied, table, now, now)
 
     def test_rule_13_a_lease_ends_at_most_at_the_horizon_after_the_quorum_time(self) -> None:
         book = a_book()
@@ -213,9 +213,9 @@ class TestClaims:
         book = an_old_book(5.0)
         book.record_echo("b", 5.0, 5.0)
         both = tables(ME, B, W)
-        for owner in (B, W):
-            book.record_ping(owner, 20, 5.0)
-            book.grant(owner, 20, both, 5.0, 5.0)
+        for node in (B, W):
+            book.record_ping(node, 20, 5.0)
+            book.grant(node, 20, both, 5.0, 5.0)
         book.dying.add(W)
         assert book.advance(ME, 30, tables(ME, W), 5.0)
         assert book.claim == 30

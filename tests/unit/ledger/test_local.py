@@ -43,7 +43,7 @@ class Events:
 
 def a_ledger(**more: Any) -> tuple[LocalLedger, Events, VirtualClock]:
     events, clock = Events(), VirtualClock()
-    return LocalLedger(machine=Machine(Counters()), owner=ME, clock=clock, events=events, **more), events, clock
+    return LocalLedger(machine=Machine(Counters()), incarnation=ME, clock=clock, events=events, **more), events, clock
 
 
 def test_it_serves_as_soon_as_it_starts() -> None:

@@ -28,7 +28,7 @@ def turns(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     turn = RaftLedger._process
 
     def count(ledger: RaftLedger) -> None:
-        counted[ledger.owner.name] += 1
+        counted[ledger.incarnation.name] += 1
         turn(ledger)
 
     monkeypatch.setattr(RaftLedger, "_process", count)
@@ -146,7 +146,7 @@ def test_a_silent_follower_is_detected(turns: Counter[str]) -> None:
     world.run(3 * TIMING.ping_s)
     assert turns[world.leader.name]
     world.run(TIMING.silence_s + 0.2)
-    assert silent.ledger.owner not in world.leader.ledger.tables.up
+    assert silent.ledger.incarnation not in world.leader.ledger.tables.up
 
 
 def test_nodes_become_idle_again_after_a_link_is_replaced(turns: Counter[str]) -> None:
@@ -158,7 +158,7 @@ def test_nodes_become_idle_again_after_a_link_is_replaced(turns: Counter[str]) -
         world.run(0.004)
         for host, peer in ((leader, other), (other, leader)):  # as when a new link replaces the old one
             host.ledger.peer_down(peer.name, False)
-            host.ledger.peer_up(peer.name, peer.ledger.life, peer.ledger.owner.incarnation)
+            host.ledger.peer_up(peer.name, peer.ledger.life, peer.ledger.incarnation.id)
         world.run(1.0)
         turns.clear()
         world.run(0.3)

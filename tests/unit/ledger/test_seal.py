@@ -21,9 +21,9 @@ from wampha.state import event_table
 from wampha.state.commands import (
     DeclareOrdered,
     Erase,
+    ExtendedEventToStore,
     ExtendedHistorySpec,
     ExtendedStoreBatch,
-    ExtendedStoreEvent,
     Incarnation,
     KeptEvent,
     Leave,
@@ -39,7 +39,7 @@ OWNER, SPEC = Incarnation("a", 1), ExtendedHistorySpec("prefix", "", 9, 10**6, o
 def keep(*topics: str) -> ExtendedStoreBatch:
     events = (KeptEvent(0, topic, 1, 1, False, b"", b"", 0, 0, b"") for topic in topics)
     return ExtendedStoreBatch(
-        OWNER, 1, 9, 9, tuple(ExtendedStoreEvent("realm", each, False, (SPEC,)) for each in events)
+        OWNER, 1, 9, 9, tuple(ExtendedEventToStore("realm", each, False, (SPEC,)) for each in events)
     )
 
 
@@ -48,7 +48,11 @@ def running(path: Path, epoch: str = "0-new", *, crashes: bool = False) -> Itera
     machine = Machine(Counters())
     journal = Journal(DataDirectory(path), machine, lambda: 1)
     ledger = LocalLedger(
-        machine=machine, owner=OWNER, clock=Mock(now=lambda: 0.0, wall_ms=lambda: 1), events=Mock(), journal=journal
+        machine=machine,
+        incarnation=OWNER,
+        clock=Mock(now=lambda: 0.0, wall_ms=lambda: 1),
+        events=Mock(),
+        journal=journal,
     )
     ledger.start()
     ledger.propose(DeclareOrdered(OWNER, 1, (b"history",), epoch), Mock())

@@ -23,8 +23,8 @@ def successor(node, *, lost_entries=0, options=ON, **given):
     """Return another node after the death of this one. With `lost_entries`, all nodes have lost power."""
     entries, log = node.core.log.entries, Log()
     log.entries = entries[: len(entries) - lost_entries]
-    log.append(Lead(term := len(log.entries), name := f"{node.core.owner.name}x"))
-    log.append(Down(node.core.owner, term))
+    log.append(Lead(term := len(log.entries), name := f"{node.core.incarnation.name}x"))
+    log.append(Down(node.core.incarnation, term))
     other = MqttNode(node.core.limits, options, name=name, log=log, **given)
     other.core.ledger.tables.kept.inbox_epoch += bool(lost_entries)
     return other

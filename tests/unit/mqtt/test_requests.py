@@ -102,7 +102,7 @@ def test_the_time_on_a_link_counts():
     node.pass_time(2.5, step_s=0.5)
     for event in listener.take():
         forward = Forward("realm1", "cmd", event.publication, THE_ROUTER, {}, event.payload, event.details)
-        node.core.router.relayed(other.owner, forward)
+        node.core.router.relayed(other.incarnation, forward)
     node.rest()
     assert [(each.payload, each.properties["message_expiry"]) for each in client.pending()] == [(b"60", 58)]
 

@@ -49,7 +49,7 @@ def test_link_events_reach_the_router_and_delivery() -> None:
     link_message_dispatcher.on_data(OTHER, message)
     link_message_dispatcher.on_chunk_end(True)
     link_message_dispatcher.on_relieved(OTHER)
-    link_message_dispatcher.on_owner_lost(OTHER)
+    link_message_dispatcher.on_peer_lost(OTHER)
     assert parts.calls == [("relayed", OTHER, message), ("flush",), ("unblock", OTHER), ("node_lost", OTHER)]
 
 

@@ -92,14 +92,14 @@ def test_a_starting_node_asks_for_the_key_when_it_serves(tmp_path: Path, is_fenc
     cluster, given = Cluster("a", "b"), settings(cluster=CLUSTER)
     oldest, b = started(1, given, tmp_path / "a", cluster["a"]), cluster["b"]
     b.ledger.serve(False)
-    joined = b.ledger.tables.up.pop(b.owner)
+    joined = b.ledger.tables.up.pop(b.incarnation)
     key = started(2, given, tmp_path / "b", b)
     b.clock.advance(0.1)
     cluster.settle()
     assert key != oldest
     if is_fenced:
         b.router.fenced("a test")
-    b.ledger.tables.up[b.owner] = joined
+    b.ledger.tables.up[b.incarnation] = joined
     b.ledger.serve(True)
     b.clock.advance(wait_s)
     cluster.settle()

@@ -29,8 +29,8 @@ class FakeNode:
         self.counters = Counters()
         self.recent_events = RecentEvents(FakeClock())
         self.status: Any = lambda: {"voters": voters}
-        self.owner = Incarnation("a", 2)
-        self.tables = SimpleNamespace(up={self.owner: 9})
+        self.incarnation = Incarnation("a", 2)
+        self.tables = SimpleNamespace(up={self.incarnation: 9})
         self.lifecycle = Lifecycle(
             name="a",
             links=cast(
@@ -185,7 +185,7 @@ def test_a_restarted_node_records_nothing_from_before_it_joined(node: FakeNode) 
         node.lifecycle.member_changed(NodeUp(Incarnation(name, 1)))
     node.lifecycle.member_changed(NodeGone(Incarnation("a", 1), "down"))
     assert node.events() == [] and node.counters["raft_leader_changes"] == 1
-    node.lifecycle.member_changed(NodeUp(node.owner))
+    node.lifecycle.member_changed(NodeUp(node.incarnation))
     node.lifecycle.member_changed(NodeGone(Incarnation("b", 1), "down"))
     assert node.events() == ["up", "gone"]
 
@@ -194,7 +194,7 @@ def test_a_node_that_was_declared_dead_records_nothing_that_it_missed(node: Fake
     node.serve(True)
     node.tables.up.clear()
     node.lifecycle.leader_changed(LeaderChanged(2, "b"))
-    node.lifecycle.member_changed(NodeGone(node.owner, "down"))
+    node.lifecycle.member_changed(NodeGone(node.incarnation, "down"))
     assert node.events() == ["stage"]
 
 

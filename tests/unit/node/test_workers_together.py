@@ -256,7 +256,7 @@ def test_a_worker_catches_up_on_a_reload_that_it_missed(tmp_path: Path, changed:
     file = tmp_path / "node.yaml"
     file.write_text("first")
     node, reloads = Node(), list[bool]()
-    owner, node.ledger.owner = node.ledger.owner, Incarnation("worker-2.a", 7)
+    incarnation, node.ledger.incarnation = node.ledger.incarnation, Incarnation("worker-2.a", 7)
     reload_if_missed(
         stat_fingerprints([file]),
         ledger=node.ledger,
@@ -268,7 +268,7 @@ def test_a_worker_catches_up_on_a_reload_that_it_missed(tmp_path: Path, changed:
         file.write_text("another")
     node.clock.advance(10.0)
     assert not reloads  # it has not joined yet, so it could miss further reloads
-    node.ledger.owner = owner
+    node.ledger.incarnation = incarnation
     node.clock.advance(10.0)
     assert reloads == [True] * changed
 

@@ -31,7 +31,7 @@ class Process:
 
     def reading(self) -> Reading:
         status: dict[str, Any] = {
-            "name": self.node.owner.name,
+            "name": self.node.incarnation.name,
             "role": "voter",
             "ready": True,
             "uptime_s": self.uptime_s,
@@ -50,7 +50,7 @@ class Process:
             figures={"received": {"CALL": self.counters["calls"]}, "failures": {}},
             cpu_s=1.5,
             calls=[("realm1", "p", 1, 4)],
-            job_loads=[QueueLoad("realm1", f"queue of {self.node.owner.name}", running=1)],
+            job_loads=[QueueLoad("realm1", f"queue of {self.node.incarnation.name}", running=1)],
         )
 
 

@@ -24,13 +24,13 @@ class Watch:
     def _cluster_status(self, node: Node) -> ClusterStatus:
         def report() -> dict[str, Any]:
             self.reports += 1
-            return {"name": node.owner.name, "sessions": node.router.sessions()}
+            return {"name": node.incarnation.name, "sessions": node.router.sessions()}
 
         return ClusterStatus(
             ledger=node.ledger,
             cluster_queries=node.router.cluster_queries,
             clock=node.clock,
-            reporter=SimpleNamespace(report=report, cluster_fields=lambda: {"node": node.owner.name}),
+            reporter=SimpleNamespace(report=report, cluster_fields=lambda: {"node": node.incarnation.name}),
         )
 
     def ask(self, name: str) -> None:

@@ -150,7 +150,7 @@ def test_a_fenced_node_does_not_list_its_ended_sessions(watch: Watch) -> None:
     there = watch.join("b")
     watch.join("a")
     node = watch.cluster["a"]
-    node.ledger.owner = Incarnation("a", 99)  # the tables still have the former one
+    node.ledger.incarnation = Incarnation("a", 99)  # the tables still have the former one
     node.router.fenced("It was away for too long.")
     found = watch.found("/sessions")
     assert [each["session"] for each in found["sessions"]] == [there.session] and found["missing"] == []

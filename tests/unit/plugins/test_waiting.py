@@ -40,7 +40,7 @@ class Loop(FakeClock):
         made.share_s = share_s
         return made
 
-    def job(self, name: str, takes_s: float) -> lane.Job:
+    def task(self, name: str, takes_s: float) -> lane.Task:
         def run(in_time: bool) -> None:
             self.done.append(name if in_time else f"dropped {name}")
             self._now += takes_s * in_time
@@ -58,8 +58,8 @@ def test_a_slow_plug_in_gets_no_more_time_than_a_fast_one() -> None:
     loop = Loop()
     slow, fast = loop.lane(0.005), loop.lane(0.005)
     for _ in range(3000):
-        slow.run(loop.job("slow", 0.05))
-        fast.run(loop.job("fast", 0.0002))
+        slow.run(loop.task("slow", 0.05))
+        fast.run(loop.task("fast", 0.0002))
     assert loop.done.count("slow") == 1 and loop.done.count("fast") <= 26
     assert max(loop.iterate() for _ in range(100)) < 0.06
     assert loop.done.count("slow") <= 11 and loop.done.count("fast") >= 2500
@@ -69,9 +69,9 @@ def test_a_new_call_does_not_pass_a_waiting_one() -> None:
     loop = Loop()
     shared = loop.lane()
     for name in "abc":
-        shared.run(loop.job(name, 0.011))
+        shared.run(loop.task(name, 0.011))
     loop.iterate()
-    shared.run(loop.job("d", 0))
+    shared.run(loop.task("d", 0))
     while loop.pending():
         loop.iterate()
     assert loop.done == [*"abcd"]
@@ -83,7 +83,7 @@ def test_calls_fail_if_too_many_wait_or_they_wait_too_long(monkeypatch: pytest.M
     loop = Loop()
     shared = loop.lane()
     for name, takes_s in zip("abcd", (0.011, 60, 0, 0), strict=True):
-        shared.run(loop.job(name, takes_s))
+        shared.run(loop.task(name, takes_s))
     for _ in range(25):  # after a pause of the process, the plug-in does not wait as long again
         loop.iterate()
     assert loop.done == ["a", "dropped d", "b", "dropped c"]

@@ -277,7 +277,7 @@ def _keeps_users_at_a_restart(release: Any, self: Peers, peer: Any, *, is_dead: 
 def _ignores_a_lost_update(answered: Any, self: Peers, peer: Any, asked_at: float, result: Any) -> None:
     lost = not result.answers and peer.stage is peers._Stage.SENDING
     receipt = peers.PresenceReceipt(is_accepted=True)
-    answered(self, peer, asked_at, result._replace(answers={peer.owner: receipt}) if lost else result)
+    answered(self, peer, asked_at, result._replace(answers={peer.incarnation: receipt}) if lost else result)
 
 
 def _makes_watchers_current_early(send: Any, self: Feed, table: Table) -> Any:

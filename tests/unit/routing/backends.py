@@ -132,7 +132,7 @@ class Scene(Cluster):
         for node in self.nodes.values():
             if node is not self[name]:
                 (node.local_node.unlinked.discard if is_up else node.local_node.unlinked.add)(name)
-                node.router.link_changed(self[name].owner, is_up)
+                node.router.link_changed(self[name].incarnation, is_up)
 
     def kill(self, name: str) -> None:
         self.link(name, is_up=False)

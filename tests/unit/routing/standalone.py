@@ -38,7 +38,7 @@ class Alone:
         ledger_event_dispatcher = LedgerEventDispatcher("a", self, None)
         self.ledger = LocalLedger(
             machine=Machine(self.counters),
-            owner=Incarnation("a", 1),
+            incarnation=Incarnation("a", 1),
             clock=self.clock,
             events=ledger_event_dispatcher,
             flush_follows=lambda: self.is_reading,

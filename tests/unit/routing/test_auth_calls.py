@@ -213,7 +213,7 @@ def test_a_node_that_serves_again_asks_again(node: Node) -> None:
 
 def test_rule_4_logins_queued_at_a_fenced_node_may_retry_elsewhere(node: Node) -> None:
     guest = Guest(node)
-    node.ledger.owner = Incarnation(node.owner.name, 99)
+    node.ledger.incarnation = Incarnation(node.incarnation.name, 99)
     node.router.fenced("the node was declared dead")
     assert guest.sent_away()
     assert node.clock.pending() == 0

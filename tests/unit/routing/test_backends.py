@@ -272,7 +272,7 @@ def test_no_call_goes_to_the_slot_that_a_dead_node_has_offered():
     shop.cluster.carry("a", "b")
     shop.cluster.carry("b", "a")
     shop.cluster.carry("c", "a", 1)
-    shop.cluster.log.append(Down(shop.cluster.nodes.pop("c").owner, 1))
+    shop.cluster.log.append(Down(shop.cluster.nodes.pop("c").incarnation, 1))
     shop.run(0.1)
     assert shop.work(shop.copies[0]) == [1, 2]
 
@@ -557,7 +557,7 @@ def test_calls_wait_at_their_callees_while_a_node_of_0_9_is_a_member():
     shop = Shop("b", concurrency=1, queue=10)
     for _ in range(3):
         shop.call()
-    shop.cluster["a"].ledger.tables.nodes[shop.cluster["c"].owner] = NodeRow("127.0.0.1:1", "0.9.0", 5)
+    shop.cluster["a"].ledger.tables.nodes[shop.cluster["c"].incarnation] = NodeRow("127.0.0.1:1", "0.9.0", 5)
     shop.call()
     assert not shop.cluster["a"].router._rpc.queues.by_registration
     assert shop.work(shop.copies[0]) == [1, 2, 3, 4]
@@ -640,8 +640,8 @@ def test_no_queued_call_fails_while_nodes_briefly_lose_their_links_and_leases(se
     def link(node, is_up):
         for other in cluster.nodes.values():
             if other is not node:
-                other.router.link_changed(node.owner, is_up)
-                node.router.link_changed(other.owner, is_up)
+                other.router.link_changed(node.incarnation, is_up)
+                node.router.link_changed(other.incarnation, is_up)
 
     for name in chance.choices("abc", k=3):
         play(300)

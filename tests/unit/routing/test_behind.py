@@ -27,7 +27,7 @@ def joined(cluster: Cluster, node: str, do: Callable[[Peer], Any] = lambda peer:
 def lag(node: Node, *names: str) -> None:
     """Make the node see exactly these nodes as behind."""
     node.outbox.behind.clear()
-    node.outbox.behind.update((owner, None) for owner in node.ledger.tables.up if owner.name in names)
+    node.outbox.behind.update((peer, None) for peer in node.ledger.tables.up if peer.name in names)
 
 
 def refused(cluster: Cluster, peer: Peer, message: Any, by: str = "b") -> None:

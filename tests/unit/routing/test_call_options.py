@@ -356,7 +356,7 @@ def test_the_callee_is_interrupted_when_the_calling_node_is_lost() -> None:
     place.register()
     place.call()
     place.callee.take()
-    place.b.router.node_lost(place.a.owner)
+    place.b.router.node_lost(place.a.incarnation)
     assert isinstance(place.callee.one(), Interrupt)
     assert not any(place.b.router._rpc.calls._incoming.values())
 

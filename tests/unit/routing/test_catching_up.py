@@ -46,6 +46,6 @@ def test_a_query_awaits_a_new_member_after_a_snapshot_and_misses_it_after_a_gap(
 def test_a_session_that_moved_to_a_new_member_is_looked_for_there(cluster: Cluster) -> None:
     hand_offs = cluster["a"].router.session_manager.resumes._hand_offs
     now = cluster["a"].clock.now()
-    hand_offs._moved.update({1: (NEW, now), 2: (cluster["old"].owner, now)})
+    hand_offs._moved.update({1: (NEW, now), 2: (cluster["old"].incarnation, now)})
     cluster.die("old")
     assert [hand_offs.moved_to(1), hand_offs.moved_to(2)] == [NEW, None]

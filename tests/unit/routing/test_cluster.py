@@ -28,7 +28,7 @@ def registered(cluster: Cluster, node: str, procedure: str) -> Peer:
 def kill(cluster: Cluster, name: str) -> None:
     """Declare a node dead (rule 26) on all others."""
     node = cluster.nodes.pop(name)
-    cluster.log.append(Down(node.owner, 1))
+    cluster.log.append(Down(node.incarnation, 1))
     for wire in list(cluster.wires):
         if name in wire:
             del cluster.wires[wire]
@@ -69,7 +69,7 @@ def test_an_event_is_forwarded_once_per_node_and_never_again(cluster: Cluster) -
 def test_messages_resent_by_a_dead_incarnation_are_dropped(cluster: Cluster) -> None:
     """Invariant 3: the node was paused, was declared dead, and resumes its link before it learns that."""
     subscriber, callee = cluster.subscribed("b", "t"), registered(cluster, "b", "p")
-    ghost = cluster["a"].owner
+    ghost = cluster["a"].incarnation
     cluster["a"].join().publish("t", SOMETHING)
     cluster["a"].join().call("p")
     forward, invoke = on_wire(cluster, "a", "b")
@@ -146,10 +146,10 @@ def test_rule_2_a_suspended_node_still_delivers_what_others_forward(cluster: Clu
 def test_a_forward_for_a_realm_that_is_not_configured_here_is_dropped(cluster: Cluster) -> None:
     subscriber = cluster.subscribed("b", "t")
     forward = Forward("elsewhere", "t", 1, Originator(1, "x", "y"), {}, NOTHING)
-    cluster["b"].router.relayed(cluster["a"].owner, forward)
+    cluster["b"].router.relayed(cluster["a"].incarnation, forward)
     cluster.settle()
     assert subscriber.take() == []
-    cluster["b"].router.relayed(cluster["a"].owner, replace(forward, realm="realm1"))
+    cluster["b"].router.relayed(cluster["a"].incarnation, replace(forward, realm="realm1"))
     cluster.settle()
     assert isinstance(subscriber.one(), Event)
 
@@ -266,11 +266,11 @@ def test_an_answer_that_crosses_the_cancel_is_dropped(cluster: Cluster) -> None:
 
 def test_a_call_to_a_node_without_link_is_refused_and_nothing_is_sent(cluster: Cluster) -> None:
     registered(cluster, "b", "p")
-    cluster["a"].outbox.network = lambda owner, relayed: False
+    cluster["a"].outbox.network = lambda peer, relayed: False
     caller = cluster["a"].join()
     caller.call("p")
     assert caller.one().error == "wamp.error.unavailable"
-    cluster["a"].router.node_lost(cluster["b"].owner)
+    cluster["a"].router.node_lost(cluster["b"].incarnation)
     assert caller.take() == []
 
 
@@ -280,9 +280,7 @@ def test_an_answer_that_fits_no_frame_ends_the_call_with_an_error(cluster: Clust
     request = caller.call("p")
     cluster.settle()
     wire = cluster["b"].outbox.network
-    cluster["b"].outbox.network = lambda owner, relayed: (
-        relayed.payload != Payload.of(["large"]) and wire(owner, relayed)
-    )
+    cluster["b"].outbox.network = lambda peer, relayed: relayed.payload != Payload.of(["large"]) and wire(peer, relayed)
     answer = (callee.error, "app.failed") if failed else (callee.result,)
     answer[0](callee.one().request, *answer[1:], Payload.of(["large"]))
     cluster.settle()
@@ -294,8 +292,8 @@ def test_a_lost_link_leaves_no_call_behind_at_the_callee_s_home(cluster: Cluster
     callee, caller = registered(cluster, "b", "p"), cluster["a"].join()
     caller.call("p")
     cluster.settle()
-    cluster["a"].router.node_lost(cluster["b"].owner)
-    cluster["b"].router.node_lost(cluster["a"].owner)
+    cluster["a"].router.node_lost(cluster["b"].incarnation)
+    cluster["b"].router.node_lost(cluster["a"].incarnation)
     callee.result(callee.one().request)
     assert not on_wire(cluster, "b", "a")
     assert cluster["b"].counters["late_yields"] == 1
@@ -304,8 +302,8 @@ def test_a_lost_link_leaves_no_call_behind_at_the_callee_s_home(cluster: Cluster
 def test_a_call_that_ends_with_a_gap_is_canceled_if_its_invocation_arrives_later(cluster: Cluster) -> None:
     callee, caller = registered(cluster, "b", "p"), cluster["a"].join()
     caller.call("p")
-    cluster["b"].router.node_lost(cluster["a"].owner)
-    cluster["a"].router.node_lost(cluster["b"].owner)
+    cluster["b"].router.node_lost(cluster["a"].incarnation)
+    cluster["a"].router.node_lost(cluster["b"].incarnation)
     assert caller.one().error == "wamp.error.canceled"
     cluster.settle()  # the frame was not among those that were lost
     callee.result(callee.one().request)
@@ -329,7 +327,7 @@ def invoke(cluster: Cluster, peer: Peer, **changes: Any) -> Reply | None:
         "details": {},
         "payload": NOTHING,
     } | changes
-    cluster["b"].router.relayed(cluster["a"].owner, Invoke(**fields))
+    cluster["b"].router.relayed(cluster["a"].incarnation, Invoke(**fields))
     replies = on_wire(cluster, "b", "a")
     return replies[-1] if replies else None
 
@@ -379,8 +377,8 @@ def test_rule_3_nothing_is_invoked_if_the_table_shows_another_owner(cluster: Clu
     b, c = cluster["b"], cluster["c"]
     registration = b.ledger.tables.registration("realm1", "exact", "p").id
     b.ledger.events = None  # the row is lost behind the node's back
-    cluster.log.append(RemoveRegistration(b.owner, 99, "realm1", "exact", "p", callee.session))
-    cluster.log.append(AddRegistration(c.owner, 1, "realm1", "exact", "p", "single", 77))
+    cluster.log.append(RemoveRegistration(b.incarnation, 99, "realm1", "exact", "p", callee.session))
+    cluster.log.append(AddRegistration(c.incarnation, 1, "realm1", "exact", "p", "single", 77))
     b.ledger.apply()
     assert not_delivered(cluster, callee, invoke(cluster, callee, registration=registration))
 
@@ -533,7 +531,7 @@ def test_a_progressive_call_does_not_wait_for_the_log(cluster: Cluster) -> None:
 def test_a_call_that_no_callee_takes_is_refused_after_the_last_attempt() -> None:
     """The procedure changes its owner whenever the call arrives."""
     cluster = Cluster("a", "b", "c", limits=Limits(call_attempts_max=3))
-    a, owners, numbers = cluster["a"], [cluster["b"].owner, cluster["c"].owner], {}
+    a, owners, numbers = cluster["a"], [cluster["b"].incarnation, cluster["c"].incarnation], {}
     sent: list[Invoke] = []
     a.outbox.network = lambda owner, relayed: sent.append(relayed) or True
 
@@ -543,8 +541,8 @@ def test_a_call_that_no_callee_takes_is_refused_after_the_last_attempt() -> None
             (owners[attempt % 2], AddRegistration),
         ):
             numbers[owner] = numbers.get(owner, 100) + 1
-            offer = ("single", 77) if command is AddRegistration else (77,)
-            cluster.log.append(command(owner, numbers[owner], "realm1", "exact", "p", *offer))
+            details = ("single", 77) if command is AddRegistration else (77,)
+            cluster.log.append(command(owner, numbers[owner], "realm1", "exact", "p", *details))
         a.ledger.apply()
 
     move(0)
@@ -607,19 +605,19 @@ def test_calls_to_a_node_that_is_lost_end_once_with_unknown_outcome(cluster: Clu
     caller = a.join()
     request = caller.call("p")
     if how == "link":
-        a.router.node_lost(b.owner)
+        a.router.node_lost(b.incarnation)
     elif how == "down":
         kill(cluster, "b")
     else:
-        cluster.log.append(Down(b.owner, 1))
+        cluster.log.append(Down(b.incarnation, 1))
         a.ledger.events = None
         a.ledger.apply()
         a.router.installed()
     error = caller.one()
     assert (error.request, error.error) == (request, "wamp.error.canceled")
     assert error.payload.kwargs() == {"outcome": "unknown"}
-    a.router.node_lost(b.owner)
-    a.router.relayed(b.owner, Reply(1, CallEnd.RESULT, "", {}, NOTHING))
+    a.router.node_lost(b.incarnation)
+    a.router.relayed(b.incarnation, Reply(1, CallEnd.RESULT, "", {}, NOTHING))
     assert caller.take() == []
     assert a.counters["calls"] == a.counters["calls_ended"] == 1
 
@@ -628,7 +626,7 @@ def test_calls_to_other_nodes_go_on_when_one_is_lost(cluster: Cluster) -> None:
     callee = registered(cluster, "c", "p")
     caller = cluster["a"].join()
     caller.call("p")
-    cluster["a"].router.node_lost(cluster["b"].owner)
+    cluster["a"].router.node_lost(cluster["b"].incarnation)
     cluster.settle()
     callee.result(callee.one().request)
     cluster.settle()
@@ -639,7 +637,7 @@ def test_a_reply_of_a_node_that_was_not_asked_ends_nothing(cluster: Cluster) -> 
     registered(cluster, "b", "p")
     caller = cluster["a"].join()
     caller.call("p")
-    for source in (cluster["c"].owner, Incarnation("b", 999)):
+    for source in (cluster["c"].incarnation, Incarnation("b", 999)):
         cluster["a"].router.relayed(source, Reply(1, CallEnd.RESULT, "", {}, NOTHING))
     assert caller.take() == []
 
@@ -666,7 +664,7 @@ def test_a_fenced_node_answers_nobody_and_its_calls_are_forgotten(cluster: Clust
     caller.call("p")
     cluster.settle()
     b = cluster["b"]
-    b.ledger.owner = Incarnation("b", 999)
+    b.ledger.incarnation = Incarnation("b", 999)
     b.router.fenced("This node was cut off.")
     assert not on_wire(cluster, "b", "a")
     assert callee.client.finished

@@ -51,7 +51,7 @@ def ask(cluster: Cluster, question: Question | None = None, **options: Any) -> l
 
 def kill(cluster: Cluster, name: str) -> None:
     node = cluster.nodes.pop(name)
-    cluster.log.append(Down(node.owner, 1))
+    cluster.log.append(Down(node.incarnation, 1))
     for wire in [wire for wire in cluster.wires if name in wire]:
         del cluster.wires[wire]
     for other in cluster.nodes.values():
@@ -75,7 +75,7 @@ def test_every_node_answers_once_and_answers_are_in_join_order(cluster: Cluster)
     cluster.settle()
     (query_result,) = told
     assert list(query_result.answers.values()) == [("a", 9), ("b", 9), ("c", 9)]
-    assert [owner.name for owner in query_result.answers] == ["a", "b", "c"]
+    assert [peer.name for peer in query_result.answers] == ["a", "b", "c"]
     assert not query_result.partial
     assert cluster["a"].clock.pending() == 0
     assert cluster["a"].counters["gathers"] == 1
@@ -89,7 +89,7 @@ def test_a_standalone_node_answers_at_once() -> None:
 
 
 def test_a_query_can_go_to_selected_nodes(cluster: Cluster) -> None:
-    told = ask(cluster, nodes=[cluster["b"].owner])
+    told = ask(cluster, nodes=[cluster["b"].incarnation])
     cluster.settle()
     assert list(told[0].answers.values()) == [("b", 9)]
 
@@ -116,7 +116,7 @@ def test_a_node_that_answered_while_this_node_was_paused_is_not_missing(cluster:
 
 
 def test_an_unreachable_node_is_missing_at_once(cluster: Cluster) -> None:
-    cluster["a"].outbox.network = lambda owner, relayed: False
+    cluster["a"].outbox.network = lambda peer, relayed: False
     assert ask(cluster)[0].missing == ("b", "c")
 
 
@@ -127,18 +127,18 @@ def test_a_partitioned_node_is_missing_and_a_dead_one_is_not(cluster: Cluster) -
     kill(cluster, "c")
     assert (len(told[0].answers), told[0].missing) == (2, ())
     told = ask(cluster)
-    cluster["a"].router.node_lost(cluster["b"].owner)
+    cluster["a"].router.node_lost(cluster["b"].incarnation)
     assert (len(told[0].answers), told[0].missing) == (1, ("b",))
 
 
 def test_a_snapshot_without_the_node_ends_the_waiting_for_it(cluster: Cluster) -> None:
     told = ask(cluster)
-    cluster.log.append(Down(cluster["b"].owner, 1))
+    cluster.log.append(Down(cluster["b"].incarnation, 1))
     cluster["c"].ledger.apply()
     cluster["a"].ledger.install(cluster["c"].ledger.machine, cluster["c"].ledger.applied)
     cluster.carry("a", "c")
     cluster.carry("c", "a")
-    assert [owner.name for owner in told[0].answers] == ["a", "c"]
+    assert [peer.name for peer in told[0].answers] == ["a", "c"]
     assert not told[0].partial
 
 
@@ -155,7 +155,7 @@ def test_a_question_that_a_node_does_not_know_leaves_it_out_and_harms_no_link(cl
 def test_a_malformed_answer_counts_as_missing(cluster: Cluster, answer: bytes) -> None:
     told = ask(cluster)
     number = cluster.wires["a", "b"][-1][2].number
-    cluster["a"].router.relayed(cluster["b"].owner, QueryReply(number, answer))
+    cluster["a"].router.relayed(cluster["b"].incarnation, QueryReply(number, answer))
     cluster["a"].clock.advance(2.0)
     assert told[0].missing == ("b", "c")
 
@@ -164,7 +164,7 @@ def test_a_malformed_answer_counts_as_missing(cluster: Cluster, answer: bytes) -
     "question", [b"", b"\xc1", b"\x91\xa8_Unheard", b"\x91\xa6Square", b"\x91\xa6\xff\xfe\xa6are", b"\x91" * 2000]
 )
 def test_a_malformed_question_gets_an_empty_reply(cluster: Cluster, question: bytes) -> None:
-    cluster["b"].router.relayed(cluster["a"].owner, Query(1, question))
+    cluster["b"].router.relayed(cluster["a"].incarnation, Query(1, question))
     assert cluster.wires["b", "a"].pop()[2] == QueryReply(1, None)
 
 
@@ -184,7 +184,7 @@ def test_an_oversized_answer_is_not_sent() -> None:
 def test_a_node_with_a_full_queue_gets_an_empty_reply() -> None:
     cluster = asking(Cluster("a", "b"))
     b = cluster["b"]
-    b.outbox.behind[cluster["a"].owner] = None
+    b.outbox.behind[cluster["a"].incarnation] = None
     query_result = ask(cluster)
     cluster.settle()
     assert [each.missing for each in query_result] == [("b",)]
@@ -216,7 +216,7 @@ def test_no_result_is_delivered_after_the_incarnation_ends(cluster: Cluster, end
 
 
 def test_the_result_of_a_lost_node_may_stop_this_one(cluster: Cluster) -> None:
-    queries, lost = cluster_queries(cluster), cluster["b"].owner
+    queries, lost = cluster_queries(cluster), cluster["b"].incarnation
     queries.ask(Square(1), lambda _: queries.stop(), nodes=[lost])
     told = ask(cluster, nodes=[lost])
     queries.node_lost(lost)
@@ -232,9 +232,9 @@ def test_a_node_that_has_stopped_awaits_no_answer(cluster: Cluster) -> None:
 
 
 def test_an_answer_from_a_node_that_was_not_asked_is_ignored(cluster: Cluster) -> None:
-    told = ask(cluster, nodes=[cluster["b"].owner])
+    told = ask(cluster, nodes=[cluster["b"].incarnation])
     number = cluster.wires["a", "b"][-1][2].number
-    for source in (cluster["c"].owner, Incarnation("b", 1)):
+    for source in (cluster["c"].incarnation, Incarnation("b", 1)):
         cluster["a"].router.relayed(source, QueryReply(number, b"\x92\xa1x\x01"))
     cluster.settle()
     assert list(told[0].answers.values()) == [("b", 9)]

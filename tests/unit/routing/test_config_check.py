@@ -87,7 +87,7 @@ def test_a_rolling_change_is_not_reported() -> None:
 
 def test_a_node_that_does_not_answer_is_asked_again_less_and_less_often() -> None:
     nodes = cluster(FIRST, FIRST)
-    nodes["a"].outbox.network = lambda owner, relayed: False
+    nodes["a"].outbox.network = lambda peer, relayed: False
     nodes.set_fingerprint("a", OTHER)
     before = nodes["a"].counters["gathers"]
     nodes.pass_s(10 * _AGAIN_S[1])
@@ -124,7 +124,7 @@ def test_a_dead_node_is_forgotten_and_a_new_one_is_asked() -> None:
     assert nodes.differing("a") == {}
     nodes.add("d").router.configuration_check.set_fingerprint(OTHER)
     nodes.settle()
-    nodes["d"].ledger.propose(Up(nodes["d"].owner, (), "127.0.0.1:1", "0"), lambda outcome: None)
+    nodes["d"].ledger.propose(Up(nodes["d"].incarnation, (), "127.0.0.1:1", "0"), lambda outcome: None)
     nodes.pass_s(3)
     assert list(nodes.differing("a")) == ["d"]
 
@@ -167,8 +167,8 @@ def test_a_node_of_a_release_without_key_digests_gets_only_the_fingerprint() -> 
     nodes = Nodes("a", "b")
     check = nodes["a"].router.configuration_check
     check.set_fingerprint(FIRST, KeyDigests({"key": b"new"}, [], None))
-    question = msgspec.msgpack.encode(["ConfigurationOf", nodes["b"].owner, {}, FIRST])
-    nodes["a"].router.cluster_queries.asked(nodes["b"].owner, Query(1, question))
+    question = msgspec.msgpack.encode(["ConfigurationOf", nodes["b"].incarnation, {}, FIRST])
+    nodes["a"].router.cluster_queries.asked(nodes["b"].incarnation, Query(1, question))
     reply = nodes.wires["a", "b"].pop()[2]
     assert isinstance(reply, QueryReply) and reply.answer == msgspec.msgpack.encode(FIRST)
     assert not check.differing() and not check.differing_keys()

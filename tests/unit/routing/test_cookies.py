@@ -81,7 +81,7 @@ def test_a_cookie_of_an_older_release_works_if_only_one_authenticator_can_be_its
     node = Node()
     approve_everybody(node)
     node.listener_auths[:] = [path("customers"), path(second), LISTENER_AUTH]
-    node.ledger.propose(RememberCookie(node.owner, digest_of(FIRST.value), JOE, 9, 9), lambda _: None)
+    node.ledger.propose(RememberCookie(node.incarnation, digest_of(FIRST.value), JOE, 9, 9), lambda _: None)
     assert Browser(node, authid="joe", by=node.listener_auths[1]).method == method
 
 

@@ -53,13 +53,13 @@ class Site(Place):
 
     def _admit(self, node):
         log = self.cluster.log
-        name = node.owner.name
-        node.owner = node.ledger.owner = Incarnation(name, len(log.entries))
+        name = node.incarnation.name
+        node.incarnation = node.ledger.incarnation = Incarnation(name, len(log.entries))
         self.cluster.nodes[name] = node
         self.cluster._connect(node)
         for each in self.cluster.nodes.values():
             each.local_node.unlinked.discard(name)
-        log.append(Up(node.owner, (), "", "0", VERSION))
+        log.append(Up(node.incarnation, (), "", "0", VERSION))
         node.ledger.apply()  # a real node serves only after that
         self.run()
 

@@ -124,7 +124,7 @@ def test_the_kill_command_ends_a_session_whose_node_died(cluster: Cluster) -> No
 
 @pytest.mark.parametrize("how", ["moved", "revived"])
 def test_a_killed_session_that_an_older_node_resumes_is_killed_again(cluster: Cluster, how: str) -> None:
-    joe, admin, older = logged_in(cluster), cluster["c"].join(), cluster["b"].owner
+    joe, admin, older = logged_in(cluster), cluster["c"].join(), cluster["b"].incarnation
     table = cluster["c"].ledger.tables.session_table
     names = (joe.session, "realm1", "joe", "user", "ticket", "static")
     fact: AnyFact = Come(*names)
@@ -241,7 +241,7 @@ def test_a_move_waits_for_the_old_node_s_reports(cluster: Cluster, monkeypatch: 
     ledger.queue.extend(late)
     run(cluster)
     assert isinstance(moved.last, Welcome)
-    assert joe.session in cluster["c"].ledger.tables.session_table.owned(cluster["b"].owner)
+    assert joe.session in cluster["c"].ledger.tables.session_table.owned(cluster["b"].incarnation)
 
 
 @pytest.mark.parametrize("name", "ab")

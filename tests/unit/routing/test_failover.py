@@ -279,7 +279,7 @@ def test_a_backend_can_register_although_its_former_node_has_restarted(scene: Sc
     backend = scene.backend("c", "p")
     scene.link("b", is_up=False)
     scene["c"].local_node.unlinked.clear()  # the new process has the same name
-    scene["c"].router.node_lost(scene["b"].owner)
+    scene["c"].router.node_lost(scene["b"].incarnation)
     scene.run(1)
     scene.die("b")
     scene.run(0.1)
@@ -290,7 +290,7 @@ def test_a_call_that_never_left_the_queue_of_its_link_waits_too(scene: Scene) ->
     scene.backend("b", "p")
     scene.hold("b")
     sent, _ = scene.call("p", 1, 2)
-    scene["a"].router.link_changed(scene["b"].owner, False, scene.wires["a", "b"][-1][2].call)
+    scene["a"].router.link_changed(scene["b"].incarnation, False, scene.wires["a", "b"][-1][2].call)
     scene.call("p", 3)
     scene.kill("b")
     assert scene.caller.one().request == sent
@@ -301,7 +301,7 @@ def test_a_call_counts_as_sent_once_its_link_has_resumed(scene: Scene) -> None:
     scene.backend("b", "p")
     scene.hold("b")
     scene.call("p", 1)
-    scene["a"].router.link_changed(scene["b"].owner, False, scene.wires["a", "b"][-1][2].call)
+    scene["a"].router.link_changed(scene["b"].incarnation, False, scene.wires["a", "b"][-1][2].call)
     scene.link("b", is_up=True)
     scene.kill("b")
     assert scene.errors() == [CANCELED]
@@ -430,7 +430,7 @@ def test_calls_wait_for_a_node_that_has_left(scene: Scene) -> None:
     scene.backend("b", "p")
     scene["b"].router.close()
     scene.call("p", 1)
-    scene.log.append(Leave(scene.nodes.pop("b").owner))
+    scene.log.append(Leave(scene.nodes.pop("b").incarnation))
     scene.run(0.1)
     backend = scene.backend("c", "p")
     scene.run()
@@ -520,7 +520,7 @@ def test_a_call_is_repeated_at_the_same_callee_after_its_link_lost_messages(scen
     scene.link("b", is_up=True)
     scene.caller.call("read.x", Payload.of([1]))
     scene.link("b", is_up=False)
-    scene["a"].router.node_lost(scene["b"].owner)
+    scene["a"].router.node_lost(scene["b"].incarnation)
     scene.wires.clear()
     scene.call("read.x", 2)
     scene.link("b", is_up=True)
@@ -619,7 +619,7 @@ def test_at_the_limit_a_caller_is_paused_while_the_link_may_still_resume(returns
     if returns:
         scene.link("b", is_up=True)
     else:
-        scene["a"].router.node_lost(scene["b"].owner)
+        scene["a"].router.node_lost(scene["b"].incarnation)
     scene.run()
     assert scene["a"].outbox.reliefs == [paused.value.awaited]
     scene.call("p", 3)
@@ -735,7 +735,7 @@ def test_a_call_that_a_busy_callee_returns_during_an_outage_waits_for_its_queue(
     other, (running,) = scene.backend("c", "p", invoke="first"), busy.take()[-1:]
     scene.held.add("b")
     scene.call("p", 1, 2)
-    scene["a"].router._rpc.failovers.suspended(scene["b"].owner)  # as if it had returned another caller's call
+    scene["a"].router._rpc.failovers.suspended(scene["b"].incarnation)  # as if it had returned another caller's call
     scene.held.clear()
     scene.run(0.2)
     busy.result(running.request)
@@ -759,7 +759,7 @@ def test_a_call_does_not_overtake_a_returned_one_that_its_node_reads_seconds_lat
     scene = Scene(gathers_max=5)
     first, second = (scene.backend(name, "p", invoke="roundrobin") for name in "ba")
     for _ in range(5 * is_busy):
-        scene["b"].router.cluster_queries.ask(failover.IsServing(), lambda _: None, nodes=(scene["c"].owner,))
+        scene["b"].router.cluster_queries.ask(failover.IsServing(), lambda _: None, nodes=(scene["c"].incarnation,))
     scene["b"].ledger.serve(False)
     for value in (1, 2):
         scene.caller.call("p", Payload.of([value]))

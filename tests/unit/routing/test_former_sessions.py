@@ -49,8 +49,8 @@ def delay(cluster: Devices, source: str, target: str) -> list[Any]:
     """Return a list that gets the messages of one link. `arrive` delivers them."""
     outbox, late = cluster[source].outbox, []
     forward = outbox.network
-    outbox.network = lambda owner, message: (
-        forward(owner, message) if owner.name != target else not late.append((owner, message))
+    outbox.network = lambda peer, message: (
+        forward(peer, message) if peer.name != target else not late.append((peer, message))
     )
     return late
 
@@ -147,7 +147,7 @@ def test_a_silent_node_is_awaited_until_its_death_even_after_a_gap(cluster):
     old = Client(cluster["a"])
     cluster.hold("a")
     new = follow(cluster, old)
-    cluster["b"].router.node_lost(cluster["a"].owner)
+    cluster["b"].router.node_lost(cluster["a"].incarnation)
     cluster.run(1)
     assert not new.is_open
     cluster.die("a")
@@ -200,7 +200,7 @@ def test_an_extension_awaits_a_session_without_ending_it(cluster):
     old, done = Client(cluster["a"]), []
     old.client.input_waits = True
     former = old.client_handler.session.id, None
-    cluster["b"].router.session_manager.former_sessions.settle(cluster["a"].owner, former, lambda: done.append(1))
+    cluster["b"].router.session_manager.former_sessions.settle(cluster["a"].incarnation, former, lambda: done.append(1))
     cluster.run(1)
     assert not done
     says(old, "old", retain=True)
@@ -213,7 +213,7 @@ def test_both_nodes_stop_waiting_for_a_session_that_is_never_idle(cluster):
     old, done, checks = Client(cluster["a"]), [], []
     old.client.has_input = lambda: not checks.append(1)
     former = old.client_handler.session.id, None
-    cluster["b"].router.session_manager.former_sessions.settle(cluster["a"].owner, former, lambda: done.append(1))
+    cluster["b"].router.session_manager.former_sessions.settle(cluster["a"].incarnation, former, lambda: done.append(1))
     cluster.run(former_sessions._WAIT_MAX_S + Limits().gather_timeout_s + 1)
     assert done and checks and cluster["b"].counters["order_waits_expired"] == 1
     checks.clear()
@@ -243,7 +243,7 @@ def test_many_logins_continue_in_slices(cluster):
         b.clock._now += 0.004
 
     for session in range(1, 21):
-        b.router.session_manager.former_sessions.settle(cluster["a"].owner, (session, None), done)
+        b.router.session_manager.former_sessions.settle(cluster["a"].incarnation, (session, None), done)
     cluster.run(0.5)
     assert len(times) == 20 and sum(later - each > 0.005 for each, later in pairwise(times)) >= 5
 
@@ -262,7 +262,7 @@ def test_a_fenced_node_asks_again(cluster):
 def test_a_bug_in_one_login_does_not_stop_the_others_of_its_round(cluster):
     waits, done = cluster["b"].router._clients.former_sessions, []
     for number, callback in enumerate([list, lambda: 1 / 0, lambda: done.append(True)]):  # the last two share a round
-        waits.settle(cluster["a"].owner, (number + 1, ""), callback)
+        waits.settle(cluster["a"].incarnation, (number + 1, ""), callback)
     with pytest.raises(ZeroDivisionError):
         cluster.run()
     cluster.run()

@@ -385,7 +385,7 @@ def test_rule_4_a_fenced_node_ends_every_session_and_forgets_what_it_had() -> No
     node.ledger.hold = True
     waiting = node.join()
     waiting.subscribe("com.other")
-    node.ledger.owner = Incarnation(node.owner.name, 99)
+    node.ledger.incarnation = Incarnation(node.incarnation.name, 99)
     node.router.fenced("this node was cut off")
     for peer in (subscriber, callee, caller, waiting):
         assert peer.take()[-1] == Reconnect("This node was cut off; connect to another node.", True)

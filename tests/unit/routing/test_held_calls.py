@@ -190,7 +190,7 @@ def test_calls_from_a_lost_node_are_not_delivered(cluster: Cluster, callee: Peer
     caller = cluster["a"].join()
     caller.call("p")
     cluster.settle()
-    cluster["b"].router.node_lost(cluster["a"].owner)
+    cluster["b"].router.node_lost(cluster["a"].incarnation)
     cluster["b"].ledger.serve(True)
     assert callee.take() == []
 

@@ -102,7 +102,7 @@ def test_an_authenticator_on_another_node_is_called() -> None:
 def test_rule_4_a_fenced_node_ignores_earlier_approvals(node: Node, authenticator: Peer) -> None:
     guest = Guest(node)
     invocation = asked(authenticator)
-    node.ledger.owner = Incarnation(node.owner.name, 99)
+    node.ledger.incarnation = Incarnation(node.incarnation.name, 99)
     node.router.fenced("the node was declared dead")
     assert guest.sent_away()
     authenticator.result(invocation.request, Payload.of(["user"]))

@@ -69,7 +69,7 @@ class Meter:
         raise AssertionError("the work did not end")
 
     def is_empty(self) -> bool:
-        tables, owner = self.node.ledger.tables, self.node.owner
+        tables, owner = self.node.ledger.tables, self.node.incarnation
         return not (self.node.router.sessions() or any(tables.routes_of(owner)) or any(tables.registrations_of(owner)))
 
     def reload(self, **roles: Permissions) -> None:
@@ -120,4 +120,4 @@ def test_a_move(monkeypatch: pytest.MonkeyPatch) -> None:
         moved.append(back(target, peer))
     meter.run(until=lambda: meter.is_empty() and all(each.opening or each.client.sent for each in moved))
     assert {type((each.opening or each.client.sent)[0]) for each in moved} == {Welcome}
-    assert len(list(target.ledger.tables.routes_of(target.owner))) == 20 * 45
+    assert len(list(target.ledger.tables.routes_of(target.incarnation))) == 20 * 45

@@ -382,7 +382,7 @@ def test_the_calls_that_wait_for_a_window_are_limited(node: Node, monkeypatch: p
 def test_rule_4_a_fence_ends_the_calls_that_wait_for_a_window(node: Node) -> None:
     authenticator(node)
     decode(node, results := list[ProcedureResult](), 100)
-    node.ledger.owner = Incarnation(node.owner.name, 99)
+    node.ledger.incarnation = Incarnation(node.incarnation.name, 99)
     node.router.fenced("the node was declared dead")
     assert [result.final for result in results] == [False] * 100
 

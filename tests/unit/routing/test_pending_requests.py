@@ -94,7 +94,7 @@ def test_fencing_ends_the_session_and_no_answer_follows(request_of: Request) -> 
     send = request_of(peer)
     node.ledger.hold = True
     send()
-    node.ledger.owner = Incarnation(node.owner.name, 99)
+    node.ledger.incarnation = Incarnation(node.incarnation.name, 99)
     node.router.fenced("this node was cut off")
     assert peer.take() == [Reconnect("This node was cut off; connect to another node.", True)]
     while node.ledger.queue:

@@ -24,7 +24,7 @@ def test_the_many_routes_of_a_session_are_removed_over_several_iterations() -> N
     assert removed(node) == 10
     node.finish_work()
     assert removed(node) == MANY
-    assert not list(node.ledger.tables.routes_of(node.owner))
+    assert not list(node.ledger.tables.routes_of(node.incarnation))
     assert node.clock.pending() == 0
 
 
@@ -109,7 +109,7 @@ def test_the_many_procedures_of_a_session_are_removed_over_several_iterations() 
     assert caller.one().error == "wamp.error.no_such_procedure"
     node.finish_work()
     assert offered(node) == MANY
-    assert not list(node.ledger.tables.registrations_of(node.owner))
+    assert not list(node.ledger.tables.registrations_of(node.incarnation))
     assert node.clock.pending() == 0
 
 
@@ -124,7 +124,7 @@ def test_another_session_can_register_one_of_them_in_between() -> None:
     node.finish_work()
     node.tick()
     assert isinstance(other.one(), Registered)
-    assert len(list(node.ledger.tables.registrations_of(node.owner))) == 1
+    assert len(list(node.ledger.tables.registrations_of(node.incarnation))) == 1
 
 
 def test_a_draining_session_keeps_a_procedure_that_it_registers_again_in_between() -> None:
@@ -137,7 +137,7 @@ def test_a_draining_session_keeps_a_procedure_that_it_registers_again_in_between
     node.router.session_manager.realm_of(session).registrations.retire(session, lambda then: then())
     callee.register(f"procedure{MANY - 1}")
     node.finish_work()
-    assert len(list(node.ledger.tables.registrations_of(node.owner))) == 1
+    assert len(list(node.ledger.tables.registrations_of(node.incarnation))) == 1
 
 
 def test_many_clients_without_sessions_are_refused_over_several_iterations() -> None:

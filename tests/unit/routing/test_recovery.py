@@ -148,7 +148,7 @@ def test_a_session_killed_during_recovery_stays_ended(cluster: Cluster) -> None:
         node.tick()
     cluster["b"].ledger.commit()
     kill = Kill("realm1", SESSION, peer.session, 0, "wamp.close.killed", None)
-    owner = cluster["c"].owner
+    owner = cluster["c"].incarnation
     cluster.log.append(Report(owner, cluster["c"].ledger.tables.session_table.reported(owner).number + 1, (kill,)))
     assert refusal(arrived(cluster, again)) == "wamp.error.no_such_session"
     reported(cluster)

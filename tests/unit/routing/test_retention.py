@@ -190,7 +190,7 @@ def test_a_retained_event_outlives_its_publisher_and_its_node(place: Place) -> N
     place = Place("b")
     place.published(1)
     cluster = place.cluster
-    cluster.log.append(Down(cluster["a"].owner, 1))
+    cluster.log.append(Down(cluster["a"].incarnation, 1))
     del cluster.nodes["a"]
     cluster.settle()
     assert events(place.subscriber()) == [(1, True)]
@@ -480,12 +480,12 @@ def test_a_publisher_waits_while_the_write_queue_is_full() -> None:
         for publisher in publishers:
             publisher.publish("com.t", Payload.of(["x" * 60_000]), retain=True)
             accepted += 1
-    assert behind.value.awaited == a.owner
+    assert behind.value.awaited == a.incarnation
     assert 16 <= accepted < 20
     other.publish("com.t", Payload.of(["not kept"]))
     assert a.outbox.reliefs == []
     place.cluster.settle()
-    assert a.outbox.reliefs == [a.owner]
+    assert a.outbox.reliefs == [a.incarnation]
     assert a.counters["events_kept"] == accepted
     publishers[accepted].publish("com.t", retain=True)
 
@@ -502,7 +502,7 @@ def test_a_publisher_waits_while_its_own_queue_is_full() -> None:
             place.publish(1, retain=retain)
     assert a.counters["publications"] == 3
     place.cluster.settle()
-    assert a.outbox.reliefs == [a.owner]
+    assert a.outbox.reliefs == [a.incarnation]
     place.published(1)
     assert events(place.subscriber()) == [(1, True)]
 

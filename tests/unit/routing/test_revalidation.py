@@ -192,9 +192,9 @@ def test_messages_to_other_nodes_and_the_log_reveal_no_secret(cluster: Cluster) 
         network = node.outbox.network
         assert network is not None
 
-        def watched(owner: Any, relayed: Any, network: Any = network) -> bool:
+        def watched(peer: Any, relayed: Any, network: Any = network) -> bool:
             seen.append(relayed)
-            return bool(network(owner, relayed))
+            return bool(network(peer, relayed))
 
         node.outbox.network = watched
     moved = joe.back(cluster["b"])

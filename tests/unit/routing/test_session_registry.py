@@ -146,7 +146,7 @@ def test_of_two_sessions_with_one_id_the_later_is_ended_and_the_first_stays() ->
     assert second.take() == [Reconnect(ID_TAKEN.message or "", True)], "the client reconnects and gets another id"
     assert not first.take()
     assert rows(cluster["a"]) == rows(cluster["b"]) == [77]
-    assert cluster["a"].ledger.tables.session_table.owned(cluster["a"].owner)
+    assert cluster["a"].ledger.tables.session_table.owned(cluster["a"].incarnation)
 
 
 def draw(node: Node, sessions: list[int]) -> None:
@@ -170,10 +170,10 @@ def test_sessions_of_a_dead_incarnation_are_removed_and_reports_restart() -> Non
     a.join()
     cluster.report_sessions()
     cluster.log.append(Lead(2, "b"))
-    cluster.log.append(Down(a.owner, 2))
-    a.ledger.owner = Incarnation("a", 2)
+    cluster.log.append(Down(a.incarnation, 2))
+    a.ledger.incarnation = Incarnation("a", 2)
     a.router.fenced("dead")
-    cluster.log.append(Up(a.ledger.owner, (a.owner.incarnation,), "", "", VERSION))
+    cluster.log.append(Up(a.ledger.incarnation, (a.incarnation.id,), "", "", VERSION))
     cluster.settle()
     assert rows(cluster["b"]) == []
     peer = a.join()
@@ -191,7 +191,7 @@ def test_a_node_that_leaves_reports_nothing_more() -> None:
     assert peer.client.finished
     a.tick()
     assert not a.ledger.queue
-    cluster.log.append(Leave(a.owner))
+    cluster.log.append(Leave(a.incarnation))
     cluster.settle()
     assert rows(cluster["b"]) == []
 
@@ -209,7 +209,7 @@ def test_a_kill_inside_a_snapshot_ends_the_session() -> None:
     assert (goodbye.reason, goodbye.details) == ("wamp.close.killed", {})
     cluster.report_sessions()
     assert rows(a) == rows(b) == [killer.session]
-    assert not a.ledger.tables.session_table.killed(a.owner)
+    assert not a.ledger.tables.session_table.killed(a.incarnation)
 
 
 def test_sessions_of_a_node_declared_dead_end_by_fencing_and_not_by_a_kill() -> None:
@@ -218,15 +218,15 @@ def test_sessions_of_a_node_declared_dead_end_by_fencing_and_not_by_a_kill() -> 
         a, b = cluster["a"], cluster["b"]
         peer = a.join()
         cluster.report_sessions()
-        cluster.log.append(Down(a.owner, 1))
+        cluster.log.append(Down(a.incarnation, 1))
         b.ledger.apply()
         if by_snapshot:
             a.ledger.install(b.ledger.machine, b.ledger.applied)
         else:
             a.ledger.apply()
-        assert a.owner.incarnation in a.ledger.tables.dead
+        assert a.incarnation.id in a.ledger.tables.dead
         assert peer.take() == []
-        a.ledger.owner = Incarnation("a", 999)
+        a.ledger.incarnation = Incarnation("a", 999)
         a.router.fenced("this node was declared dead")
         assert isinstance(peer.one(), Reconnect)
 

@@ -200,7 +200,7 @@ def test_the_registration_ends_when_its_last_callee_leaves(place: Place, policy:
 def test_the_callees_of_a_dead_node_are_gone_in_one_entry_and_the_others_stay() -> None:
     place = Place("bca")
     place.fill(6, invoke="first")
-    place.cluster.log.append(Down(place.cluster["b"].owner, 1))
+    place.cluster.log.append(Down(place.cluster["b"].incarnation, 1))
     for name in ("a", "c"):
         place.cluster[name].ledger.apply()
     row = place.row()
@@ -541,7 +541,7 @@ def test_queued_calls_are_dropped_when_their_node_dies() -> None:
     for _ in range(5):
         place.call()
     place.working(callee)
-    place.cluster.log.append(Down(place.cluster["a"].owner, 1))
+    place.cluster.log.append(Down(place.cluster["a"].incarnation, 1))
     place.cluster["b"].ledger.apply()
     assert [type(message) for message in callee.take()] == [Interrupt]
     assert not any(place.cluster["b"].router._rpc.calls._incoming.values())
@@ -837,10 +837,10 @@ def test_a_call_to_a_lost_node_is_repeated_only_if_repeatable(how: str, repeatab
     place.working(first)
     a, b = place.cluster["a"], place.cluster["b"]
     if how == "link":
-        a.router.node_lost(b.owner)
-        b.router.node_lost(a.owner)
+        a.router.node_lost(b.incarnation)
+        b.router.node_lost(a.incarnation)
     else:
-        place.cluster.log.append(Down(b.owner, 1))
+        place.cluster.log.append(Down(b.incarnation, 1))
         a.ledger.apply()
         del place.cluster.nodes["b"]
     place.cluster.settle()

@@ -439,7 +439,7 @@ def test_a_client_may_retry_while_its_linked_node_is_no_member_here_yet(cluster:
     peer, node = joined(cluster["a"]), cluster["b"]
     peer.client_handler.lost()
     with patch.dict(node.ledger.tables.up):
-        del node.ledger.tables.up[cluster["a"].owner]
+        del node.ledger.tables.up[cluster["a"].incarnation]
         assert may_return(back(node, peer)) and not node.counters["resumptions_refused"]
     assert moved(cluster, "b", peer).session == peer.session
 
@@ -636,9 +636,9 @@ def test_a_move_succeeds_although_each_answer_takes_longer_than_a_meta_query_may
 def give_up_link(cluster: Cluster, name: str, peer: str) -> None:
     """Make node `name` drop its messages for `peer` from now on."""
     node, forward = cluster[name], cluster[name].outbox.network
-    node.outbox.network = lambda owner, relayed: owner.name != peer and forward(owner, relayed)
+    node.outbox.network = lambda incarnation, relayed: incarnation.name != peer and forward(incarnation, relayed)
     cluster.wires[name, peer].clear()
-    node.router.node_lost(cluster[peer].owner)
+    node.router.node_lost(cluster[peer].incarnation)
 
 
 def test_a_move_takes_no_registration_if_the_link_to_the_old_node_is_given_up(cluster: Cluster) -> None:
@@ -894,7 +894,7 @@ def test_unclaimed_sessions_do_not_keep_a_node_from_stopping(cluster: Cluster) -
 def test_a_linked_node_that_stays_no_member_ends_the_retries(cluster: Cluster) -> None:
     peer, node = joined(cluster["a"]), cluster["b"]
     peer.client_handler.lost()
-    del node.ledger.tables.up[cluster["a"].owner]
+    del node.ledger.tables.up[cluster["a"].incarnation]
     assert may_return(back(node, peer))
     node.clock.advance(6)
     assert refusal(back(node, peer)) == "wamp.error.no_such_session"
@@ -904,6 +904,6 @@ def test_a_move_to_a_node_of_an_earlier_cluster_is_forgotten(cluster: Cluster) -
     peer, node = joined(cluster["a"]), cluster["a"]
     peer.client_handler.lost()
     moved(cluster, "b", peer)
-    del node.ledger.tables.up[cluster["b"].owner]  # a new cluster does not list it as dead either
+    del node.ledger.tables.up[cluster["b"].incarnation]  # a new cluster does not list it as dead either
     node.clock.advance(6)
     assert refusal(back(node, peer)) == "wamp.error.no_such_session"

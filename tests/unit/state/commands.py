@@ -50,5 +50,5 @@ def posted(publication: int, topic: str = "a", *more: Any) -> Posted:
 
 
 def write(process: Process, *requests: Any) -> None:
-    number = process.machine.tables.kept.handled_of(process.owner).number + 1
-    assert process.execute(InboxStoreBatch(process.owner, number, 9, 9999, requests)) is Outcome.OK
+    number = process.machine.tables.kept.handled_of(process.incarnation).number + 1
+    assert process.execute(InboxStoreBatch(process.incarnation, number, 9, 9999, requests)) is Outcome.OK

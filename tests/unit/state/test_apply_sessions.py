@@ -134,7 +134,7 @@ def test_rule_28_a_nodes_death_ends_its_sessions_in_one_entry(log: Reports) -> N
 def test_a_restarted_node_reports_from_1_again(log: Reports) -> None:
     log.report(A, join(1))
     again = Incarnation("a", 10)
-    log(up(again, A.incarnation))
+    log(up(again, A.id))
     assert [type(change) for change in log.machine.take_changes()] == [SessionJoined, SessionsLeft, NodeGone, NodeUp]
     assert log(Report(again, 1, (join(2),))) is Outcome.OK
     assert log.ids() == [2]

@@ -19,9 +19,9 @@ from wampha.state.commands import (
     DeclareOrdered,
     Erase,
     Expire,
+    ExtendedEventToStore,
     ExtendedHistorySpec,
     ExtendedStoreBatch,
-    ExtendedStoreEvent,
     InboxStoreBatch,
     JobRow,
     KeptEvent,
@@ -44,8 +44,8 @@ def event(publication: int, topic: str = "a.b") -> KeptEvent:
 
 def entry(
     publication: int, *histories: ExtendedHistorySpec, realm: str = "r", retain: bool = False, key: bytes = b""
-) -> ExtendedStoreEvent:
-    return ExtendedStoreEvent(realm, event(publication), retain, histories, key)
+) -> ExtendedEventToStore:
+    return ExtendedEventToStore(realm, event(publication), retain, histories, key)
 
 
 class Store(Log):

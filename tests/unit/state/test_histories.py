@@ -16,9 +16,9 @@ from wampha.state.commands import (
     Command,
     DeclareOrdered,
     Expire,
+    ExtendedEventToStore,
     ExtendedHistorySpec,
     ExtendedStoreBatch,
-    ExtendedStoreEvent,
     Incarnation,
     KeptEvent,
     Leave,
@@ -39,7 +39,9 @@ PATTERNS = [("prefix", "com."), ("prefix", "com.1"), ("exact", "com.1.0"), ("wil
 def request(
     topic: str = "com.a", spec: ExtendedHistorySpec = SPEC, *, key: bytes = b"", time_ms: int = 0, realm: str = "r"
 ) -> Any:
-    return ExtendedStoreEvent(realm, KeptEvent(7, topic, time_ms, 1, False, b"", b"", 1, 1, b"1"), False, (spec,), key)
+    return ExtendedEventToStore(
+        realm, KeptEvent(7, topic, time_ms, 1, False, b"", b"", 1, 1, b"1"), False, (spec,), key
+    )
 
 
 class Bench:

@@ -233,7 +233,7 @@ def write_sample(directory: Path) -> Process:
     write(process, Close(*own, 5000, 60))
     will = Will(7, "a", Payload.of(["offline"]), {}, {"_acknowledge": True})
     facts = (Join(3, "realm1", "", "", "", ""), Claim(3, "key", will, None, False))
-    process.execute(ExtendedReport(process.owner, 1, facts, 1000, 9, 9999))
+    process.execute(ExtendedReport(process.incarnation, 1, facts, 1000, 9, 9999))
     process.end()
     return process
 

@@ -60,11 +60,11 @@ def added(route):
     return {owner: route.id + place for owner, place in route.owners.items()}
 
 
-def offer(owner: Incarnation, number: int, session: int, procedure: str = "p") -> AddRegistration:
+def register(owner: Incarnation, number: int, session: int, procedure: str = "p") -> AddRegistration:
     return AddRegistration(owner, number, REALM, "exact", procedure, "single", session)
 
 
-def unoffer(owner: Incarnation, number: int, session: int = 11, procedure: str = "p") -> RemoveRegistration:
+def unregister(owner: Incarnation, number: int, session: int = 11, procedure: str = "p") -> RemoveRegistration:
     return RemoveRegistration(owner, number, REALM, "exact", procedure, session)
 
 
@@ -151,8 +151,8 @@ def test_rule_25_a_predecessor_named_twice_dies_once(log: Log) -> None:
 
 
 def test_rule_25_a_node_cannot_end_or_reuse_another_nodes_incarnation(log: Log) -> None:
-    assert log(up(Incarnation("c", 3), B.incarnation)) is Outcome.REFUSED
-    assert log(up(Incarnation("c", B.incarnation))) is Outcome.REFUSED
+    assert log(up(Incarnation("c", 3), B.id)) is Outcome.REFUSED
+    assert log(up(Incarnation("c", B.id))) is Outcome.REFUSED
     assert list(log.machine.tables.up) == [A, B]
     assert not log.machine.tables.dead
 
@@ -187,7 +187,7 @@ def test_rule_28_all_rows_of_an_incarnation_go_in_one_entry(log: Log) -> None:
     log(route(A, 1, "t1"))
     log(route(B, 1, "t1"))
     log(route(A, 2, "t2", "prefix"))
-    log(offer(A, 3, 11))
+    log(register(A, 3, 11))
     log.machine.take_changes()
     assert log(Leave(A)) is Outcome.OK
     assert log.machine.take_changes() == [
@@ -247,9 +247,9 @@ def test_rule_30_numbers_are_per_incarnation(log: Log) -> None:
 
 
 def test_rule_30_a_refused_registration_uses_its_number_too(log: Log) -> None:
-    log(offer(A, 1, 11))
-    assert log(offer(B, 5, 22)) is Outcome.TAKEN
-    assert log(unoffer(B, 4)) is Outcome.STALE
+    log(register(A, 1, 11))
+    assert log(register(B, 5, 22)) is Outcome.TAKEN
+    assert log(unregister(B, 4)) is Outcome.STALE
 
 
 # ---- routes
@@ -304,17 +304,19 @@ def test_rows_of_other_nodes_are_reported_only_while_a_route_matches_their_meta_
     assert len(log.machine.take_changes()) == 1
     if restored:
         log.machine.restore(log.machine.snapshot())
-    for command in (route(B, 1), offer(B, 2, 11), unroute(B, 3), unoffer(B, 4), route(B, 5), offer(B, 6, 11)):
+    for command in (route(B, 1), register(B, 2, 11), unroute(B, 3), unregister(B, 4), route(B, 5), register(B, 6, 11)):
         log(command)
     assert len(log.machine.take_changes()) == (6 if is_reported else 0)
     log(unroute(A, 2, topic, match))
     log(Leave(B))
-    assert [(type(each), each.owner) for each in log.machine.take_changes()] == [(RouteRemoved, A), (NodeGone, B)]
+    removed, gone = log.machine.take_changes()
+    assert (type(removed), removed.owner) == (RouteRemoved, A)
+    assert (type(gone), gone.incarnation) == (NodeGone, B)
 
 
 def test_rows_are_found_by_id_until_they_are_removed(log: Log) -> None:
     log(route(A, 1))
-    log(offer(A, 2, 11))
+    log(register(A, 2, 11))
     log(route(A, 3, "u", "prefix"))
     other = Machine(Counters())
     other.restore(log.machine.snapshot())
@@ -361,7 +363,7 @@ def test_a_route_lives_until_its_last_owner_removes_it(log: Log) -> None:
 
 def test_removing_a_missing_row_is_ok_and_changes_nothing(log: Log) -> None:
     assert log(unroute(A, 1)) is Outcome.OK
-    assert log(unoffer(A, 2)) is Outcome.OK
+    assert log(unregister(A, 2)) is Outcome.OK
     assert log.machine.take_changes() == []
 
 
@@ -376,19 +378,19 @@ def test_the_same_topic_in_another_realm_or_policy_is_another_route(log: Log) ->
 
 
 def test_rule_34_a_procedure_has_one_owner(log: Log) -> None:
-    assert log(offer(A, 1, 11)) is Outcome.OK
-    assert log(offer(B, 1, 22)) is Outcome.TAKEN
-    assert log(offer(A, 2, 12)) is Outcome.TAKEN, "another session of the same node"
+    assert log(register(A, 1, 11)) is Outcome.OK
+    assert log(register(B, 1, 22)) is Outcome.TAKEN
+    assert log(register(A, 2, 12)) is Outcome.TAKEN, "another session of the same node"
     row = log.machine.tables.registration(REALM, "exact", "p")
     assert (row.id, row.callees) == (3, (Callee(A, 11, 3),))
 
 
 def taken_over(owner: Incarnation, number: int, session: int, former: Incarnation) -> AddRegistration:
-    return msgspec.structs.replace(offer(owner, number, session), takes=former)
+    return msgspec.structs.replace(register(owner, number, session), takes=former)
 
 
 def test_a_moving_session_keeps_its_registration_and_id_in_one_entry(log: Log) -> None:
-    log(offer(A, 1, 11))
+    log(register(A, 1, 11))
     registration = log.index
     log.machine.take_changes()
     assert log(taken_over(B, 1, 11, A)) is Outcome.OK
@@ -403,13 +405,13 @@ def test_a_moving_session_keeps_its_registration_and_id_in_one_entry(log: Log) -
     assert log(taken_over(B, 2, 11, A)) is Outcome.OK  # proposed again, because its outcome was unknown
     assert row is log.machine.tables.registration(REALM, "exact", "p")
     assert (row.callees[0].index, log.machine.take_changes()) == (index, [])
-    assert log(unoffer(A, 2, 11)) is Outcome.OK
+    assert log(unregister(A, 2, 11)) is Outcome.OK
     assert log.machine.tables.registration(REALM, "exact", "p") is row
 
 
 def test_a_move_cannot_take_a_missing_registration_or_another_sessions(log: Log) -> None:
     assert log(taken_over(B, 1, 11, A)) is Outcome.TAKEN
-    log(offer(A, 1, 12))
+    log(register(A, 1, 12))
     assert log(taken_over(B, 2, 11, A)) is Outcome.TAKEN
     assert log(taken_over(B, 3, 12, C)) is Outcome.TAKEN
     row = log.machine.tables.registration(REALM, "exact", "p")
@@ -418,19 +420,19 @@ def test_a_move_cannot_take_a_missing_registration_or_another_sessions(log: Log)
 
 
 def test_rule_34_the_same_session_again_is_ok_and_keeps_the_id(log: Log) -> None:
-    log(offer(A, 1, 11))
+    log(register(A, 1, 11))
     log.machine.take_changes()
-    assert log(offer(A, 2, 11)) is Outcome.OK
+    assert log(register(A, 2, 11)) is Outcome.OK
     assert log.machine.tables.registration(REALM, "exact", "p").id == 3
     assert log.machine.take_changes() == []
 
 
 def test_a_removed_registration_is_free_for_others_under_a_new_id(log: Log) -> None:
-    log(offer(A, 1, 11))
-    assert log(unoffer(B, 1)) is Outcome.OK, "not the owner: nothing to remove"
+    log(register(A, 1, 11))
+    assert log(unregister(B, 1)) is Outcome.OK, "not the owner: nothing to remove"
     assert log.machine.tables.registration(REALM, "exact", "p").callees[0].owner == A
-    log(unoffer(A, 2))
-    assert log(offer(B, 2, 22)) is Outcome.OK
+    log(unregister(A, 2))
+    assert log(register(B, 2, 22)) is Outcome.OK
     assert log.machine.tables.registration(REALM, "exact", "p").id == 6
     assert log.machine.take_changes() == [
         RegistrationAdded(A, REALM, "exact", "p", 3, 11, "single", 0, 3),
@@ -512,14 +514,14 @@ def test_a_snapshot_holds_everything(log: Log) -> None:
     log(route(B, 1, "t."))
     log(route(B, 2, "t.", "prefix"))
     log(route(A, 2, "t.", "wildcard"))
-    log(offer(B, 3, 22))
+    log(register(B, 3, 22))
     log(up(Incarnation("c", 3)))
     log(Leave(Incarnation("c", 3)))
     copy = Machine(Counters())
     copy.restore(log.machine.snapshot())
     assert copy.digest() == log.machine.digest()
     assert copy.snapshot() == log.machine.snapshot()
-    for command in (unroute(A, 3, "t."), offer(A, 4, 1), unroute(B, 2), Leave(B), up(Incarnation("c", 3))):
+    for command in (unroute(A, 3, "t."), register(A, 4, 1), unroute(B, 2), Leave(B), up(Incarnation("c", 3))):
         index = log.index
         assert log(command) is copy.apply(index + 1, encode(command))
     assert copy.digest() == log.machine.digest()

@@ -47,7 +47,7 @@ def random_fact(draw: random.Random, publication: int) -> AnyFact | Claim:
 def random_command(draw: random.Random, machine: Machine, index: int) -> Command:
     owners, chance = list(machine.tables.up), draw.random()
     if len(owners) < 2 or chance < 0.05:
-        return Up(Incarnation("a", index), tuple(each.incarnation for each in owners[1:]), "", "", VERSION)
+        return Up(Incarnation("a", index), tuple(each.id for each in owners[1:]), "", "", VERSION)
     owner = draw.choice(owners)
     if chance < 0.12:
         return Leave(owner) if chance < 0.08 else SetTime(index)

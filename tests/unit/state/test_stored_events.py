@@ -6,7 +6,7 @@ import pytest
 
 from wampha.metrics import Counters
 from wampha.state import snapshot
-from wampha.state.commands import Down, HistorySpec, Incarnation, KeptEvent, Lead, Outcome, StoreBatch, StoreEvent, Up
+from wampha.state.commands import Down, EventToStore, HistorySpec, Incarnation, KeptEvent, Lead, Outcome, StoreBatch, Up
 from wampha.state.event_table import RESTRICTED_MAX, Archive
 from wampha.state.machine import Machine
 from wampha.state.stored_event import weight
@@ -37,8 +37,8 @@ class Bench:
     ) -> tuple[int, ...]:
         """Apply a `StoreBatch`, and return the positions of the refused events."""
         number = self.machine.tables.kept.handled_of(owner).number + 1
-        store_events = tuple(StoreEvent("realm1", each, retain, (SPEC,)) for each in events)
-        assert self.execute(StoreBatch(owner, number, topics, size, store_events)) is Outcome.OK
+        requests = tuple(EventToStore("realm1", each, retain, (SPEC,)) for each in events)
+        assert self.execute(StoreBatch(owner, number, topics, size, requests)) is Outcome.OK
         handled = self.machine.tables.kept.handled_of(owner)
         assert (handled.number, handled.index) == (number, self._index)
         return handled.refused
@@ -109,7 +109,7 @@ def test_a_history_keeps_the_newest_events_within_its_limits(bench: Bench) -> No
 
 def test_keep_takes_effect_once_and_in_order(bench: Bench) -> None:
     first, second = (
-        StoreBatch(A, number, 9, 9999, (StoreEvent("realm1", event(number), True, ()),)) for number in (1, 2)
+        StoreBatch(A, number, 9, 9999, (EventToStore("realm1", event(number), True, ()),)) for number in (1, 2)
     )
     assert [bench.execute(each) for each in (second, first, first, second, first)] == [
         Outcome.STALE,
@@ -126,7 +126,7 @@ def test_stored_events_outlive_their_node_and_its_later_commands_are_refused(ben
     bench.keep(event(1))
     bench.execute(Down(A, 1))
     assert bench.retained() == [1]
-    assert bench.execute(StoreBatch(A, 2, 9, 9999, (StoreEvent("realm1", event(2), True, ()),))) is Outcome.DEAD
+    assert bench.execute(StoreBatch(A, 2, 9, 9999, (EventToStore("realm1", event(2), True, ()),))) is Outcome.DEAD
     assert A not in bench.machine.tables.kept.handled
     bench.keep(event(3), owner=B)
     assert bench.retained() == [3]

@@ -37,9 +37,9 @@ class Crowded(Bench):
         if not self.descriptors:
             self.behind = {"b": B, "c": C}
 
-    def unblock(self, owner: Incarnation) -> None:
-        self.behind.pop(owner.name, None)
-        self.delivery.unblock(owner)
+    def unblock(self, peer: Incarnation) -> None:
+        self.behind.pop(peer.name, None)
+        self.delivery.unblock(peer)
 
 
 @pytest.fixture

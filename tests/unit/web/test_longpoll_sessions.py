@@ -131,7 +131,7 @@ def test_a_lost_reply_is_resent_or_ends_the_session() -> None:
     balanced.settle()
     balanced.sites["a"].bench.pass_time(5.1)  # the answer is on its way,
     wires["a", "b"].clear()  # and lost
-    balanced.cluster["a"].router.node_lost(balanced.cluster["b"].owner)
+    balanced.cluster["a"].router.node_lost(balanced.cluster["b"].incarnation)
     balanced.pass_time(2)
     assert waiting.answer().status == 204
     waiting = balanced.client.begin("receive")
@@ -140,7 +140,7 @@ def test_a_lost_reply_is_resent_or_ends_the_session() -> None:
     for _ in range(2):
         balanced.sites["a"].bench.turn()
     wires["a", "b"].clear()  # with a message
-    balanced.cluster["a"].router.node_lost(balanced.cluster["b"].owner)
+    balanced.cluster["a"].router.node_lost(balanced.cluster["b"].incarnation)
     balanced.pass_time(2)
     assert (waiting.answer().status, balanced.conversation.losses) == (404, 1)
 
@@ -150,7 +150,7 @@ def test_a_new_incarnation_fails_its_pending_requests() -> None:
     waiting = balanced.client.begin("receive")
     balanced.settle()
     ledger = balanced.cluster["b"].ledger
-    ledger.owner = Incarnation("b", 77)
+    ledger.incarnation = Incarnation("b", 77)
     balanced.sites["b"].bench.pass_time(1.1)
     assert waiting.answer().status == 404
 
@@ -158,14 +158,14 @@ def test_a_new_incarnation_fails_its_pending_requests() -> None:
 def test_a_backlogged_node_is_queried_after_it_catches_up() -> None:
     balanced = Balanced()
     behind = balanced.cluster["b"].outbox.behind = {}  # a node that grows into a cluster replaces this set
-    behind[balanced.cluster["a"].owner] = None
+    behind[balanced.cluster["a"].incarnation] = None
     sending = balanced.client.begin("send", b"[1]")
     balanced.settle()
     assert balanced.conversation.received == []
     behind.clear()
     balanced.pass_time(1)
     assert (balanced.conversation.received, sending.answer().status) == ([[1]], 204)
-    behind[balanced.cluster["a"].owner] = None
+    behind[balanced.cluster["a"].incarnation] = None
     sending = balanced.client.begin("send", b"[2]")
     balanced.pass_time(6)
     assert sending.answer().status == 404
@@ -209,7 +209,7 @@ def test_a_session_outlives_the_node_that_forwarded_its_poll(is_browser: bool) -
     balanced.settle()
     balanced.cluster.hold("b")
     if not is_browser:
-        balanced.cluster["a"].router.link_changed(balanced.cluster["b"].owner, False)
+        balanced.cluster["a"].router.link_changed(balanced.cluster["b"].incarnation, False)
     balanced.conversation.client.send([1])
     balanced.conversation.client.send([2])
     balanced.settle()
@@ -236,10 +236,10 @@ def test_a_poll_is_released_when_a_broken_link_returns() -> None:
     balanced = Balanced()
     waiting = balanced.client.begin("receive")
     balanced.settle()
-    balanced.cluster["a"].router.link_changed(balanced.cluster["b"].owner, False)
+    balanced.cluster["a"].router.link_changed(balanced.cluster["b"].incarnation, False)
     balanced.conversation.client.send([1])
     assert balanced.answered(waiting).status == 204
-    balanced.cluster["a"].router.link_changed(balanced.cluster["b"].owner, True)
+    balanced.cluster["a"].router.link_changed(balanced.cluster["b"].incarnation, True)
     assert balanced.ask("receive").body == b"[1]"
 
 
@@ -250,10 +250,10 @@ def test_a_node_that_lags_takes_no_new_member_for_dead(lagging: str, new: str, l
     balanced = Balanced()
     balanced.cluster.add("c")
     balanced.settle()
-    up, owner = balanced.cluster[lagging].ledger.tables.up, balanced.cluster[new].owner
-    index = up.pop(owner)
+    up, incarnation = balanced.cluster[lagging].ledger.tables.up, balanced.cluster[new].incarnation
+    index = up.pop(incarnation)
     sending = balanced.client.begin("send", b"[1]")
     balanced.pass_time(lag_s)
-    up[owner] = index
+    up[incarnation] = index
     balanced.pass_time(1)
     assert sending.answer().status == status

@@ -63,7 +63,7 @@ class IdentityEvents(Protocol):
     def fenced(self, reason: str) -> None:
         """Stop serving, and notify the node that its incarnation (its identity as a cluster member) has ended.
 
-        `ClusterIdentity.owner` is already the new incarnation, under which the node joins again.
+        `ClusterIdentity.incarnation` is already the new one, under which the node joins again.
         """
 
     def on_safe_advanced(self) -> None:
@@ -97,7 +97,7 @@ class ClusterIdentity:
         self.connected: Final[dict[str, int]] = {}  # connected peer -> its life id; `Peers` keeps it up to date
         self._empty_machine: Final = machine_factory(None)  # used while this node is in no cluster
         self.life = context.rng.getrandbits(63)
-        self.owner = self._new_owner(storage.growth.owner.incarnation if storage.growth else None)
+        self.incarnation = self._new_incarnation(storage.growth.incarnation.id if storage.growth else None)
         dead = incarnations.predecessors if incarnations else ()
         self.predecessors = list(dead[-PREDECESSORS_MAX:])  # this node's incarnations that are known to be dead
         self.member: RaftMember | None = None
@@ -228,8 +228,8 @@ class ClusterIdentity:
 
         The process keeps running. It loses its lease, reconnects its links, and must join the cluster again.
         """
-        self.predecessors = [*self.predecessors, self.owner.incarnation][-PREDECESSORS_MAX:]
-        self.owner = self._new_owner()
+        self.predecessors = [*self.predecessors, self.incarnation.id][-PREDECESSORS_MAX:]
+        self.incarnation = self._new_incarnation()
         if self.member:
             self.member.lease_end = -math.inf
         self._events.fenced(reason)
@@ -312,12 +312,12 @@ class ClusterIdentity:
         now = self._context.clock.now()
         return Bootstrap(self._context, self, self.storage, life=self.life, now=now, leader_at=leader_at)
 
-    def _new_owner(self, incarnation: int | None = None) -> Incarnation:
-        if incarnation is None:
-            incarnation = self._context.rng.getrandbits(63)
+    def _new_incarnation(self, incarnation_id: int | None = None) -> Incarnation:
+        if incarnation_id is None:
+            incarnation_id = self._context.rng.getrandbits(63)
         if self._incarnations:
-            self._incarnations.add(incarnation)
-        return Incarnation(self._name, incarnation)
+            self._incarnations.add(incarnation_id)
+        return Incarnation(self._name, incarnation_id)
 
     def send(self, peer: str, frame: AnyFrame) -> bool:
         return self._links.send_control(peer, encode(frame))

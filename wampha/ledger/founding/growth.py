@@ -29,7 +29,7 @@ class Growth:
 
     def __init__(self, local: LocalLedger, voter: VoterRecord, address: str, node: GrowingNode) -> None:
         """`address` is where the other nodes reach this one."""
-        self.owner: Final = local.owner
+        self.incarnation: Final = local.incarnation
         self.machine: Final = local.machine
         self.time: Final = local.time
         self.handed_over = False  # the node has stopped serving alone, and never does so again
@@ -57,7 +57,7 @@ class Growth:
         if journal:
             journal.voter = self._voter
         nodes = self.machine.tables.nodes
-        nodes[self.owner] = msgspec.structs.replace(nodes[self.owner], address=self._address)
+        nodes[self.incarnation] = msgspec.structs.replace(nodes[self.incarnation], address=self._address)
         self.handed_over = True
         self._node.hand_over()
         return data, journal

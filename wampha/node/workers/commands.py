@@ -115,7 +115,7 @@ def reload_if_missed(
         if current != read:
             reload()
 
-    if ledger.owner not in ledger.tables.up or not disk.run(partial(stat_fingerprints, read), compare):
+    if ledger.incarnation not in ledger.tables.up or not disk.run(partial(stat_fingerprints, read), compare):
         clock.call_later(_POLL_S, partial(reload_if_missed, read, ledger=ledger, reload=reload, clock=clock, disk=disk))
 
 

@@ -68,7 +68,7 @@ class NodeMetrics:
         If such a worker started over 10 s before this process, the node's sum leaves out what it has counted until now.
         """
         self._clock.call_later(_POLL_S, self.watch)
-        if new := [owner for owner in other_workers(self._ledger) if owner not in self._last]:
+        if new := [worker for worker in other_workers(self._ledger) if worker not in self._last]:
             self._ask(new, self._record)
 
     def _ask(self, workers: list[Incarnation], done: Callable[[Mapping[Incarnation, WorkerMetrics]], None]) -> None:
@@ -78,11 +78,11 @@ class NodeMetrics:
             done({})
 
     def _record(self, answers: Mapping[Incarnation, WorkerMetrics]) -> None:
-        for owner, figures in answers.items():
-            if owner not in self._last:
+        for worker, figures in answers.items():
+            if worker not in self._last:
                 older = figures.status["uptime_s"] > self._clock.now() - self._started_at + _TOGETHER_S
-                self._baselines[owner] = figures.totals if older else {}
-            self._last[owner] = figures.totals
+                self._baselines[worker] = figures.totals if older else {}
+            self._last[worker] = figures.totals
 
     def gather(self, reading: Reading, done: Callable[[Reading], None]) -> None:
         """Add the other workers' metrics to this process's `reading`, and pass the sum to `done`."""
@@ -90,12 +90,12 @@ class NodeMetrics:
 
     def _sum(self, reading: Reading, answers: Mapping[Incarnation, WorkerMetrics]) -> Reading:
         self._record(answers)
-        for owner in [owner for owner in self._last if owner not in self._ledger.tables.up]:
-            self._ended.update(_subtract(self._last.pop(owner), self._baselines.pop(owner)))
+        for worker in [worker for worker in self._last if worker not in self._ledger.tables.up]:
+            self._ended.update(_subtract(self._last.pop(worker), self._baselines.pop(worker)))
         total: Any = Counter(_totals(reading))
         total.update(self._ended)
-        for owner, totals in self._last.items():
-            total.update(_subtract(totals, self._baselines[owner]))
+        for worker, totals in self._last.items():
+            total.update(_subtract(totals, self._baselines[worker]))
         sessions = Counter[Kind](reading.sessions)
         for figures in answers.values():
             sessions.update({(realm, transport, form): count for realm, transport, form, count in figures.sessions})

@@ -161,5 +161,5 @@ def _address(node: Settings, number: int) -> str:
 
 def other_workers(ledger: Ledger) -> list[Incarnation]:
     """Return the other workers of this node that are currently members."""
-    own = ledger.owner.name
-    return [owner for owner in ledger.tables.up if owner.name != own and node_of(owner.name) == node_of(own)]
+    own = ledger.incarnation.name
+    return [member for member in ledger.tables.up if member.name != own and node_of(member.name) == node_of(own)]

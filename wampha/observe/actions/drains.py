@@ -73,7 +73,7 @@ class Drains:
         }
 
     def _own_node(self) -> str:
-        return node_of(self._ledger.owner.name)
+        return node_of(self._ledger.incarnation.name)
 
     def follow_other_workers(self) -> None:
         """Drain this newly started worker too if another worker of its node is drained. Retry until one answers."""
@@ -86,7 +86,7 @@ class Drains:
             elif any(state.drained for state in result.answers.values()):
                 self._node.set_drained(True)
 
-        own = self._ledger.owner
+        own = self._ledger.incarnation
         if own in self._ledger.tables.up:
             workers = self._cluster_queries.members_of(node_of(own.name))
             self._query(None, [each for each in workers if each != own], on_result)
@@ -116,7 +116,7 @@ class Drains:
 
 
 def no_such_node(node: str, ledger: Ledger) -> HttpResponse:
-    running = ", ".join(sorted(nodes_in(owner.name for owner in (ledger.owner, *ledger.tables.up))))
+    running = ", ".join(sorted(nodes_in(member.name for member in (ledger.incarnation, *ledger.tables.up))))
     return text(f"No node named {node!r} is running. The nodes are: {running}.", HTTPStatus.NOT_FOUND)
 
 

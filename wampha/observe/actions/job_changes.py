@@ -207,5 +207,5 @@ class _Change:
 
     def _move(self, source: str, jobs: Iterable[StoredEvent], then: Callable[[], None], note: str = "") -> None:
         rows = tuple((*each.order, each.event.publication, note) for each in jobs)
-        move = MoveJobs(self._ledger.owner, *self._queue, source, self._target, rows)
+        move = MoveJobs(self._ledger.incarnation, *self._queue, source, self._target, rows)
         self._ledger.propose(move, lambda outcome: then() if outcome is Outcome.OK else self._respond(_UNCONFIRMED))

@@ -41,7 +41,7 @@ _Query = Mapping[str, str]
 class _Deletion(NamedTuple):
     """A running deletion."""
 
-    owner: Incarnation  # this node's incarnation when it started
+    incarnation: Incarnation  # this node's, when the deletion started
     target: Target
 
 
@@ -67,9 +67,11 @@ class StoredDeletion:
         if isinstance(found, HttpResponse):
             respond(found)
             return
-        deletion = _Deletion(self._ledger.owner, found)
+        deletion = _Deletion(self._ledger.incarnation, found)
         # The deletions of a former incarnation never finish.
-        self._waiting = {each: requests for each, requests in self._waiting.items() if each.owner == deletion.owner}
+        self._waiting = {
+            each: requests for each, requests in self._waiting.items() if each.incarnation == deletion.incarnation
+        }
         is_new = deletion not in self._waiting
         waiting = self._waiting.setdefault(deletion, {})
         waiting[respond] = self._clock.call_later(_WAIT_S, partial(_stop_waiting, waiting, respond))
@@ -173,7 +175,7 @@ class StoredDeletion:
         return _not_found(f"Realm {target.realm!r} has no retained event for {match} {uri!r}.")
 
     def _is_running(self, target: Target) -> bool:
-        return _Deletion(self._ledger.owner, target) in self._waiting
+        return _Deletion(self._ledger.incarnation, target) in self._waiting
 
 
 def _match_in(query: _Query) -> str | None:

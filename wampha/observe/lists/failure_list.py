@@ -130,9 +130,9 @@ def _to_json(result: QueryResult) -> dict[str, Any]:
 def _merged(group: str, result: QueryResult) -> list[dict[str, Any]]:
     """Return one row for each distinct failure of a group on any node, the latest first."""
     found: dict[FailureKey, list[tuple[str, Failure]]] = {}
-    for owner, answer in result.answers.items():
+    for member, answer in result.answers.items():
         for failure in reversed(answer.get(group, ())):
-            found.setdefault(failure.key, []).append((owner.name, failure))
+            found.setdefault(failure.key, []).append((member.name, failure))
     newest = sorted(found.values(), key=lambda parts: -max(failure.last_ms for _, failure in parts))
     return [_row(parts) for parts in newest[:FAILURES_MAX]]
 

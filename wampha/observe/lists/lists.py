@@ -107,7 +107,7 @@ class Lists:
 
     def _is_unknown(self, node: str) -> bool:
         """Return True if no such node exists. Without a lease, this node cannot know that."""
-        members = nodes_in(owner.name for owner in self._ledger.tables.up)
+        members = nodes_in(member.name for member in self._ledger.tables.up)
         return self._ledger.serving() and node not in members and node not in self._known_nodes()
 
     def _finishing(self, callback: _Callback) -> _Callback:
@@ -117,7 +117,7 @@ class Lists:
         """
         if not self._ledger.serving():
             callback = partial(_mark_outdated, callback)
-        if not has_workers(owner.name for owner in self._ledger.tables.up):
+        if not has_workers(member.name for member in self._ledger.tables.up):
             return callback
         from wampha.observe.status.workers import use_node_names  # noqa: PLC0415 - most nodes have no workers
 

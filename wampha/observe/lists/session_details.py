@@ -62,7 +62,7 @@ class SessionDetails:
         """
 
         def on_result(result: QueryResult) -> None:
-            found = [(owner.name, details) for owner, details in result.answers.items() if details is not None]
+            found = [(member.name, details) for member, details in result.answers.items() if details is not None]
 
             def finish(rates: Rates) -> None:
                 sessions = [self._to_json(node, details, rates) for node, details in found[:1]] or self._offline(

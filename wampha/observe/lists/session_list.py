@@ -130,8 +130,8 @@ class SessionList:
 
         def on_result(result: QueryResult) -> None:
             answered = [
-                _NodeSession(owner.name, *each)
-                for owner, answer in result.answers.items()
+                _NodeSession(member.name, *each)
+                for member, answer in result.answers.items()
                 for each in zip(answer.sessions, answer.traits, answer.extras or repeat(Extras()), strict=False)
             ]
             count = sum(answer.count for answer in result.answers.values())
@@ -166,8 +166,8 @@ class SessionList:
         queries.ask(question, on_result, nodes=queries.members_of(query.node))
 
     def _table_rows(self, nodes: Sequence[str], realm: str | None) -> Iterator[SessionRow]:
-        for owner in [owner for owner in self._ledger.tables.up if owner.name in nodes]:
-            for row in list(self._ledger.tables.session_table.owned(owner).values()):
+        for member in [member for member in self._ledger.tables.up if member.name in nodes]:
+            for row in list(self._ledger.tables.session_table.owned(member).values()):
                 if realm in (None, row.realm):
                     yield row
 

@@ -45,20 +45,20 @@ class SettingsView:
         return {"/settings": {"GET": partial(self._on_request, SettingsOf(private))}}
 
     def _on_request(self, question: SettingsOf, request: HttpRequest, respond: Respond) -> None:
-        name = request.query.get("node") or self._ledger.owner.name
-        owner = next((each for each in (self._ledger.owner, *self._ledger.tables.up) if each.name == name), None)
-        if owner is None:
+        name = request.query.get("node") or self._ledger.incarnation.name
+        member = next((each for each in (self._ledger.incarnation, *self._ledger.tables.up) if each.name == name), None)
+        if member is None:
             respond(text(f"No node named {name!r} is running.", HTTPStatus.NOT_FOUND))
         else:
-            build = partial(self._ask, question, owner)
+            build = partial(self._ask, question, member)
             self._shared_answers.ask(("/settings", (question, name)), build, respond, request.lifetime)
 
     def _ask(
-        self, question: SettingsOf, owner: Incarnation, _: Wanted, callback: Callable[[dict[str, Any]], None]
+        self, question: SettingsOf, member: Incarnation, _: Wanted, callback: Callable[[dict[str, Any]], None]
     ) -> None:
         def on_result(result: QueryResult) -> None:
-            answer = result.answers.get(owner)
+            answer = result.answers.get(member)
             nothing = {"listeners": [], "realms": [], "omitted": 0}
-            callback({"node": owner.name, **(answer or nothing), "missing": [] if answer else [owner.name]})
+            callback({"node": member.name, **(answer or nothing), "missing": [] if answer else [member.name]})
 
-        self._cluster_queries.ask(question, on_result, nodes=[owner])
+        self._cluster_queries.ask(question, on_result, nodes=[member])

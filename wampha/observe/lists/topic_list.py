@@ -176,7 +176,7 @@ class TopicList:
             self._router.cluster_queries.ask(question, on_result, extra_s=self._scan_s(query.realm))
         except Unavailable:  # too many pending queries
             self._add_subscribers(
-                SearchResult([], widest.total), callback, tuple(owner.name for owner in self._ledger.tables.up)
+                SearchResult([], widest.total), callback, tuple(member.name for member in self._ledger.tables.up)
             )
 
     def _answer_popular(self, question: PopularTopics, answer: Callable[[list[Popular]], None]) -> None:
@@ -225,7 +225,9 @@ class ProcedureList:
         try:
             self._router.cluster_queries.ask(CallsOf(), partial(self._search, query, callback, rates))
         except Unavailable:  # too many pending queries
-            self._search(query, callback, rates, QueryResult({}, tuple(owner.name for owner in self._ledger.tables.up)))
+            self._search(
+                query, callback, rates, QueryResult({}, tuple(member.name for member in self._ledger.tables.up))
+            )
 
     def _search(
         self, query: ListQuery, callback: Callable[[dict[str, Any]], None], rates: Rates, result: QueryResult

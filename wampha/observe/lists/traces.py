@@ -112,7 +112,7 @@ def _merged(question: TraceOf, result: QueryResult) -> dict[str, Any]:
         first = entries.setdefault((entry.realm, entry.publication) if entry.publication else id(entry), entry)
         first.notes = list(dict.fromkeys(first.notes + entry.notes))
     too_old = "0.10.0 or older" if isinstance(question, SlowCallsOf) else "older than 0.10.0"
-    unable = dict.fromkeys((owner.name for owner in result.unable), f"{too_old}, or overloaded")
+    unable = dict.fromkeys((member.name for member in result.unable), f"{too_old}, or overloaded")
     causes = (f"{name} ({unable.get(name, 'no answer')})" for name in result.missing)
     return {
         "trace": question.id,

@@ -67,26 +67,26 @@ class ClusterStatus:
         own = self._reporter.report()
         self._round += 1
         self._reports = {own["name"]: own}
-        others = [owner for owner in self._ledger.tables.up if owner.name != own["name"]]
+        others = [peer for peer in self._ledger.tables.up if peer.name != own["name"]]
         self._pending = dict.fromkeys(others[:NODES_MAX])
-        self._missing = dict.fromkeys(owner.name for owner in others[NODES_MAX:])
+        self._missing = dict.fromkeys(peer.name for peer in others[NODES_MAX:])
         self._timer = self._clock.call_later(TIMEOUT_S, self._finish)
-        for owner in tuple(self._pending):
-            self._query(owner)
+        for peer in tuple(self._pending):
+            self._query(peer)
         self._finish_if_complete()
 
-    def _query(self, owner: Incarnation) -> None:
+    def _query(self, peer: Incarnation) -> None:
         current = self._round
 
         def on_result(result: QueryResult) -> None:
             if current == self._round and self._callbacks:
-                del self._pending[owner]
-                self._reports.update((owner.name, report) for report in result.answers.values())
+                del self._pending[peer]
+                self._reports.update((peer.name, report) for report in result.answers.values())
                 self._missing.update(dict.fromkeys(result.missing))
                 self._finish_if_complete()
 
         try:
-            self._cluster_queries.ask(ReportOf(), on_result, nodes=[owner])
+            self._cluster_queries.ask(ReportOf(), on_result, nodes=[peer])
         except Unavailable:  # too many pending queries; the node counts as missing after the timeout
             return
 
@@ -96,7 +96,7 @@ class ClusterStatus:
 
     def _finish(self) -> None:
         self.stop()
-        self._missing.update(dict.fromkeys(owner.name for owner in self._pending))
+        self._missing.update(dict.fromkeys(peer.name for peer in self._pending))
         missing = sorted(self._missing.keys() - self._reports.keys())  # a new incarnation of a node may have answered
         status: ClusterReport = {
             **self._reporter.cluster_fields(),

@@ -138,8 +138,8 @@ class History:
     def _copy_from_oldest(self, status: ClusterReport) -> None:
         """Request the status history of the other node that has run longest, if any, to merge it into this node's."""
         uptimes = {node["name"]: node["uptime_s"] for node in status["nodes"] if node["name"] != status["node"]}
-        if others := [owner for owner in self._ledger.tables.up if owner.name in uptimes]:
-            oldest = max(others, key=lambda owner: uptimes[owner.name])
+        if others := [member for member in self._ledger.tables.up if member.name in uptimes]:
+            oldest = max(others, key=lambda member: uptimes[member.name])
             with suppress(Unavailable):  # the next record tries again
                 self._cluster_queries.ask(TimelineOf(), self._on_timeline, nodes=[oldest])
 
@@ -159,7 +159,7 @@ class History:
 
     def dead_nodes(self) -> list[dict[str, Any]]:
         """List the nodes that died within the last day, unless they have returned or an operator removed them."""
-        members = {node_of(owner.name) for owner in self._ledger.tables.up}
+        members = {node_of(member.name) for member in self._ledger.tables.up}
         records = sorted(self._timeline.nodes.items(), key=lambda item: item[0])
         return [{"name": name, "died_ms": each.died_ms} for name, each in records if each.dead and name not in members]
 

@@ -142,10 +142,12 @@ class KnownCookies:
             rows_max += 1
             binding = Identity(BINDING + identity.realm, identity.name, identity.authmethod, authenticator)
             digest = _binding_digest(login.digest, identity)
-            ledger.propose(RememberCookie(ledger.owner, digest, binding, login.periods + 1, rows_max), _ignore)
+            ledger.propose(RememberCookie(ledger.incarnation, digest, binding, login.periods + 1, rows_max), _ignore)
         if drops_binding:
             rows_max -= 1  # also evict that binding's cookie
-        ledger.propose(RememberCookie(ledger.owner, login.digest, identity, login.periods, rows_max), self._remembered)
+        ledger.propose(
+            RememberCookie(ledger.incarnation, login.digest, identity, login.periods, rows_max), self._remembered
+        )
 
     def _rows_max(self) -> int:
         """Return the cookie table's row limit: the cookie limit, plus the rows that name a cookie's authenticator."""
@@ -245,7 +247,7 @@ class KnownCookies:
 
     def _propose_logout(self, login: _CookieLogin) -> None:
         self._retry_logouts.pop(login.digest, None)
-        forget = ForgetCookie(self._ledger.owner, login.digest, login.identity, login.periods, self._rows_max())
+        forget = ForgetCookie(self._ledger.incarnation, login.digest, login.identity, login.periods, self._rows_max())
         self._ledger.propose(forget, partial(self._forgotten, login.digest))
 
     def _forgotten(self, digest: bytes, outcome: Outcome) -> None:
@@ -280,9 +282,9 @@ class KnownCookies:
         if cookies.period != self._period or not len(cookies):
             self._period = cookies.period
             self._period_start = now
-        elif now - self._period_start >= PERIOD_S and ledger.tables.leader in ("", ledger.owner.name):
+        elif now - self._period_start >= PERIOD_S and ledger.tables.leader in ("", ledger.incarnation.name):
             self._period_start = now
-            ledger.propose(EndPeriod(ledger.owner, cookies.period), _ignore)
+            ledger.propose(EndPeriod(ledger.incarnation, cookies.period), _ignore)
 
 
 def _cookie_login(cookie: BrowserCookie, identity: Identity) -> _CookieLogin:

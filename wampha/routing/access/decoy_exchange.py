@@ -71,7 +71,7 @@ class DecoyExchange:
 
     def _ask(self) -> None:
         self._timer = self._clock.call_later(_RETRY_S, self._ask)  # canceled when all nodes have answered
-        if self._ledger.owner in self._ledger.tables.up:
+        if self._ledger.incarnation in self._ledger.tables.up:
             with suppress(Unavailable):
                 self._queries.ask(OfferDecoyKey(self._dated), self._answered)
 

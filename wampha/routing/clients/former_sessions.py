@@ -78,17 +78,17 @@ class FormerSessions(Part):
 
     def handle(self, session: Session) -> str:
         """Return the secret string with which only this session's client can name it."""
-        return f"{self._ledger.owner.incarnation}.{session.id}.{self._proof(session.id)}"
+        return f"{self._ledger.incarnation.id}.{session.id}.{self._proof(session.id)}"
 
     def named(self, handle: str) -> tuple[Incarnation, Former] | None:
         """Return the member and the session that a handle names, if any. Raises SessionUnavailable."""
         found = _HANDLE.fullmatch(handle)
-        owner = found and next((each for each in self._ledger.tables.up if each.incarnation == int(found[1])), None)
-        if not (found and owner):
+        home = found and next((each for each in self._ledger.tables.up if each.id == int(found[1])), None)
+        if not (found and home):
             return None
-        if owner in self._rounds and len(self._rounds[owner].next) >= _FORMERS_MAX:
+        if home in self._rounds and len(self._rounds[home].next) >= _FORMERS_MAX:
             raise SessionUnavailable(Unavailable.uri, "Too many clients wait for their former node; try again.")
-        return owner, (int(found[2]), found[3])
+        return home, (int(found[2]), found[3])
 
     def reset(self) -> None:
         """Drop all waits. Called when the cluster has declared this node dead, which ends its logins."""
@@ -96,44 +96,44 @@ class FormerSessions(Part):
 
     # ---- the new session's node
 
-    def settle(self, owner: Incarnation, former: Former, done: Callback) -> None:
-        """Call `done` once a new session here cannot be overtaken by that session of `owner`, possibly at once."""
-        if former in self._finished or not self._may_run(owner):
+    def settle(self, home: Incarnation, former: Former, done: Callback) -> None:
+        """Call `done` once a new session here cannot be overtaken by that session of `home`, possibly at once."""
+        if former in self._finished or not self._may_run(home):
             done()
         else:
-            self._rounds.setdefault(owner, Rounds(partial(self._begin, owner))).join((former, done))
+            self._rounds.setdefault(home, Rounds(partial(self._begin, home))).join((former, done))
 
-    def _may_run(self, owner: Incarnation) -> bool:
+    def _may_run(self, home: Incarnation) -> bool:
         """Return True for a member that has not closed its link. A killed node must not delay a failover."""
-        return owner in self._ledger.tables.up and not self._ports.node.has_hung_up(owner.name)
+        return home in self._ledger.tables.up and not self._ports.node.has_hung_up(home.name)
 
-    def _begin(self, owner: Incarnation, waits: _Waits) -> None:
-        self._ask(owner, waits, self._ports.clock.now() + _WAIT_MAX_S)
+    def _begin(self, home: Incarnation, waits: _Waits) -> None:
+        self._ask(home, waits, self._ports.clock.now() + _WAIT_MAX_S)
 
-    def _ask(self, owner: Incarnation, waits: _Waits, deadline: float) -> None:
-        question = FormersSettled([former for former, _ in waits], owner == self._ledger.owner)
-        nodes = (owner,) if self._may_run(owner) else ()
-        answered = partial(self._answered, owner, waits, deadline)
+    def _ask(self, home: Incarnation, waits: _Waits, deadline: float) -> None:
+        question = FormersSettled([former for former, _ in waits], home == self._ledger.incarnation)
+        nodes = (home,) if self._may_run(home) else ()
+        answered = partial(self._answered, home, waits, deadline)
         try:
             self._cluster_queries.ask(question, answered, nodes=nodes, extra_s=deadline - self._ports.clock.now())
         except Unavailable:
-            answered(QueryResult({}, (owner.name,)))
+            answered(QueryResult({}, (home.name,)))
 
-    def _answered(self, owner: Incarnation, waits: _Waits, deadline: float, result: QueryResult) -> None:
+    def _answered(self, home: Incarnation, waits: _Waits, deadline: float, result: QueryResult) -> None:
         if result.missing and not result.unable:
             if self._ports.clock.now() < deadline:  # the link has lost messages, but the node may still act
-                self._ports.clock.call_later(_RETRY_S, self._ask, owner, waits, deadline)
+                self._ports.clock.call_later(_RETRY_S, self._ask, home, waits, deadline)
                 return
             self._ports.counters.add("order_waits_expired")
         finish = partial(self._finish, waits)
-        if owner in result.answers:
-            self._order.log_delivery.when_delivered(result.answers[owner], finish)
+        if home in result.answers:
+            self._order.log_delivery.when_delivered(result.answers[home], finish)
         else:  # all nodes must know of a death, so that they drop that node's messages
             self._order.log_waits.when_safe(self._ledger.applied, finish)
-        if (rounds := self._rounds.get(owner)) is not None:
+        if (rounds := self._rounds.get(home)) is not None:
             rounds.end(waits)
             if rounds.current is None:
-                self._rounds.pop(owner, None)
+                self._rounds.pop(home, None)
 
     def _finish(self, waits: _Waits) -> None:
         self._order.link_order.follow_log()

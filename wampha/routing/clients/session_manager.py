@@ -280,7 +280,7 @@ class SessionManager(Part):
         if realm.rules.resumption:
             details[OFFERED] = realm.rules.resumption.grace_s
         if realm.rules.sessions_like_crossbar:
-            details["authextra"] = welcome_authextra(authextra, self._ledger.owner, peer)
+            details["authextra"] = welcome_authextra(authextra, self._ledger.incarnation, peer)
         return details
 
     def welcomed(self, session: Session, request: LoginRequest) -> None:

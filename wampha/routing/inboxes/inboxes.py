@@ -95,7 +95,7 @@ class Inboxes(Part):
         return User.of(session.grant).is_same(_user_of(inbox))
 
     def write(self, request: AnyInboxRequest, done: Callback | None = None) -> None:
-        self._writer.keep(request, ignore if done is None else lambda _: done())
+        self._writer.store(request, ignore if done is None else lambda _: done())
 
     def _lacks_extension(self) -> bool:
         tables = self._ledger.tables
@@ -233,7 +233,7 @@ class Inboxes(Part):
         for entry in entries:
             if (changes := entry.inbox_changes) is not None:
                 tables = self._ledger.tables
-                own = self._ledger.owner
+                own = self._ledger.incarnation
                 if changes.dropped and (
                     entry.owner == own or (entry.owner not in tables.up and tables.leader == own.name)
                 ):
@@ -249,7 +249,7 @@ class Inboxes(Part):
         """Notify all holders of a snapshot. Those whose inbox has a skipped event must ignore its recovered copy."""
         changes = InboxChanges()
         tables = self._ledger.tables
-        if tables.session_table.owned(self._ledger.owner):
+        if tables.session_table.owned(self._ledger.incarnation):
             for realm, table in tables.kept.inboxes.items():
                 skipped = takewhile(lambda item: item[1].index > self.index, reversed(table.events.items()))
                 targets = cache(partial(table.targets, changes=changes))

@@ -70,7 +70,7 @@ class Sweep:
         self._is_writing = False
 
     def _leads(self) -> bool:
-        return self._ledger.tables.leader in ("", self._ledger.owner.name)
+        return self._ledger.tables.leader in ("", self._ledger.incarnation.name)
 
     def _continue(self, search: _Search) -> None:
         self._is_writing = False
@@ -87,7 +87,7 @@ class Sweep:
                 break
         self._is_writing = bool(requests)
         for request in requests:
-            self._writer.keep(request, ignore if request is not requests[-1] else lambda _: self._continue(search))
+            self._writer.store(request, ignore if request is not requests[-1] else lambda _: self._continue(search))
 
     def _tending(self) -> _Search:
         """Renew each realm's limits, remove its expired events, and show queues that are filling."""

@@ -58,17 +58,17 @@ class ClusterApi:
         """
         tables = self._ledger.tables
         nodes: dict[str, Incarnation] = {}
-        for owner in tables.up:
-            node = node_of(owner.name)
-            if node not in nodes or owner.name == node:
-                nodes[node] = owner
+        for incarnation in tables.up:
+            node = node_of(incarnation.name)
+            if node not in nodes or incarnation.name == node:
+                nodes[node] = incarnation
         call.answer(
             [
                 {
-                    **_describe(owner, tables.nodes[owner], tables.leader),
-                    "config": public_digest(self._configuration_check.fingerprint_of(owner)),
+                    **_describe(incarnation, tables.nodes[incarnation], tables.leader),
+                    "config": public_digest(self._configuration_check.fingerprint_of(incarnation)),
                 }
-                for owner in nodes.values()
+                for incarnation in nodes.values()
             ]
         )
 
@@ -77,8 +77,8 @@ class ClusterApi:
 
         def on_answers(result: QueryResult) -> None:
             by_node: dict[str, dict[str, dict[str, Any]]] = {}
-            for owner, status in result.answers.items():
-                by_node.setdefault(node_of(owner.name), {})[owner.name] = status
+            for incarnation, status in result.answers.items():
+                by_node.setdefault(node_of(incarnation.name), {})[incarnation.name] = status
             call.answer_gathered(result, {node: _merge_workers(node, workers) for node, workers in by_node.items()})
 
         self._cluster_queries.ask(StatusOf(), on_answers)
@@ -92,10 +92,10 @@ class ClusterApi:
     def node_up(self, change: NodeUp) -> None:
         """Publish `on_node_up` to local subscribers, unless another worker process of that node was already up."""
         tables = self._ledger.tables
-        node = tables.nodes.get(change.owner)
+        node = tables.nodes.get(change.incarnation)
         if node is not None and not change.other_worker_up:  # no row: the node left in the same batch
             self._realms.announce(
-                ON_NODE_UP, [node_of(change.owner.name)], _describe(change.owner, node, tables.leader)
+                ON_NODE_UP, [node_of(change.incarnation.name)], _describe(change.incarnation, node, tables.leader)
             )
 
     def node_gone(self, change: NodeGone) -> None:
@@ -104,17 +104,17 @@ class ClusterApi:
         `reason` is "down" if the node died, "left" if it shut down, or "succeeded" if a new incarnation replaced it.
         """
         if not change.other_worker_up:
-            details = {"incarnation": _hex(change.owner), "reason": change.reason}
-            self._realms.announce(ON_NODE_DOWN, [node_of(change.owner.name)], details)
+            details = {"incarnation": _hex(change.incarnation), "reason": change.reason}
+            self._realms.announce(ON_NODE_DOWN, [node_of(change.incarnation.name)], details)
 
 
-def _describe(owner: Incarnation, node: NodeRow, leader: str) -> dict[str, Any]:
+def _describe(incarnation: Incarnation, node: NodeRow, leader: str) -> dict[str, Any]:
     return {
-        "name": node_of(owner.name),
-        "incarnation": _hex(owner),
+        "name": node_of(incarnation.name),
+        "incarnation": _hex(incarnation),
         "address": shown_address(node.address),
         "version": node.version,
-        "leads": node_of(owner.name) == node_of(leader),
+        "leads": node_of(incarnation.name) == node_of(leader),
     }
 
 
@@ -132,6 +132,6 @@ def _merge_workers(node: str, workers: Mapping[str, dict[str, Any]]) -> dict[str
     return merged
 
 
-def _hex(owner: Incarnation) -> str:
+def _hex(incarnation: Incarnation) -> str:
     """Return the id of a node's run (its incarnation) in hex, since it is too large for a JavaScript number."""
-    return f"{owner.incarnation:016x}"
+    return f"{incarnation.id:016x}"

@@ -30,12 +30,12 @@ from wampha.state.apply_testaments import event_of, is_silent
 from wampha.state.changes import EventsStored, NodeUp, SessionLeft, TestamentsDue
 from wampha.state.commands import (
     Clear,
+    EventToStore,
+    ExtendedEventToStore,
     ExtendedHistorySpec,
-    ExtendedStoreEvent,
     HistorySpec,
     Incarnation,
     Posted,
-    StoreEvent,
 )
 from wampha.state.session_table import SessionRow, Terms
 from wampha.state.session_updates import CLEAR, Testament
@@ -155,15 +155,15 @@ class OrderedTestaments(Part):
 
     def applied(self, changes: Sequence[Any]) -> None:
         """Note the testaments that these changes make due or store. Call this before their events are delivered."""
-        own = self._ledger.owner
+        own = self._ledger.incarnation
         # Of a testament from before its time or from a snapshot, this node cannot tell if it was published.
         is_witness = own in self._ledger.tables.up and self._ledger.applied != self._installed_at
-        has_joined = not any(type(change) is NodeUp and change.owner == own for change in changes)
+        has_joined = not any(type(change) is NodeUp and change.incarnation == own for change in changes)
         proposers: dict[Incarnation, Incarnation] = {}  # by the session's node
         for change in changes:
             if type(change) is EventsStored and change.number and self.pending:
                 self._on_entry(change)
-            elif type(change) is NodeUp and change.owner == own:
+            elif type(change) is NodeUp and change.incarnation == own:
                 has_joined = True
             elif isinstance(change, SessionLeft | TestamentsDue) and change.testaments and is_witness and has_joined:
                 self._on_due(change, proposers)
@@ -181,7 +181,7 @@ class OrderedTestaments(Part):
             self.pending[due.key] = due
             if member.owner not in proposers:
                 proposers[member.owner] = self._candidates(member.owner)[0]
-            if proposers[member.owner] == self._ledger.owner:
+            if proposers[member.owner] == self._ledger.incarnation:
                 self._take(due)
 
     def _on_entry(self, entry: EventsStored) -> None:
@@ -219,7 +219,7 @@ class OrderedTestaments(Part):
         A node of release 0.10 cannot, and declares no settings.
         """
         tables = self._ledger.tables
-        own = self._ledger.owner
+        own = self._ledger.incarnation
         declared = tables.kept.ordering.declared
         members = dict.fromkeys((home, *tables.up, own))
         return [each for each in members if each == own or (each in declared and has_settings(declared[each]))]
@@ -235,7 +235,7 @@ class OrderedTestaments(Part):
         if oldest.number != self._watched[0] or not self._ledger.serving():
             self._watched = (oldest.number, now)
         home = oldest.member.owner
-        patience_s = self._candidates(home).index(self._ledger.owner) * self._limits.decide_timeout_s
+        patience_s = self._candidates(home).index(self._ledger.incarnation) * self._limits.decide_timeout_s
         if not oldest.is_taken and now >= self._watched[1] + patience_s:
             for due in self.pending.values():
                 if due.member.owner == home and not due.is_taken:
@@ -274,7 +274,7 @@ class OrderedTestaments(Part):
         except Exception:  # after a bug, logins and meta events must not wait for this testament forever
             self._on_written(due, None)
             raise
-        self._writer.keep(request, partial(self._on_written, due), None, deletions, Condition.ROOM)
+        self._writer.store(request, partial(self._on_written, due), None, deletions, Condition.ROOM)
 
     def _on_written(self, due: _Due, kept: Kept | None) -> None:
         """Finish a testament, even if the log has ignored it because another node was faster."""
@@ -282,7 +282,7 @@ class OrderedTestaments(Part):
         self._forget((due.key,))
         self._send_soon()
 
-    def _requests(self, due: _Due) -> list[StoreEvent | Clear]:
+    def _requests(self, due: _Due) -> list[EventToStore | Clear]:
         """Return the requests that publish a testament with the histories and limits in effect."""
         realm = due.member.realm
         testament = due.testament
@@ -295,9 +295,9 @@ class OrderedTestaments(Part):
         clears = retains and testament.details.get(CLEAR) is True
         event = event_of(testament, due.member.id, Terms(self._ledger.time.now_ms()))
         specs = self._limited(realm, testament.topic)
-        request = StoreEvent(realm, event, retains and not clears, ())
+        request = EventToStore(realm, event, retains and not clears, ())
         if specs or posts:
-            request_type = Posted if posts else ExtendedStoreEvent
+            request_type = Posted if posts else ExtendedEventToStore
             request = request_type(realm, event, request.retain, specs, due.key)
         requests = large_events.with_room(self._stores, self._ledger.tables.kept.of(realm), request)
         return [Clear(realm, EXACT, event.topic), *requests] if clears else [*requests]

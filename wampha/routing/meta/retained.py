@@ -19,7 +19,7 @@ from wampha.routing.pubsub.retained_clears import RetainedClears
 from wampha.routing.realms.realm import Realm
 from wampha.routing.rpc.meta_procedures import MetaCall
 from wampha.routing.runtime.work import Task
-from wampha.state.commands import Clear, StoreEvent
+from wampha.state.commands import Clear, EventToStore
 from wampha.state.event_table import ERASURES, erasure_mark
 
 LIST: Final = "wampha.retained.list"
@@ -80,7 +80,7 @@ class RetainedApi:
         except NodeBehind:  # the call is already pending, so the transport must not submit it again
             raise Unavailable("Too many events wait to be stored on this node; try again.") from None
         if clear.match == EXACT:
-            self._realm.event_store_writer.keep_all((clear,), done)
+            self._realm.event_store_writer.store_all((clear,), done)
         else:
             self._clears.clear(clear, done)
             call.insist()
@@ -88,7 +88,7 @@ class RetainedApi:
     def _mark(self, call: MetaCall) -> None:
         """Make the voters remove all that was deleted so far from their files. Answer when they all know that."""
         mark = erasure_mark(self._realm.name, self._ports.clock.wall_ms())
-        self._realm.event_store_writer.keep_all((StoreEvent(ERASURES, mark, True, ()),), call.answer)
+        self._realm.event_store_writer.store_all((EventToStore(ERASURES, mark, True, ()),), call.answer)
 
     def _pattern(self, call: MetaCall) -> tuple[str, str]:
         match = match_of(call)

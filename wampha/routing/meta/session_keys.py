@@ -91,7 +91,7 @@ class SessionKeys(Part):
     def holder(self, realm: str, key: str) -> SessionRow | None:
         """Return the session that holds the key in this node's tables, unless it has just ended on this node."""
         row = self._ledger.tables.session_table.holder(realm, key)
-        return None if row is None or (row.owner == self._ledger.owner and row.id not in self._sessions) else row
+        return None if row is None or (row.owner == self._ledger.incarnation and row.id not in self._sessions) else row
 
     def check(self, session: Session, key: str) -> None:
         """Raise InvalidArgument or NotAuthorized if this node can tell that `take` would fail."""
@@ -151,7 +151,7 @@ class SessionKeys(Part):
     def _begin(self, request: _Request) -> None:
         holder = self.holder(request.session.realm, request.fact.key)
         propose = partial(self._propose, request)
-        if holder is not None and holder.owner != self._ledger.owner and self._node.is_linked(holder.owner.name):
+        if holder is not None and holder.owner != self._ledger.incarnation and self._node.is_linked(holder.owner.name):
             self._read_index.read(lambda _: propose())  # the holder may have left, or flushed its testaments
         else:
             propose()

@@ -239,7 +239,7 @@ def _number(member: SessionRow) -> int:
 
     It includes the session's node, so the id differs if the session joins again at another node.
     """
-    return (member.owner.incarnation << 64) + member.id
+    return (member.owner.id << 64) + member.id
 
 
 def undecided(limits: Limits) -> WampError:

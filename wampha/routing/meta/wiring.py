@@ -334,7 +334,7 @@ class MetaApis(Part):
             self._sessions.left(SessionLeft(many.members.popleft(), ()))
 
     def _gone(self, change: NodeGone) -> None:
-        self._last_events.on_node_gone(change.owner)
+        self._last_events.on_node_gone(change.incarnation)
         self._cluster.node_gone(change)
 
     def _left(self, change: SessionLeft) -> None:

@@ -73,11 +73,11 @@ class Confirmations:
         For a node without a link, wait only until all serving nodes have applied as much.
         """
         index = self._ledger.applied
-        own = self._ledger.owner
+        own = self._ledger.incarnation
         up = self._ledger.tables.up
-        alive = [owner for owner in nodes if owner in up]
-        others = [owner for owner in alive if owner != own]
-        asked = [owner for owner in others if self._node.is_linked(owner.name)]
+        alive = [member for member in nodes if member in up]
+        others = [member for member in alive if member != own]
+        asked = [member for member in others if self._node.is_linked(member.name)]
         if len(asked) < len(others):
             done = partial(self._log_waits.when_safe, index, done)
         if own in alive:

@@ -42,41 +42,41 @@ class LastEvents:
         """
         if not isinstance(change, SessionLeft | TestamentsDue) or not change.report:
             return False
-        owner = change.member.owner
+        home = change.member.owner
         tables = self._ledger.tables
-        if owner == self._ledger.owner or owner not in tables.up or self._marks.get(owner, 0) >= change.report:
+        if home == self._ledger.incarnation or home not in tables.up or self._marks.get(home, 0) >= change.report:
             return False
         if self._timer is None:
-            self._awaited = owner
-            self._timer = StallTolerantTimer(self._clock, MARK_TIMEOUT_S, self._give_up, owner)
+            self._awaited = home
+            self._timer = StallTolerantTimer(self._clock, MARK_TIMEOUT_S, self._give_up, home)
         return True
 
-    def on_mark(self, owner: Incarnation, number: int) -> None:
-        """Record a marker from node `owner`, and publish the meta events that waited for it.
+    def on_mark(self, home: Incarnation, number: int) -> None:
+        """Record a marker from node `home`, and publish the meta events that waited for it.
 
         The marker proves that all events have arrived that the node sent before its batch `number` of session updates.
         """
-        self._marks[owner] = max(number, self._marks.get(owner, 0))
-        if owner == self._awaited:
+        self._marks[home] = max(number, self._marks.get(home, 0))
+        if home == self._awaited:
             self._cancel_timer()
         self._publisher.publish_pending()
 
-    def on_node_gone(self, owner: Incarnation) -> None:
-        self._marks.pop(owner, None)
-        if owner == self._awaited:
+    def on_node_gone(self, home: Incarnation) -> None:
+        self._marks.pop(home, None)
+        if home == self._awaited:
             self._cancel_timer()
 
     def reset(self) -> None:
         self._marks.clear()
         self._cancel_timer()
 
-    def _give_up(self, owner: Incarnation) -> None:
-        """Publish the delayed meta events of all sessions that ended on node `owner`, since its marker timed out.
+    def _give_up(self, home: Incarnation) -> None:
+        """Publish the delayed meta events of all sessions that ended on node `home`, since its marker timed out.
 
         One timeout covers all of them. Otherwise the timeouts would add up on a broken link.
         """
         self._counters.add("marks_missed")
-        self.on_mark(owner, self._ledger.tables.session_table.reported(owner).number)
+        self.on_mark(home, self._ledger.tables.session_table.reported(home).number)
 
     def _cancel_timer(self) -> None:
         if self._timer is not None:

@@ -96,7 +96,7 @@ class LinkOrder(Part):
         """Make later messages follow these entries' events: this node's on all links, and another's on its link."""
         if len(self._ledger.tables.up) == 1:
             return
-        own = self._ledger.owner
+        own = self._ledger.incarnation
         up = self._ledger.tables.up
         for entry in entries:
             if entry.owner in up:
@@ -107,8 +107,8 @@ class LinkOrder(Part):
         self._quiet.intersection_update(self._ledger.tables.up)
         self._log_delivery.turns.members_changed()
         for positions in (self._markers, self._marked):
-            for owner in list(filter(self._ledger.tables.is_dead, positions)):
-                del positions[owner]
+            for peer in list(filter(self._ledger.tables.is_dead, positions)):
+                del positions[peer]
 
     def installed(self) -> None:
         """Make later messages follow the events that a snapshot has skipped."""
@@ -120,12 +120,12 @@ class LinkOrder(Part):
         """Make later messages on all links follow the stored events that this node has applied."""
         self._mark(self._ledger.tables.up, self._ledger.applied)
 
-    def _mark(self, owners: Iterable[Incarnation], index: int) -> None:
-        own = self._ledger.owner
+    def _mark(self, members: Iterable[Incarnation], index: int) -> None:
+        own = self._ledger.incarnation
         markers = self._markers
-        for owner in owners:
-            if owner != own:
-                markers[owner] = max(position_at(index), markers.get(owner, 0))
+        for member in members:
+            if member != own:
+                markers[member] = max(position_at(index), markers.get(member, 0))
         if markers:
             self._outbox.before_forward(self._before_forward)
 
@@ -138,25 +138,25 @@ class LinkOrder(Part):
     def send_markers(self) -> None:
         """Send the markers even if no message follows, because other nodes wait for an event's turn (rule 109)."""
         self._is_marking = False
-        for owner in tuple(self._markers):
-            self._send_marker(owner)
+        for peer in tuple(self._markers):
+            self._send_marker(peer)
 
-    def _send_marker(self, owner: Incarnation) -> None:
+    def _send_marker(self, peer: Incarnation) -> None:
         """Send the position that this node has delivered. It cannot have reacted to later events."""
-        wanted = self._markers.pop(owner)
+        wanted = self._markers.pop(peer)
         position = self._log_delivery.reached(wanted)
-        if position > self._marked.get(owner, 0):
-            self._marked[owner] = position
-            self._outbox.forward(owner, Query(0, _encode(AfterStored(position))))
+        if position > self._marked.get(peer, 0):
+            self._marked[peer] = position
+            self._outbox.forward(peer, Query(0, _encode(AfterStored(position))))
         if position < wanted:
-            self._markers[owner] = wanted
+            self._markers[peer] = wanted
             self._outbox.before_forward(self._before_forward)
 
-    def _before_forward(self, owner: Incarnation, relayed: Relayed) -> None:
-        if owner in self._markers and not asks_for_arrival(relayed):
-            self._send_marker(owner)
+    def _before_forward(self, peer: Incarnation, relayed: Relayed) -> None:
+        if peer in self._markers and not asks_for_arrival(relayed):
+            self._send_marker(peer)
         if type(relayed) not in _NO_TRAFFIC:
-            self._quiet.discard(owner)
+            self._quiet.discard(peer)
         if not (self._markers or self._quiet):
             self._outbox.before_forward(None)
 
@@ -170,15 +170,15 @@ class LinkOrder(Part):
         """Return True if no node is known to be unreachable or slow, so that all would get a marker soon."""
         if self._outbox.behind or self._overdue:
             return False
-        own = self._ledger.owner
-        return all(owner == own or self._node.is_linked(owner.name) for owner in self._ledger.tables.up)
+        own = self._ledger.incarnation
+        return all(member == own or self._node.is_linked(member.name) for member in self._ledger.tables.up)
 
-    def confirm(self, owners: Collection[Incarnation], done: Callback) -> None:
+    def confirm(self, members: Collection[Incarnation], done: Callback) -> None:
         """Call `done` once all messages forwarded to these nodes so far have arrived or are lost, possibly at once.
 
         It never runs if this node stops or is declared dead first.
         """
-        own = self._ledger.owner
+        own = self._ledger.incarnation
         up = self._ledger.tables.up
         left = 1
 
@@ -188,10 +188,10 @@ class LinkOrder(Part):
             if not left:
                 done()
 
-        for owner in tuple(owners):
-            if owner != own and owner in up:
+        for member in tuple(members):
+            if member != own and member in up:
                 left += 1
-                self._await(owner, confirmed)
+                self._await(member, confirmed)
         confirmed()
 
     def confirm_reachable(self, done: Callback) -> None:
@@ -235,44 +235,44 @@ class LinkOrder(Part):
             self._timer.cancel()
             self._timer = None
 
-    def _await(self, owner: Incarnation, callback: Callback) -> None:
-        rounds = self._asking.get(owner)
-        if owner not in self._quiet:
-            rounds = self._asking[owner] = rounds or Rounds(partial(self._ask, owner))
+    def _await(self, peer: Incarnation, callback: Callback) -> None:
+        rounds = self._asking.get(peer)
+        if peer not in self._quiet:
+            rounds = self._asking[peer] = rounds or Rounds(partial(self._ask, peer))
             rounds.join(callback)
         elif rounds is not None and rounds.current is not None:  # the pending question follows all traffic
             rounds.current.append(callback)
         else:
             callback()
 
-    def _ask(self, owner: Incarnation, waiters: list[Callback]) -> None:
-        rounds = self._asking.get(owner)
+    def _ask(self, peer: Incarnation, waiters: list[Callback]) -> None:
+        rounds = self._asking.get(peer)
         if rounds is None or rounds.current is not waiters:  # this node was declared dead meanwhile
             return
         waiters += rounds.next  # a retry also serves those that have come since the first attempt
         rounds.next.clear()
-        nodes = (owner,) if owner in self._ledger.tables.up else ()
+        nodes = (peer,) if peer in self._ledger.tables.up else ()
         self._quiet.update(nodes)
         self._outbox.before_forward(self._before_forward)
         try:
             self._cluster_queries.ask(
-                Passed(), partial(self._answered, owner, waiters), nodes=nodes, extra_s=SLOW_LINK_S
+                Passed(), partial(self._answered, peer, waiters), nodes=nodes, extra_s=SLOW_LINK_S
             )
         except Unavailable:
-            self._clock.call_later(_RETRY_S, self._ask, owner, waiters)
+            self._clock.call_later(_RETRY_S, self._ask, peer, waiters)
 
-    def _answered(self, owner: Incarnation, waiters: list[Callback], _: QueryResult) -> None:
-        rounds = self._asking[owner]
-        self._overdue.discard(owner)
+    def _answered(self, peer: Incarnation, waiters: list[Callback], _: QueryResult) -> None:
+        rounds = self._asking[peer]
+        self._overdue.discard(peer)
         if not rounds.next:
-            del self._asking[owner]
+            del self._asking[peer]
         rounds.end(waiters)  # the callbacks may ask `is_confirmed`, so the next round begins first
         for callback in waiters:
             callback()
 
     def _asked(self, question: Passed, answer: Callable[[bool], None]) -> None:
         index = self._ledger.applied
-        if question.asker == self._ledger.owner:  # a session moves, and its next messages must follow its events
+        if question.asker == self._ledger.incarnation:  # a session moves, and its next messages must follow its events
             self._mark(self._ledger.tables.up, index)
             self._log_delivery.when_delivered(index, partial(answer, True))
             return

@@ -47,9 +47,9 @@ class Turns:
         self.own_follow = 0  # this node's early events follow another node's early event at this position
 
     def add(self, entry: EventsStored) -> None:
-        if self._ledger.tables.up.get(self._ledger.owner, math.inf) < entry.index:  # otherwise no marker comes
+        if self._ledger.tables.up.get(self._ledger.incarnation, math.inf) < entry.index:  # otherwise no marker comes
             self.waiting.extend((position_at(entry.index, place), entry.owner) for place in sorted(entry.early))
-            if entry.early and entry.owner == self._ledger.owner:
+            if entry.early and entry.owner == self._ledger.incarnation:
                 self.own_follow = self._last_remote
             elif entry.early:
                 self._last_remote = self.waiting[-1][0]
@@ -72,13 +72,13 @@ class Turns:
 
         Only a member can have lost a marker. A fenced node reports all links as lost, and rejoins as a new incarnation.
         """
-        if self._ledger.owner in self._ledger.tables.up:
-            self._given_up[source] = self._ledger.owner
+        if self._ledger.incarnation in self._ledger.tables.up:
+            self._given_up[source] = self._ledger.incarnation
 
     def members_changed(self) -> None:
         for known in (self._passed, self._given_up, self._reported):
-            for owner in list(filter(self._ledger.tables.is_dead, known)):
-                del known[owner]
+            for source in list(filter(self._ledger.tables.is_dead, known)):
+                del known[source]
 
     def holds(self, position: int) -> bool:
         """Return True if the event at this position must wait. All earlier events must have been delivered."""
@@ -108,11 +108,11 @@ class Turns:
         self.own_follow = 0
 
     def _has_turn(self, position: int, source: Incarnation) -> bool:
-        if source == self._ledger.owner:
+        if source == self._ledger.incarnation:
             return position not in self.own or self.own[position]()
         report = self._reports.get(position)
         if report and (self._reported.get(source, 0) >= report or not self._node.is_linked(source.name)):
             return True
-        if self._passed.get(source, 0) >= position or self._given_up.get(source) == self._ledger.owner:
+        if self._passed.get(source, 0) >= position or self._given_up.get(source) == self._ledger.incarnation:
             return True
         return source not in self._ledger.tables.up

@@ -33,7 +33,7 @@ class CutLog(Part):
         """Count the cuts that log entries have made. All nodes apply those, so only the leader counts them."""
         ledger = self._ports.ledger
         cuts = ledger.tables.kept.take_cuts()
-        if ledger.tables.leader in ("", ledger.owner.name):
+        if ledger.tables.leader in ("", ledger.incarnation.name):
             for cut, count in cuts.items():
                 self._ports.counters.add_cut(cut, count)
 

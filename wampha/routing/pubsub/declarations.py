@@ -70,7 +70,7 @@ class Declarations:
         self._has_peers = self._has_peers or len(self._ledger.voters) > 1 or len(tables.up) > 1
         if self._exchange.refresh(has_peers=self._has_peers) or self._version != self._stores.version:
             self._update_wanted()
-        declared = ordering.declared.get(self._ledger.owner)
+        declared = ordering.declared.get(self._ledger.incarnation)
         is_outdated = self._is_outdated(declared)
         self.is_extended = bool(ordering.epoch)
         self._set_holds(is_outdated or self._is_starting)
@@ -128,7 +128,7 @@ class Declarations:
             self._adapted_to = state
             self._events.histories_changed()
         if is_released:
-            self._outbox.unblock(self._ledger.owner)
+            self._outbox.unblock(self._ledger.incarnation)
 
     def _follow(self, since: Mapping[bytes, int]) -> None:
         former = self._since
@@ -141,8 +141,9 @@ class Declarations:
         wanted = self._wanted
         if self._proposed is not None or not ledger.serving():
             return
-        epoch = f"{self.origin()}-{digest_of(ledger.owner).hex()}"  # an incarnation is random, and knows only one log
-        command = self._proposed = DeclareOrdered(ledger.owner, wanted.number, wanted.histories, epoch)
+        # An incarnation is random, and knows only one log.
+        epoch = f"{self.origin()}-{digest_of(ledger.incarnation).hex()}"
+        command = self._proposed = DeclareOrdered(ledger.incarnation, wanted.number, wanted.histories, epoch)
         self._has_proposed = True
 
         def decided(_: Outcome) -> None:
@@ -165,12 +166,12 @@ class Declarations:
         """
         wanted = list(histories)
         dissenting = []
-        for owner, declaration in self._ledger.tables.kept.ordering.declared.items():
+        for member, declaration in self._ledger.tables.kept.ordering.declared.items():
             will_follow = has_settings(declaration) and not self._is_overdue()
-            if owner != self._ledger.owner and not will_follow:
+            if member != self._ledger.incarnation and not will_follow:
                 names = set(declaration.histories)
                 if any(map(names.isdisjoint, wanted)):
-                    dissenting.append(owner.name)
+                    dissenting.append(member.name)
         if not dissenting:
             return None
         return (

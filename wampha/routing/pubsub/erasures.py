@@ -20,7 +20,7 @@ from wampha.routing.pubsub.retained_clears import RetainedClears
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.work import SLICE_S, Steps, Task
 from wampha.state.apply_erasures import cookies_of, selected
-from wampha.state.commands import BELOW, SINCE, Clear, Delete, Erase, Outcome, StoreEvent
+from wampha.state.commands import BELOW, SINCE, Clear, Delete, Erase, EventToStore, Outcome
 from wampha.state.event_table import ERASURES, Archive, erasure_mark
 from wampha.state.history import DROPS_MAX
 from wampha.state.inbox_requests import Trim, removals
@@ -156,13 +156,13 @@ class Erasures(Part):
         def on_cleared() -> None:
             if target.rewrites:
                 mark = erasure_mark(target.realm, self._clock.wall_ms())
-                self._writer.keep_all([StoreEvent(ERASURES, mark, True, ())], partial(done, None))
+                self._writer.store_all([EventToStore(ERASURES, mark, True, ())], partial(done, None))
             else:
                 done(None)
 
         clear = Clear(target.realm, target.match, target.topic)
         if target.match == EXACT:
-            self._writer.keep_all([clear], on_cleared)
+            self._writer.store_all([clear], on_cleared)
         else:
             self._clears.clear(clear, on_cleared)
 
@@ -176,7 +176,7 @@ class Erasures(Part):
         if table is not None and last_serial and self._posting.may_extend:
             yield from _find_queued(table, target, last_serial, requests)
         if requests:
-            self._writer.keep_all(requests, partial(self._start, target, last_serial, done))
+            self._writer.store_all(requests, partial(self._start, target, last_serial, done))
         else:
             yield from self._propose(target, done)
 
@@ -191,11 +191,11 @@ class Erasures(Part):
         self._ledger.propose(self._command_for(target), partial(self._decided, step))
 
     def _command_for(self, target: Target) -> Erase:
-        owner = self._ledger.owner
+        own = self._ledger.incarnation
         time_ms = self._clock.wall_ms() if target.rewrites else 0
         if target.needs_delete:
-            return Delete(owner, target.realm, target.match, target.topic, time_ms, target.publication)
-        return Erase(owner, target.realm, target.match, target.topic, time_ms)
+            return Delete(own, target.realm, target.match, target.topic, time_ms, target.publication)
+        return Erase(own, target.realm, target.match, target.topic, time_ms)
 
     def _decided(self, step: _Step, outcome: Outcome) -> None:
         """Propose the next step of a deletion, or end it. Called with the outcome of each `Erase`."""

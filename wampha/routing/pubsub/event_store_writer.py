@@ -44,13 +44,13 @@ from wampha.state.changes import EventsStored
 from wampha.state.commands import (
     Clear,
     Command,
+    EventToStore,
     Expire,
+    ExtendedEventToStore,
     ExtendedStoreBatch,
-    ExtendedStoreEvent,
     InboxStoreBatch,
     Posted,
     StoreBatch,
-    StoreEvent,
 )
 from wampha.state.inbox_requests import AnyInboxRequest, InboxRequest, Listen
 from wampha.state.stored_event import OVERHEAD_BYTES, PLACES, StoredEvent, position_at
@@ -60,7 +60,7 @@ _PATTERN_BYTES: Final = 40  # size of a deletion, or of each history that an eve
 _SENT_MAX: Final = 20  # per event-loop iteration: callbacks that may send an event, perhaps to very many subscribers
 _WAITING_BYTES_MAX: Final = 1024 * KIB  # above this, clients that store events must wait
 _NO_LIMIT: Final = 1 << 62
-_EXTENDED: Final = frozenset((ExtendedStoreEvent, Expire))  # the requests that only `ExtendedStoreBatch` can carry
+_EXTENDED: Final = frozenset((ExtendedEventToStore, Expire))  # the requests that only `ExtendedStoreBatch` can carry
 _OF_INBOXES: Final = frozenset((Posted, *get_args(AnyInboxRequest)))  # and those of `InboxStoreBatch`
 
 _condition_of: Final = attrgetter("condition")
@@ -123,7 +123,7 @@ class EventStoreWriter(LogWriter[Write]):
 
     # ---- requests
 
-    def keep(
+    def store(
         self,
         request: StoreRequest,
         callback: OnStored,
@@ -161,12 +161,12 @@ class EventStoreWriter(LogWriter[Write]):
         else:
             self._unconfirmed.join(*writes)
 
-    def keep_all(self, requests: Sequence[StoreRequest], done: Callable[[], None]) -> None:
-        """Like `keep`, but for requests that share log entries and one callback. With none, call `done` at once."""
+    def store_all(self, requests: Sequence[StoreRequest], done: Callable[[], None]) -> None:
+        """Like `store`, but for requests that share log entries and one callback. With none, call `done` at once."""
         self._queue_all([Write(request, ignore, _weight(request)) for request in requests], done)
 
     def delete_expired(self, expired: Sequence[tuple[str, StoredEvent]], done: Callable[[], None]) -> None:
-        """Like `keep_all`, but delete each (realm, event) with its topic, if no newer event can be there by then."""
+        """Like `store_all`, but delete each (realm, event) with its topic, if no newer event can be there by then."""
         clears = ((Clear(realm, EXACT, stored.event.topic), stored) for realm, stored in expired)
         self._queue_all([Write(clear, ignore, _weight(clear), condition=stored) for clear, stored in clears], done)
 
@@ -182,7 +182,7 @@ class EventStoreWriter(LogWriter[Write]):
         """Raise NodeBehind if over 1 MiB waits to be written. The client's message is then retried, not refused."""
         if self._waiting_bytes > _WAITING_BYTES_MAX:
             self._full = True
-            raise NodeBehind(self._ledger.owner)
+            raise NodeBehind(self._ledger.incarnation)
 
     def takes_more(self, unfinished_bytes: int) -> bool:
         """Return True if a publisher with so many unfinished bytes may exceed its window (rule 266).
@@ -246,7 +246,7 @@ class EventStoreWriter(LogWriter[Write]):
 
     def applied(self, entries: Sequence[EventsStored]) -> None:
         """Continue the pending batch if it is among these entries, which this node has just applied."""
-        own = self._ledger.owner
+        own = self._ledger.incarnation
         for entry in entries:
             if entry.owner == own and entry.number == self._number and self._batch:
                 self._entry = entry
@@ -267,7 +267,7 @@ class EventStoreWriter(LogWriter[Write]):
         self._applied.append(route)
         if self._full and self._waiting_bytes <= _WAITING_BYTES_MAX // 2:
             self._full = False
-            self._outbox.unblock(self._ledger.owner)
+            self._outbox.unblock(self._ledger.incarnation)
         if any(map(_has_turn_of, batch)):
             self._await_turns(index, batch)
         self._log_delivery.when_delivered(index, self.notify_confirmed)
@@ -368,7 +368,7 @@ class EventStoreWriter(LogWriter[Write]):
         kind: Any = StoreBatch if _EXTENDED.isdisjoint(map(type, requests)) else ExtendedStoreBatch
         if not _OF_INBOXES.isdisjoint(map(type, requests)):
             kind = InboxStoreBatch
-        command: StoreBatch = kind(self._ledger.owner, self._number, topics_max, bytes_max, requests)
+        command: StoreBatch = kind(self._ledger.incarnation, self._number, topics_max, bytes_max, requests)
         return command
 
     def restore_turns(self) -> list[tuple[str, StoredEvent]]:
@@ -376,13 +376,13 @@ class EventStoreWriter(LogWriter[Write]):
 
         Return a stand-in for each, since the tables may lack the event. It has no realm, so no subscriber gets it.
         """
-        own = self._ledger.owner
+        own = self._ledger.incarnation
         turns = self._log_delivery.turns
         stand_ins = []
         handled = self._ledger.tables.kept.handled_of(own)
         batch = self._batch if handled.number == self._number else ()
         for place, write in enumerate(batch):
-            if write.has_turn and isinstance(write.request, StoreEvent):
+            if write.has_turn and isinstance(write.request, EventToStore):
                 turns.waiting.append((position := position_at(handled.index, place), own))
                 turns.own[position] = write.has_turn
                 stand_ins.append(("", StoredEvent(handled.index, place, write.request.event)))
@@ -390,12 +390,12 @@ class EventStoreWriter(LogWriter[Write]):
 
     def installed(self) -> None:
         """Continue the pending batch if a snapshot has skipped its entry."""
-        own = self._ledger.owner
+        own = self._ledger.incarnation
         handled = self._ledger.tables.kept.handled_of(own)
         ids = {
             place: position_at(handled.index, place)
             for place, request in enumerate(map(_request_of, self._batch))
-            if isinstance(request, ExtendedStoreEvent) and any(spec.ordered for spec in request.specs)
+            if isinstance(request, ExtendedEventToStore) and any(spec.ordered for spec in request.specs)
         }
         known = tuple((ids | dict(handled.repeated)).items())
         self.applied((EventsStored(handled.index, own, handled.number, (), handled.refused, known),))
@@ -413,10 +413,10 @@ class EventStoreWriter(LogWriter[Write]):
         self._counters.add("events_kept", len(batch) - len(refused) - len(repeated))
         for place, first in repeated:
             self._counters.add("events_repeated")
-            if (watcher := self._ports.failures.watcher) and isinstance(request := batch[place].request, StoreEvent):
+            if (watcher := self._ports.failures.watcher) and isinstance(request := batch[place].request, EventToStore):
                 watcher.repeated(request, first)
         stored = Kept(index, 0, True)
-        if not refused and {*map(type, map(_request_of, batch))} == {StoreEvent}:  # the usual case, without a loop
+        if not refused and {*map(type, map(_request_of, batch))} == {EventToStore}:  # the usual case, without a loop
             return index, deque(zip(count(), map(_callback_of, batch), repeat(stored)))
         ids = {stored.place: stored.event.publication for _, stored in entry.events} | dict(entry.repeated)
         deleted = Kept(index, 0, False)
@@ -427,7 +427,7 @@ class EventStoreWriter(LogWriter[Write]):
             callback = write.callback
             if type(request) in _OF_INBOXES and not _needs_all_nodes(request):
                 result = stored
-            elif not isinstance(request, StoreEvent):
+            elif not isinstance(request, EventToStore):
                 safe = index
                 result = deleted
             elif (stored_id := ids.get(place, request.event.publication)) == request.event.publication:
@@ -479,7 +479,7 @@ def _needs_all_nodes(request: StoreRequest) -> bool:
 
 def _weight(request: StoreRequest) -> int:
     """Return an upper bound for the size of a request in the log, in bytes."""
-    if not isinstance(request, StoreEvent):
+    if not isinstance(request, EventToStore):
         if isinstance(request, InboxRequest):
             return len(msgspec.msgpack.encode(request))
         return _PATTERN_BYTES + len((request.realm + request.topic).encode())

@@ -48,7 +48,7 @@ class FullStores(Part):
             return
         tables = ports.ledger.tables
         self._look_at = ports.clock.now() + _LOOK_S + _REALM_S * len(tables.kept.archives)
-        is_leader = tables.leader in ("", ports.ledger.owner.name)
+        is_leader = tables.leader in ("", ports.ledger.incarnation.name)
         if is_leader and tables.kept.archives:
             ports.work.run(self, Task(self._look()))
         else:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from wampha.routing.stores import Stores
 from wampha.state.apply_histories import first_with_key
 from wampha.state.batch_notes import DropOldestLarge
-from wampha.state.commands import Clear, ExtendedStoreEvent, HistorySpec, KeptEvent, StoreEvent
+from wampha.state.commands import Clear, EventToStore, ExtendedEventToStore, HistorySpec, KeptEvent
 from wampha.state.event_table import Archive, EventTable, large_weights
 from wampha.state.history import History
 from wampha.state.stored_event import LARGE_BYTES, NUMBER_BYTES, weight
@@ -44,19 +44,19 @@ def retained_bytes_max(stores: Stores, kept: EventTable, requests: Iterable[obje
     extras = (
         (archive.large_bytes if (archive := kept.of(each.realm)) else 0) + _own_weight(stores, each.event)
         for each in requests
-        if isinstance(each, StoreEvent) and each.retain
+        if isinstance(each, EventToStore) and each.retain
     )
     return stores.limits.retained_bytes_max + min(extras, default=0)
 
 
-def with_room(stores: Stores, archive: Archive | None, request: StoreEvent) -> tuple[StoreEvent | Clear, ...]:
+def with_room(stores: Stores, archive: Archive | None, request: EventToStore) -> tuple[EventToStore | Clear, ...]:
     """Return the requests that store an event, in order. In a history, a large event displaces older large ones."""
     if not request.specs or not _has_own_budgets(stores):
         return (request,)
     added = _own_weight(stores, request.event)
     if not added and not (archive and archive.has_large_events(request.specs)):
         return (request,)
-    if isinstance(request, ExtendedStoreEvent) and added:
+    if isinstance(request, ExtendedEventToStore) and added:
         if archive is not None and first_with_key(archive, request):
             return (request,)  # it will not be stored, so it must displace nothing
         added += NUMBER_BYTES

@@ -78,7 +78,7 @@ class LatePublications:
             self._gathering.end()
         queue = self.queues.get(publisher)
         if self._retention.holds or (queue is not None and queue.is_full and not self._may_exceed(publisher, queue)):
-            raise NodeBehind(self._ledger.owner)
+            raise NodeBehind(self._ledger.incarnation)
         publication = Publication(publisher, publish, self._ids.publication(), details, receiver_filter, retain)
         if specs or retain or posts:
             if self._room.refusal and not self._frees_room(publication, specs):
@@ -178,9 +178,9 @@ class LatePublications:
         on_stored = partial(self._on_stored, publication)
         has_turn = partial(self._has_turn, publication) if publication.is_early else None
         if publication.retained and publication.publisher.features.publisher_retains_if_room:
-            self._event_store_writer.keep(requests[-1], on_stored, has_turn, requests[:-1], Condition.ROOM)
+            self._event_store_writer.store(requests[-1], on_stored, has_turn, requests[:-1], Condition.ROOM)
         else:
-            self._event_store_writer.keep(requests[-1], on_stored, has_turn, requests[:-1])
+            self._event_store_writer.store(requests[-1], on_stored, has_turn, requests[:-1])
 
     def _on_stored(
         self, publication: Publication, kept: Kept | None, waited: bool = False, error: WampError | None = None
@@ -242,7 +242,7 @@ class LatePublications:
         elif queue.step is None:
             queue.step = self._pipelines.hold(publisher, STORE)
         if queue.is_full and queue.has_drained():
-            self._outbox.unblock(self._ledger.owner)
+            self._outbox.unblock(self._ledger.incarnation)
 
     def _start_next(self, publisher: Session, queue: PublisherQueue) -> bool:
         """Start the next publication. Return False if the log could overtake an earlier event (rule 102)."""
@@ -258,10 +258,10 @@ class LatePublications:
             publication.blocks = publication.blocks or bool(publisher.sent_to) or not queue.started[-1].is_early
             self._store(queue.start_next())
         elif publisher.sent_to:
-            owners = [owner for owner in self._ledger.tables.up if owner.name in publisher.sent_to]
+            members = [member for member in self._ledger.tables.up if member.name in publisher.sent_to]
             publisher.sent_to.clear()
             queue.is_confirming = True
-            self._link_order.confirm(owners, partial(self._on_confirmed, publisher, queue))
+            self._link_order.confirm(members, partial(self._on_confirmed, publisher, queue))
         else:
             self._store(queue.start_next())
         return True

@@ -47,14 +47,14 @@ class LocalRoutes:
         The watcher is not called if the node no longer serves clients.
         """
         self._counts["proposals"] += 1
-        add = AddRoute(self._ledger.owner, 0, key.realm, key.match, key.uri, session, self._clock.wall_ms())
+        add = AddRoute(self._ledger.incarnation, 0, key.realm, key.match, key.uri, session, self._clock.wall_ms())
         if route_id := self._ledger.add_route(add):
             watcher.confirmed(route_id)
 
     def withdraw(self, key: RowKey, session: int) -> None:
         """Remove the topic from the route table, and run the `Rows.after_removals` callbacks that waited for that."""
         self._counts["proposals"] += 1
-        self._ledger.remove_route(RemoveRoute(self._ledger.owner, 0, key.realm, key.match, key.uri, session))
+        self._ledger.remove_route(RemoveRoute(self._ledger.incarnation, 0, key.realm, key.match, key.uri, session))
         self._rows.removal_done(key)
 
     def confirmed_id(self, key: RowKey) -> int:

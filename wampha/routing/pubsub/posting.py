@@ -14,7 +14,7 @@ from wampha.routing.pubsub.publisher_queue import UNSTORED, Publication
 from wampha.routing.rules.inbox_limits import EXTENDED
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import Session
-from wampha.state.commands import EXTENDED_INBOXES_SINCE, Clear, ExtendedHistorySpec, Posted, StoreEvent
+from wampha.state.commands import EXTENDED_INBOXES_SINCE, Clear, EventToStore, ExtendedHistorySpec, Posted
 from wampha.state.inbox_table import Inbox, InboxChanges, shown_name
 from wampha.state.stored_event import weight
 
@@ -74,10 +74,10 @@ class Posting(Part):
             return publisher is not None and publish.request in (publisher.receipts or ())
         if publisher is not None and table.queue_bytes > _EXCESS * table.queue_bytes_max:
             self._is_blocked = True
-            raise NodeBehind(self._ledger.owner)
+            raise NodeBehind(self._ledger.incarnation)
         return True
 
-    def posted(self, publication: Publication) -> tuple[StoreEvent | Clear, ...]:
+    def posted(self, publication: Publication) -> tuple[EventToStore | Clear, ...]:
         """Return a publication's requests, changed so that they also append its event to the inboxes."""
         requests = publication.requests
         publisher = publication.publisher
@@ -90,7 +90,7 @@ class Posting(Part):
         if self.forbidden is not None and self.may_extend:
             forbidden.update(self.forbidden(table.realm, publish.topic, targets.values()))
         permitted = (each for each in targets.values() if each.name not in forbidden)
-        if requests and isinstance(last := requests[-1], StoreEvent):
+        if requests and isinstance(last := requests[-1], EventToStore):
             if weight(last.event) > table.limits.queue_bytes_max:
                 table.skip(permitted, changes)  # the log's entry counts them
             specs = tuple(map(ExtendedHistorySpec.of, last.specs))
@@ -129,7 +129,7 @@ class Posting(Part):
     def ticked(self) -> None:
         if self._is_blocked:
             self._is_blocked = False
-            self._ports.outbox.unblock(self._ledger.owner)
+            self._ports.outbox.unblock(self._ledger.incarnation)
         if self._unlogged and self._ports.clock.now() >= self._log_at:
             self.stop()
 

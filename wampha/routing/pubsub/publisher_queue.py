@@ -16,7 +16,7 @@ from wampha.routing.pubsub.receiver_filter import ReceiverFilter
 from wampha.routing.pubsub.store_conditions import Kept
 from wampha.routing.sessions.message_steps import weight_of
 from wampha.routing.sessions.session import Session
-from wampha.state.commands import Clear, StoreEvent
+from wampha.state.commands import Clear, EventToStore
 
 _WAITING_BYTES_MAX: Final = 64 * KIB  # queued bytes above which the publisher must wait, except by protocol rule 266
 UNSTORED: Final = Kept(0, 0, False)  # the outcome of a publication without requests
@@ -31,7 +31,7 @@ class Publication(msgspec.Struct):
     details: Options
     receiver_filter: ReceiverFilter | None
     retained: bool  # it becomes its topic's retained event
-    requests: tuple[StoreEvent | Clear, ...] = ()  # for the log; the last one decides
+    requests: tuple[EventToStore | Clear, ...] = ()  # for the log; the last one decides
     outcome: Kept | WampError | None = UNSTORED  # None until the requests are in effect; an error prevents delivery
     acknowledged: bool = False
     is_early: bool = False  # it entered the log before its turn (protocol rule 109)

@@ -79,7 +79,7 @@ class RetainedClears(Part):
                 if topics > _AT_ONCE_TOPICS_MAX:
                     self._continue(clear, beginning(clear.match, clear.topic), self._ledger.applied, finish)
                 else:
-                    self._writer.keep_all((clear,), finish)
+                    self._writer.store_all((clear,), finish)
                 yield
         finally:
             self._is_starting = False
@@ -114,4 +114,4 @@ class RetainedClears(Part):
             batch += [Clear(clear.realm, EXACT, topic) for topic in topics if part.get(topic)[0].index <= index]
             start = following if following is not None and following.startswith(prefix) else None
             yield
-        self._writer.keep_all(batch, partial(self._continue, clear, start, index, done))
+        self._writer.store_all(batch, partial(self._continue, clear, start, index, done))

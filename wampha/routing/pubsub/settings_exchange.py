@@ -72,7 +72,7 @@ class SettingsExchange:
     def refresh(self, *, has_peers: bool) -> bool:
         """Follow the declarations in the tables. Return True if anything may have changed."""
         ledger = self._ledger
-        if ledger.owner not in ledger.tables.up:  # its tables may be empty or old
+        if ledger.incarnation not in ledger.tables.up:  # its tables may be empty or old
             return False
         declared = ledger.tables.kept.ordering.declared
         seen = (dict(declared), tuple(ledger.voters), self._stores.own, has_peers)
@@ -97,7 +97,7 @@ class SettingsExchange:
 
     def declared(self) -> bytes:
         """Return the settings for this node's declaration."""
-        name = self._ledger.owner.name
+        name = self._ledger.incarnation.name
         own = self._stores.own
         voters = {voter: sorted(each) for voter, each in self._voters.items()} if name in self._ledger.voters else {}
         passed_on = [self._settings[each] for digests in voters.values() for each in digests if each in self._settings]
@@ -110,7 +110,7 @@ class SettingsExchange:
         return _PREFIX + msgspec.msgpack.encode(_Declared(name, own.digest, voters, encoded))
 
     def _count(self, declarations: Mapping[Incarnation, Declaration]) -> None:
-        members = {owner.name: set[bytes]() for owner in declarations}
+        members = {member.name: set[bytes]() for member in declarations}
         passed_on: dict[str, set[bytes]] = {}
         encoded: dict[bytes, bytes] = {}
         for declared in filter(None, map(_read, declarations.values())):
@@ -118,7 +118,7 @@ class SettingsExchange:
             encoded.update(declared.encoded)
             for voter, digests in declared.voters.items():
                 passed_on.setdefault(voter, set()).update(digests)
-        members.pop(self._ledger.owner.name, None)
+        members.pop(self._ledger.incarnation.name, None)
         voters = self._other_voters()
         self._follow_voters(voters, members, passed_on)
         if self.is_starting:
@@ -132,7 +132,7 @@ class SettingsExchange:
         self._keys = {}
 
     def _other_voters(self) -> list[str]:
-        return sorted(set(self._ledger.voters) - {self._ledger.owner.name})
+        return sorted(set(self._ledger.voters) - {self._ledger.incarnation.name})
 
     def _follow_voters(
         self, voters: Sequence[str], members: Mapping[str, set[bytes]], passed_on: Mapping[str, set[bytes]]

@@ -20,12 +20,12 @@ from wampha.state.commands import (
     Clear,
     Command,
     Down,
+    EventToStore,
     Expire,
-    ExtendedStoreEvent,
+    ExtendedEventToStore,
     Leave,
     Report,
     StoreBatch,
-    StoreEvent,
     Up,
 )
 from wampha.state.event_table import EventTable
@@ -35,7 +35,7 @@ from wampha.state.session_updates import Bequeath, Claim
 from wampha.state.stored_event import StoredEvent, weight, weights
 from wampha.state.tables import Tables
 
-StoreRequest = StoreEvent | Clear | Expire | AnyInboxRequest
+StoreRequest = EventToStore | Clear | Expire | AnyInboxRequest
 
 
 class Kept(msgspec.Struct, frozen=True, gc=False):
@@ -83,15 +83,15 @@ def skip_repeated_deletions(batch: Sequence[Write], kept: EventTable) -> None:
     keys: set[tuple[str, bytes]] = set()
     for place, write in enumerate(batch):
         request = write.request
-        if isinstance(request, ExtendedStoreEvent) and request.key:
+        if isinstance(request, ExtendedEventToStore) and request.key:
             is_known = (request.realm, request.key) in keys or _is_stored(request, kept)
             if is_known and place and batch[place - 1].condition is Condition.NEW_KEY:
                 batch[place - 1].skip()
             keys.add((request.realm, request.key))
 
 
-def _is_stored(request: StoreEvent, kept: EventTable) -> bool:
-    if not isinstance(request, ExtendedStoreEvent) or (archive := kept.of(request.realm)) is None:
+def _is_stored(request: EventToStore, kept: EventTable) -> bool:
+    if not isinstance(request, ExtendedEventToStore) or (archive := kept.of(request.realm)) is None:
         return False
     return bool(first_with_key(archive, request))
 
@@ -115,7 +115,7 @@ def skip_unsafe_deletions(batch: Sequence[Write], tables: Tables, unapplied: Ite
 
 
 def _retained_by(requests: Iterable[StoreRequest]) -> Iterator[str]:
-    return (each.event.topic for each in requests if isinstance(each, StoreEvent) and each.retain)
+    return (each.event.topic for each in requests if isinstance(each, EventToStore) and each.retain)
 
 
 def _may_be_retained_by(commands: Iterable[Command], tables: Tables) -> Iterator[str]:
@@ -163,7 +163,7 @@ class _Room:
 
 def fit(
     batch: Sequence[Write], kept: EventTable, *, topics_max: int, bytes_max: int
-) -> tuple[list[Write], list[StoreEvent]]:
+) -> tuple[list[Write], list[EventToStore]]:
     """Apply the limits on retained events here, for a command that has none.
 
     Return the new batch, and the requests that are only published. Each deletes the events that it would have replaced,
@@ -171,14 +171,14 @@ def fit(
     """
     rooms: dict[str, _Room] = {}
     fitted: list[Write] = []
-    unretained: list[StoreEvent] = []
+    unretained: list[EventToStore] = []
     for write in batch:
         request = write.request
         if (room := rooms.get(request.realm)) is None:
             room = rooms[request.realm] = _Room(_retained_in(kept, request.realm), topics_max, bytes_max)
         if isinstance(request, Clear) and request.match == EXACT:
             room.resize(request.topic, 0)
-        elif isinstance(request, StoreEvent) and request.retain and not _is_stored(request, kept):
+        elif isinstance(request, EventToStore) and request.retain and not _is_stored(request, kept):
             event = request.event
             if room.resize(event.topic, weight(event), adds=bool(event.lists)):
                 pass

@@ -114,13 +114,13 @@ class StoreRoom(Part):
         is_near = min(former, self._own) < stored + _NEAR_BYTES
         if is_near or now >= self._repeat_at:
             self._repeat_at = now + _REPEAT_S
-            announcement = StoreCeiling(self._ports.ledger.owner.name, self._own)
+            announcement = StoreCeiling(self._ports.ledger.incarnation.name, self._own)
             self._queries.ask(announcement, lambda _: None, is_limited=False)
 
     def _measure(self) -> float:
         """Return this process's ceiling: the lowest one among its memory limits."""
         ledger = self._ports.ledger
-        node = node_of(ledger.owner.name)
+        node = node_of(ledger.incarnation.name)
         self._workers.update(each.name for each in ledger.tables.up if node_of(each.name) == node)
         if not self._ports.limits.memory_reserved_percent:
             return math.inf

@@ -59,7 +59,7 @@ class _Expiry:
 
     def _may_write(self) -> bool:
         ledger = self._ports.ledger
-        return ledger.tables.leader in ("", ledger.owner.name) and ledger.serving()
+        return ledger.tables.leader in ("", ledger.incarnation.name) and ledger.serving()
 
     def _searching(self) -> _Search:
         raise NotImplementedError
@@ -214,4 +214,4 @@ class HistoryExpiry(_Expiry):
                     self._ports.counters.add_cut(cut, request.events_max)
             done()
 
-        self._writer.keep_all([each.request for each in deletions], count)
+        self._writer.store_all([each.request for each in deletions], count)

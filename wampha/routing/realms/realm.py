@@ -424,9 +424,9 @@ class Realm:
         destinations = self._destinations.get(type(message))
         if not destinations:
             return
-        for owner in destinations(session, message):
-            if owner in self._behind:
-                raise NodeBehind(owner)
+        for destination in destinations(session, message):
+            if destination in self._behind:
+                raise NodeBehind(destination)
 
     def adopt(
         self, session: Session, session_state: SessionState, former: Incarnation, decided: Callable[[int, bool], None]

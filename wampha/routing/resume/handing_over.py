@@ -73,14 +73,14 @@ class LinkFlush:
             up = self._ledger.tables.up
             lost = skipped + result.unreachable
             passed = {*result.answers, *result.unable, *lost}
-            behind = tuple(owner for owner in nodes if owner in up and owner not in passed)
+            behind = tuple(peer for peer in nodes if peer in up and peer not in passed)
             if behind:
                 self._clock.call_later(_RETRY_S, self._ask, behind, lost, wanted, done)
             elif wanted():
-                done(tuple(owner for owner in lost if owner in up))
+                done(tuple(peer for peer in lost if peer in up))
 
         try:
-            self._cluster_queries.ask(Passed(self._ledger.owner), answered, nodes=nodes, extra_s=SLOW_LINK_S)
+            self._cluster_queries.ask(Passed(self._ledger.incarnation), answered, nodes=nodes, extra_s=SLOW_LINK_S)
         except Unavailable:
             self._clock.call_later(_RETRY_S, self._ask, nodes, skipped, wanted, done)
 
@@ -154,17 +154,17 @@ class HandOffs:
 
     def moved_to(self, session: int) -> Incarnation | None:
         """Return the node that a session migrated to from here. None if none is recorded or that node is dead."""
-        owner, moved_at = self._moved.get(session, (None, 0.0))
-        if owner is None or self._ledger.tables.is_dead(owner):
+        taker, moved_at = self._moved.get(session, (None, 0.0))
+        if taker is None or self._ledger.tables.is_dead(taker):
             return None
-        return owner if owner in self._ledger.tables.up or self._clock.now() < moved_at + UNKNOWN_S else None
+        return taker if taker in self._ledger.tables.up or self._clock.now() < moved_at + UNKNOWN_S else None
 
     def arrived(self, session: int) -> None:
         """Forget where a session went, because it has migrated back to this node."""
         self._moved.pop(session, None)
 
-    def node_gone(self, owner: Incarnation) -> None:
-        for hand_off in (each for each in self._hand_offs.values() if each.taker == owner):
+    def node_gone(self, peer: Incarnation) -> None:
+        for hand_off in (each for each in self._hand_offs.values() if each.taker == peer):
             self._restart_timer(hand_off, 0.0)  # its last entries may still revoke registrations
 
     def clear(self) -> None:
@@ -280,9 +280,9 @@ class HandOffs:
             self._give_up(hand_off)
             return
         session = hand_off.resumption.session
-        own = node_of(self._ledger.owner.name)
-        for owner in skipped:  # this node announces the gap when the link returns, but the session has left by then
-            gap = Payload.of([node_of(owner.name), own], {"frames": None, "noticed_by": own})
+        own = node_of(self._ledger.incarnation.name)
+        for peer in skipped:  # this node announces the gap when the link returns, but the session has left by then
+            gap = Payload.of([node_of(peer.name), own], {"frames": None, "noticed_by": own})
             self._realms[session.realm].broker.publish_here(
                 "wampha.link.on_gap", self._ids.publication(), gap, options={"eligible": [session.id]}
             )
@@ -315,7 +315,7 @@ class HandOffs:
         self._forget(hand_off)
         session = resumption.session
         if stage is _Stage.CUT:  # the new node needs time to report the session, or to be declared dead
-            self._clock.call_later(LINK_DECIDED_S, self._end_if_lost, session.id, self._ledger.owner)
+            self._clock.call_later(LINK_DECIDED_S, self._end_if_lost, session.id, self._ledger.incarnation)
             return
         if not session.open:
             return
@@ -328,7 +328,7 @@ class HandOffs:
         """End a session in the cluster's table if it left this node, but its new node never reported its arrival."""
         table = self._ledger.tables.session_table
         listed = session in table.owned(home) or session in table.killed(home)
-        if listed and home == self._ledger.owner and session not in self._sessions:
+        if listed and home == self._ledger.incarnation and session not in self._sessions:
             self._session_updates.report(End(session))
 
     def _forget(self, hand_off: _HandOff) -> None:

@@ -65,11 +65,11 @@ class Recoveries:
         self._deaths: Final[dict[Incarnation, float]] = {}  # dead incarnation -> when this node learned of its death
         services.session_updates.kill_lost = self._kill
 
-    def node_gone(self, owner: Incarnation) -> None:
+    def node_gone(self, peer: Incarnation) -> None:
         """Start the grace period in which a dead node's sessions can be resumed, unless it has started already."""
-        if owner not in self._deaths and len(self._deaths) >= DEAD_MAX:
+        if peer not in self._deaths and len(self._deaths) >= DEAD_MAX:
             del self._deaths[next(iter(self._deaths))]
-        self._deaths.setdefault(owner, self._clock.now())
+        self._deaths.setdefault(peer, self._clock.now())
 
     def can_recover(self, hello: Any, rules: ResumptionRules) -> bool:
         """Return True if HELLO has the valid resume token of a session whose node has died.
@@ -149,7 +149,8 @@ class Recoveries:
                 SessionUnavailable(Unavailable.uri, "The cluster did not confirm the resumption in time; try again.")
             )
             return
-        here = lost.id in self._ledger.tables.session_table.owned(self._ledger.owner)  # else it was killed meanwhile
+        own = self._ledger.incarnation
+        here = lost.id in self._ledger.tables.session_table.owned(own)  # else it was killed meanwhile
         rules = realm.rules.resumption  # None: the configuration has changed meanwhile
         if lost.id not in met or not here or rules is None:
             if met:

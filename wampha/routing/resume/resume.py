@@ -101,7 +101,7 @@ class ResumeCoordinator:
     def opened(self, session: Session, resumption: Resumption) -> Options:
         """Register a new resumable session. Return the WELCOME.Details with its first token."""
         self._resumptions.begin(resumption, session)
-        return self._resumptions.token(resumption, self._ledger.owner.name)
+        return self._resumptions.token(resumption, self._ledger.incarnation.name)
 
     def key_of(self, session: Session) -> Key:
         return self._resumptions.by_session[session].key
@@ -214,10 +214,10 @@ class ResumeCoordinator:
     def ended(self, session: Session) -> None:
         self._resumptions.ended(session)
 
-    def node_gone(self, owner: Incarnation) -> None:
+    def node_gone(self, peer: Incarnation) -> None:
         """Start the grace period in which clients can resume the resumable sessions of a dead node."""
-        self._recoveries.node_gone(owner)
-        self._hand_offs.node_gone(owner)
+        self._recoveries.node_gone(peer)
+        self._hand_offs.node_gone(peer)
 
     def clear(self, ending: Ending) -> None:
         """Abort all migrations to and from this node, and end all sessions that wait here to be resumed."""
@@ -299,8 +299,8 @@ class ResumeCoordinator:
         if realm.rules.sessions_like_crossbar:
             headers = connection_details(connection.client.connection_details())
             self._session_registry.session_updates.report(Modify(realm.name, session.id, headers))
-        owner = self._ledger.owner.name
-        resumed = self._resumptions.resume(resumption, used, owner, lost=lost, node_lost=node_lost)
+        own_name = self._ledger.incarnation.name
+        resumed = self._resumptions.resume(resumption, used, own_name, lost=lost, node_lost=node_lost)
         self._session_registry.report_key(session, resumption.key)
         peer = connection.client.peer
         details = {**self._manager.welcome_details(realm, session, peer), **resumed}

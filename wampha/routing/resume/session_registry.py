@@ -135,7 +135,7 @@ class SessionRegistry(Part):
         self.session_updates.notify_safe()
 
     def _expelled(self, changes: Iterable[Any]) -> dict[int, Ending]:
-        owner = self._ledger.owner
+        own = self._ledger.incarnation
         expelled = dict[int, Ending]()
         if self._dead():
             return expelled
@@ -144,9 +144,9 @@ class SessionRegistry(Part):
             if kind is SessionJoined:
                 if change.member.id in self._kills:
                     self._kill_again(change.member)
-            elif kind is SessionLeft and change.killed is None and change.member.owner == owner:
+            elif kind is SessionLeft and change.killed is None and change.member.owner == own:
                 expelled[change.member.id] = KILLED  # otherwise a `SessionsMatched` follows
-            elif kind is SessionIdTaken and change.owner == owner:
+            elif kind is SessionIdTaken and change.owner == own:
                 expelled[change.session] = ID_TAKEN
             elif kind is SessionsMatched:
                 self.session_updates.met(change)
@@ -177,7 +177,7 @@ class SessionRegistry(Part):
 
         Its sessions have then left the tables, but must not be treated as killed: their clients should reconnect.
         """
-        return self._ledger.owner.incarnation in self._ledger.tables.dead
+        return self._ledger.incarnation.id in self._ledger.tables.dead
 
     def _end_expelled(self, expelled: dict[int, Ending]) -> None:
         present = [(self._sessions[each], ending) for each, ending in expelled.items() if each in self._sessions]
@@ -195,7 +195,7 @@ class SessionRegistry(Part):
         self.session_updates.installed()
         if not self._dead():
             table = self._ledger.tables.session_table
-            owned = table.owned(self._ledger.owner)
+            owned = table.owned(self._ledger.incarnation)
             joining = {join.session for join in self.session_updates.joining() if not table.is_killed(join.session)}
             gone = [each for each in self._sessions if each not in joining and each not in owned]
             self._end_expelled(dict.fromkeys(gone, KILLED))
@@ -219,7 +219,7 @@ class SessionRegistry(Part):
 
         They match the kill, but the cluster missed them because their joins are not in the log yet.
         """
-        members = (SessionRow.of(join, self._ledger.owner) for join in self.session_updates.joining())
+        members = (SessionRow.of(join, self._ledger.incarnation) for join in self.session_updates.joining())
         return {
             member.id: _killed(kill)
             for member in members

@@ -94,7 +94,7 @@ class Takeovers:
     def begin(self, connection: Connection, hello: Any, realm: Realm, moved_to: Incarnation | None) -> None:
         """Start to fetch the session from its node. Raise SessionRefused now, or resume or refuse the client later."""
         owner = self._find_node(home := home_of(hello.resume_token))
-        if owner in (None, self._ledger.owner):  # prefer the token's node: it is newer than `moved_to`
+        if owner in (None, self._ledger.incarnation):  # prefer the token's node: it is newer than `moved_to`
             owner = moved_to
             moved_to = None
         if owner is None:
@@ -120,7 +120,7 @@ class Takeovers:
 
     def _may_be_new(self, name: str) -> bool:
         """Return True, for a limited time, if this node may only lack the `Up` of a linked node (rule 29)."""
-        if name == self._ledger.owner.name or not self._is_linked(name):
+        if name == self._ledger.incarnation.name or not self._is_linked(name):
             return False
         now = self._clock.now()
         if now > self._unknown_since.get(name, -math.inf) + _UNKNOWN_AGAIN_S:
@@ -128,13 +128,13 @@ class Takeovers:
         return now < self._unknown_since[name] + UNKNOWN_S
 
     def _find_node(self, name: str) -> Incarnation | None:
-        return next((owner for owner in reversed(self._ledger.tables.up) if owner.name == name), None)
+        return next((member for member in reversed(self._ledger.tables.up) if member.name == name), None)
 
     # ---- asking the old node
 
     def _look_for(self, takeover: Takeover) -> None:
         hello = takeover.hello
-        take = TakeSession(hello.realm, hello.resume_session, digest_of(hello.resume_token), self._ledger.owner)
+        take = TakeSession(hello.realm, hello.resume_session, digest_of(hello.resume_token), self._ledger.incarnation)
         self._cluster_queries.ask(
             take, partial(self._found, takeover), nodes=(takeover.owner,), extra_s=self._decide_timeout_s
         )
@@ -162,7 +162,7 @@ class Takeovers:
         `owner` is the node to which it says the session has migrated. Without one, ask the node to which the session
         once migrated from here. Refuse the client if no node is left, or after `_HOPS_MAX` nodes.
         """
-        if owner in (None, self._ledger.owner):
+        if owner in (None, self._ledger.incarnation):
             owner = takeover.moved_to
             takeover.moved_to = None
         if owner is None or takeover.hops >= _HOPS_MAX:

@@ -78,7 +78,7 @@ class AwayCallees(Part):
         callees: Sequence[Callee] = registration.callees
         safe = self._ledger.safe
         if callees[-1].index > safe:
-            own = self._ledger.owner
+            own = self._ledger.incarnation
             is_last = registration.policy == LAST
             callees = [callee for callee in callees if callee.index <= safe or (is_last and callee.owner != own)]
         if not (self._local or self._remote):
@@ -86,7 +86,7 @@ class AwayCallees(Part):
         return [callee for callee in callees if not self._is_away(callee)]
 
     def _is_away(self, callee: Callee) -> bool:
-        if callee.owner == self._ledger.owner:
+        if callee.owner == self._ledger.incarnation:
             return callee.session in self._local
         return callee.owner in self._remote and callee.session in self._remote[callee.owner][0]
 
@@ -168,13 +168,13 @@ class AwayCallees(Part):
         has_entries = self._local or self._unresponsive or self._long_calls or self._local_levels
         if has_entries and now >= self._repeat_at:
             self._report_soon()
-        for owner in [owner for owner, (_, valid_until) in self._remote.items() if now >= valid_until]:
-            self._forget(owner)
+        for peer in [peer for peer, (_, valid_until) in self._remote.items() if now >= valid_until]:
+            self._forget(peer)
 
-    def _forget(self, owner: Incarnation) -> None:
-        self._remote.pop(owner, None)
-        self._reports.pop(owner, None)
-        self._remote_unresponsive.pop(owner, None)
+    def _forget(self, peer: Incarnation) -> None:
+        self._remote.pop(peer, None)
+        self._reports.pop(peer, None)
+        self._remote_unresponsive.pop(peer, None)
         self._merge_levels()
 
     def _report_soon(self) -> None:
@@ -185,10 +185,10 @@ class AwayCallees(Part):
     def _report(self) -> None:
         self._scheduled = False
         self._repeat_at = self._clock.now() + _REPEAT_S
-        owner = self._ledger.owner
+        own = self._ledger.incarnation
         sessions = tuple(self._local)
-        others = [each for each in self._ledger.tables.up if each != owner]
-        report = CalleesAway(owner, sessions, frozenset(self._unresponsive), self._long_calls, self._local_levels)
+        others = [each for each in self._ledger.tables.up if each != own]
+        report = CalleesAway(own, sessions, frozenset(self._unresponsive), self._long_calls, self._local_levels)
         with suppress(Unavailable):  # the list is repeated
             self._cluster_queries.ask(report, partial(self._known, sessions), nodes=others)
 

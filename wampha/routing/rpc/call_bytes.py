@@ -112,16 +112,16 @@ class CallBytes(Part):
         for pending in list(self._kept):
             if pending.target is None or self._may_repeat(pending):
                 continue
-            if pending.target.owner != self._ledger.owner:
+            if pending.target.owner != self._ledger.incarnation:
                 forwarded.setdefault(pending.target.owner, []).append(pending.number)
             elif _is_taken(pending):
                 self._free(pending)
         self._asked.intersection_update(self._ledger.tables.up)
-        for owner, numbers in forwarded.items():
-            if owner not in self._asked:
-                self._asked.add(owner)
-                question = CallsTaken(self._ledger.owner, numbers)
-                self._queries.ask(question, partial(self._on_answered, owner), nodes=(owner,), is_limited=False)
+        for peer, numbers in forwarded.items():
+            if peer not in self._asked:
+                self._asked.add(peer)
+                question = CallsTaken(self._ledger.incarnation, numbers)
+                self._queries.ask(question, partial(self._on_answered, peer), nodes=(peer,), is_limited=False)
         self._schedule()
 
     def _may_repeat(self, pending: PendingCall) -> bool:
@@ -139,12 +139,12 @@ class CallBytes(Part):
                 taken.append(number)
         answer(taken)
 
-    def _on_answered(self, owner: Incarnation, result: QueryResult) -> None:
+    def _on_answered(self, peer: Incarnation, result: QueryResult) -> None:
         is_older_release = bool(result.unable)
         if not is_older_release:
-            self._asked.discard(owner)
-        taken = set(result.answers.get(owner, ()))
-        for pending in self._calls.outgoing(owner):
+            self._asked.discard(peer)
+        taken = set(result.answers.get(peer, ()))
+        for pending in self._calls.outgoing(peer):
             if pending.number in taken and pending in self._kept:
                 self._free(pending)
 

@@ -154,14 +154,14 @@ class CallDelays(Part):
         procedures: dict[tuple[Incarnation, int], set[tuple[str, str]]] = {}  # callee -> its revoked (match, URI) pairs
         for change in revoked:
             procedures.setdefault((change.owner, change.session), set()).add((change.match, change.procedure))
-        for owner in dict.fromkeys(change.owner for change in revoked):
-            for pending in self._calls.outgoing(owner):
+        for peer in dict.fromkeys(change.owner for change in revoked):
+            for pending in self._calls.outgoing(peer):
                 assert pending.target is not None, "a forwarded call has a target"
-                if found := procedures.get((owner, pending.target.session)):
+                if found := procedures.get((peer, pending.target.session)):
                     delay = self._delay_of(pending.caller)
                     delay.procedures |= found
                     delay.callees.add(pending.target.session)
-                    self._wait_of(delay).awaited[owner] = self._ledger.applied
+                    self._wait_of(delay).awaited[peer] = self._ledger.applied
         outer = self._replacing
         self._replacing = True
         try:
@@ -255,10 +255,10 @@ class CallDelays(Part):
         """
         self.add(pending, registration, router)
         wait = self._wait_of(self.by_caller[pending.caller])
-        owner = self._ledger.owner
+        own = self._ledger.incarnation
         wait.until_tick = True
         if len(pending.caller.calls) > 1:  # the other calls may be on their way back too
-            wait.awaited = {each.owner: 0 for each in registration.callees if each.owner != owner} | wait.awaited
+            wait.awaited = {each.owner: 0 for each in registration.callees if each.owner != own} | wait.awaited
             self._ask()
 
     def strand(self, pending: PendingCall, router: DelayedCallRouter) -> None:
@@ -349,9 +349,9 @@ class CallDelays(Part):
         delayed = [delay.wait for delay in self.by_caller.values() if delay.wait is not None]
         return delayed + [wait for wait, _ in self._drains.values()]
 
-    def _may_lose_calls(self, owner: Incarnation) -> bool:
+    def _may_lose_calls(self, peer: Incarnation) -> bool:
         """Return True if calls to a node without a link are undecided, so that they may have to be repeated."""
-        return owner in self._failovers.unlinked and bool(self._calls.outgoing(owner))
+        return peer in self._failovers.unlinked and bool(self._calls.outgoing(peer))
 
     def _ask(self) -> None:
         """Ask the nodes that may still send calls back how far they have applied the log.
@@ -361,7 +361,7 @@ class CallDelays(Part):
         if self._asking:
             return
         waits = [wait for wait in self._return_waits() if wait.awaited]
-        nodes = dict.fromkeys(owner for wait in waits for owner in wait.awaited)
+        nodes = dict.fromkeys(peer for wait in waits for peer in wait.awaited)
         if not nodes:
             return
         self._asking = True
@@ -377,12 +377,12 @@ class CallDelays(Part):
         """
         self._asking = False
         for wait in waits:
-            for owner in wait.awaited.keys() & nodes:
-                index = result.answers.get(owner, wait.awaited[owner])
-                is_late = owner not in result.answers and owner not in result.unable and self._calls.outgoing(owner)
-                if index >= wait.awaited[owner] and not (is_late or self._may_lose_calls(owner)):
+            for peer in wait.awaited.keys() & nodes:
+                index = result.answers.get(peer, wait.awaited[peer])
+                is_late = peer not in result.answers and peer not in result.unable and self._calls.outgoing(peer)
+                if index >= wait.awaited[peer] and not (is_late or self._may_lose_calls(peer)):
                     wait.index = max(wait.index, index)
-                    del wait.awaited[owner]
+                    del wait.awaited[peer]
         self.release()
         self._notify_drains()
 

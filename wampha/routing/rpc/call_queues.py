@@ -135,30 +135,31 @@ class CallQueues(Part):
         if queue.should_announce(pending.caller.authid):
             queue.informed.clear()
         queue.router = router  # the realm may have been opened again
-        if further := [owner for owner in awaited if owner not in queue.awaited]:
+        if further := [member for member in awaited if member not in queue.awaited]:
             queue.awaited.update(further)
             queue.paused_until = now + _PAUSE_S
             self._announce(queue, further, is_paused=True)
         self._inform(queue)
 
     def _inform(self, queue: ProcedureQueue) -> None:
-        owners = dict.fromkeys(callee.owner for callee in queue.row.callees if callee.owner not in queue.informed)
-        self._announce(queue, owners, is_paused=False)
+        members = dict.fromkeys(callee.owner for callee in queue.row.callees if callee.owner not in queue.informed)
+        self._announce(queue, members, is_paused=False)
 
-    def _announce(self, queue: ProcedureQueue, owners: Collection[Incarnation], *, is_paused: bool) -> None:
-        for owner in sorted(owners, key=lambda each: each != self._ledger.owner):  # a local slot saves the messages
+    def _announce(self, queue: ProcedureQueue, members: Collection[Incarnation], *, is_paused: bool) -> None:
+        own = self._ledger.incarnation
+        for member in sorted(members, key=lambda each: each != own):  # a local slot saves the messages
             if not (queue.calls or is_paused):
                 return
-            queue.informed.add(owner)
-            question = CallsQueued(self._ledger.owner, queue.realm, queue.row.id, self._waiting(queue), is_paused)
-            done = partial(self._on_announced, queue, owner, is_paused)
+            queue.informed.add(member)
+            question = CallsQueued(self._ledger.incarnation, queue.realm, queue.row.id, self._waiting(queue), is_paused)
+            done = partial(self._on_announced, queue, member, is_paused)
             self._queries.ask(
-                question, done, nodes=(owner,), extra_s=SLOW_LINK_S if is_paused else 0.0, is_limited=False
+                question, done, nodes=(member,), extra_s=SLOW_LINK_S if is_paused else 0.0, is_limited=False
             )
 
-    def _on_announced(self, queue: ProcedureQueue, owner: Incarnation, is_paused: bool, _: QueryResult) -> None:
+    def _on_announced(self, queue: ProcedureQueue, member: Incarnation, is_paused: bool, _: QueryResult) -> None:
         if is_paused:
-            queue.awaited.discard(owner)
+            queue.awaited.discard(member)
             self._advance(queue)
 
     def _waiting(self, queue: ProcedureQueue) -> Waiting:

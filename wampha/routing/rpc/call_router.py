@@ -293,7 +293,7 @@ class CallRouter:
         caller = pending.caller
         is_nested = bool(caller.invocations) and not pending.attempts
         row = self._callees.vacated_row(caller, pending.call.procedure) if is_nested else None
-        if row is None or (callee := row.callee(self._ledger.owner, caller.id)) is None:
+        if row is None or (callee := row.callee(self._ledger.incarnation, caller.id)) is None:
             return False
         is_best_match = registration is None or (row.match == EXACT and registration.match != EXACT)
         return is_best_match and self._sender.attempt(pending, row, callee, waits=True)
@@ -324,7 +324,7 @@ class CallRouter:
             callee
             for callee in registration.callees
             if returned
-            or callee.owner != self._ledger.owner
+            or callee.owner != self._ledger.incarnation
             or self.waits.is_killed_component(callee.session)
             or self._has_successor(registration, callee, pending)
         ]

@@ -84,7 +84,7 @@ class CallSender:
         pending.attempts += 1
         if waits:
             pending.failed_attempts().may_wait = True
-        if target.owner == self._ledger.owner:
+        if target.owner == self._ledger.incarnation:
             local = self._active.get((registration.id, target.session))
             if local is None and has_one_part(pending):
                 local = self._callees.unacknowledged(pending.call.procedure, target.session)
@@ -159,7 +159,7 @@ class CallSender:
         pending.target = worker
         pending.attempts = 1
         pending.registration = row.id
-        if worker.owner != self._ledger.owner:
+        if worker.owner != self._ledger.incarnation:
             reason = self._invoke_remote(pending, row, worker, waits=False)
         elif (local := self._active.get((row.id, worker.session))) is not None and local.session.client.slow:
             reason = NotTaken.FULL

@@ -231,7 +231,7 @@ class CalleeChoice:
         is_balanced = any(each.least_busy for each in entries)
         is_local = any(each.local for each in entries)
         is_uniform = row.match == EXACT or not is_balanced
-        own = [callee for callee in row.callees if callee.owner == self._ledger.owner]
+        own = [callee for callee in row.callees if callee.owner == self._ledger.incarnation]
         plan = self._plans[row.id] = _Plan(
             row=row,
             rules=rules,
@@ -263,7 +263,7 @@ class CalleeChoice:
 
     def _working_here(self, row: Registration, callees: Sequence[Callee]) -> list[Callee]:
         """Return the callees on this node that respond and are not failing."""
-        local = (callee for callee in callees if callee.owner == self._ledger.owner)
+        local = (callee for callee in callees if callee.owner == self._ledger.incarnation)
         return [each for each in local if self._away.unresponsive_s(each) is None and not self._is_failing(row, each)]
 
     def _without_quick_failures(self, row: Registration, callees: Sequence[Callee], in_turn: Callee) -> list[Callee]:
@@ -315,5 +315,5 @@ class CalleeChoice:
     def _position(self) -> tuple[int, int]:
         """Return this node's index in the list of nodes that are up, and the length of that list."""
         up = self._ledger.tables.up
-        owner = self._ledger.owner
-        return (list(up).index(owner), len(up)) if owner in up else (0, 1)
+        own = self._ledger.incarnation
+        return (list(up).index(own), len(up)) if own in up else (0, 1)

@@ -226,19 +226,19 @@ class Calls:
             del unfinished[next(iter(unfinished))]
         unfinished[request] = None
 
-    def add_outgoing(self, pending: PendingCall, owner: Incarnation) -> int:
-        """Record a call that will be forwarded to node `owner`. Return the number that its replies will carry."""
+    def add_outgoing(self, pending: PendingCall, peer: Incarnation) -> int:
+        """Record a call that will be forwarded to node `peer`. Return the number that its replies will carry."""
         self._number += 1
         pending.number = self._number
-        self._outgoing.setdefault(owner, {})[self._number] = pending
+        self._outgoing.setdefault(peer, {})[self._number] = pending
         target = pending.target
         if target is not None and target.concurrency:
             self._loads[target.index] = self._loads.get(target.index, 0) + 1
         return self._number
 
-    def outgoing(self, owner: Incarnation) -> Iterable[PendingCall]:
-        """Return the pending calls that were forwarded to node `owner`."""
-        return self._outgoing.get(owner, {}).values()
+    def outgoing(self, peer: Incarnation) -> Iterable[PendingCall]:
+        """Return the pending calls that were forwarded to node `peer`."""
+        return self._outgoing.get(peer, {}).values()
 
     def load(self, callee: Callee) -> int:
         """Count this node's pending calls to a remote callee. Return 0 if the callee has no concurrency limit."""
@@ -285,10 +285,10 @@ class Calls:
         elif pending.queued_in is not None:
             pending.queued_in.dequeue(pending)
         elif pending.target is not None:
-            owner = pending.target.owner
-            if self._outgoing.get(owner, {}).pop(pending.number, None) is not None:
+            peer = pending.target.owner
+            if self._outgoing.get(peer, {}).pop(pending.number, None) is not None:
                 self._unload(pending)
-                self._outbox.forward(owner, CancelInvoke(pending.number, reason, mode))
+                self._outbox.forward(peer, CancelInvoke(pending.number, reason, mode))
 
     def cancel(self, pending: PendingCall, mode: str) -> None:
         """Handle CANCEL: send ERROR to the caller at once or, in mode `kill`, wait for the interrupted callee.
@@ -488,33 +488,33 @@ class Calls:
 
     # ---- other nodes
 
-    def cancel_outgoing(self, owner: Incarnation) -> None:
-        """Ask node `owner` to cancel all calls forwarded to it, because its link has lost messages.
+    def cancel_outgoing(self, peer: Incarnation) -> None:
+        """Ask node `peer` to cancel all calls forwarded to it, because its link has lost messages.
 
         Some of those calls may have reached that node, or may still reach it.
         """
-        for number in self._outgoing.get(owner, ()):
-            self._outbox.forward(owner, CancelInvoke(number, Canceled.uri, KILLNOWAIT))
+        for number in self._outgoing.get(peer, ()):
+            self._outbox.forward(peer, CancelInvoke(number, Canceled.uri, KILLNOWAIT))
 
-    def link_changed(self, owner: Incarnation, is_up: bool, unsent_from: int | None) -> None:
+    def link_changed(self, peer: Incarnation, is_up: bool, unsent_from: int | None) -> None:
         """Note which forwarded calls cannot have reached a node, until its link resumes (protocol rule 121)."""
         if is_up:
-            self._unsent_from.pop(owner, None)
-        elif unsent_from is not None and self._outgoing.get(owner):
-            self._unsent_from[owner] = unsent_from
+            self._unsent_from.pop(peer, None)
+        elif unsent_from is not None and self._outgoing.get(peer):
+            self._unsent_from[peer] = unsent_from
 
-    def node_lost(self, owner: Incarnation) -> list[tuple[PendingCall, NotTaken]]:
+    def node_lost(self, peer: Incarnation) -> list[tuple[PendingCall, NotTaken]]:
         """Drop the calls from a lost node, interrupting their callees. Remove and return the calls forwarded to it.
 
         Each has the reason LOST, or UNREACHABLE if it never left this node.
         """
-        sent = list(self._outgoing.pop(owner, {}).values())
-        unsent_from = self._unsent_from.pop(owner, math.inf)
+        sent = list(self._outgoing.pop(peer, {}).values())
+        unsent_from = self._unsent_from.pop(peer, math.inf)
         for pending in sent:
             self._unload(pending)
-        for each in _latest_first(self._incoming.pop(owner, {})):
+        for each in _latest_first(self._incoming.pop(peer, {})):
             self._stop(each, KILLNOWAIT, Canceled.uri)
-        self.held.discard_from(owner)
+        self.held.discard_from(peer)
         return [(each, NotTaken.LOST if each.number < unsent_from else NotTaken.UNREACHABLE) for each in sent]
 
     def nodes(self) -> list[Incarnation]:

@@ -102,7 +102,7 @@ class Failovers(Part):
         outages = {each.owner: self.outages[each.owner] for each in registration.callees if each.owner in self.outages}
         if not outages:
             return None
-        undecided = [outage.index for owner, outage in outages.items() if self._calls.outgoing(owner)]
+        undecided = [outage.index for peer, outage in outages.items() if self._calls.outgoing(peer)]
         newest = min(undecided, default=registration.callees[-1].index)
         if any(each.index <= newest for each in registration.callees if each.owner not in outages):
             return None
@@ -110,8 +110,8 @@ class Failovers(Part):
 
     def may_resume(self, registration: Registration) -> bool:
         """Return True if the link to a callee's node has just broken, and can still resume without a loss."""
-        owners = self.unlinked.intersection(callee.owner for callee in registration.callees)
-        return not all(self.outages[owner].is_given_up for owner in owners)
+        peers = self.unlinked.intersection(callee.owner for callee in registration.callees)
+        return not all(self.outages[peer].is_given_up for peer in peers)
 
     def reachable(self, callees: Sequence[Callee]) -> list[Callee]:
         return [callee for callee in callees if callee.owner not in self.outages]
@@ -147,44 +147,44 @@ class Failovers(Part):
 
     # ---- outages
 
-    def link_changed(self, owner: Incarnation, is_up: bool) -> None:
+    def link_changed(self, peer: Incarnation, is_up: bool) -> None:
         """Begin or end the outage of a node whose data link has broken or resumed. A link proves no lease."""
-        if is_up and owner in self.outages and self.outages[owner].is_suspended:
-            self.unlinked.discard(owner)
+        if is_up and peer in self.outages and self.outages[peer].is_suspended:
+            self.unlinked.discard(peer)
         elif is_up:
-            self._end_outage(owner)
-        elif owner in self._ledger.tables.up:
-            self._begin_outage(owner)
-            self.unlinked.add(owner)
+            self._end_outage(peer)
+        elif peer in self._ledger.tables.up:
+            self._begin_outage(peer)
+            self.unlinked.add(peer)
         self._remove_announced()
 
-    def give_up(self, owner: Incarnation) -> None:
+    def give_up(self, peer: Incarnation) -> None:
         """Note that the link to a node has lost messages."""
-        if owner in self.outages:
-            self.outages[owner].is_given_up = True
+        if peer in self.outages:
+            self.outages[peer].is_given_up = True
 
-    def suspended(self, owner: Incarnation) -> None:
+    def suspended(self, peer: Incarnation) -> None:
         """Begin the outage of a node that has sent a call back because it has no lease."""
-        if owner != self._ledger.owner and owner in self._ledger.tables.up:
-            self._begin_outage(owner)
-            self.outages[owner].is_suspended = True
+        if peer != self._ledger.incarnation and peer in self._ledger.tables.up:
+            self._begin_outage(peer)
+            self.outages[peer].is_suspended = True
 
-    def _begin_outage(self, owner: Incarnation) -> None:
-        self.outages.setdefault(owner, _Outage(self._clock.now(), self._ledger.safe))
+    def _begin_outage(self, peer: Incarnation) -> None:
+        self.outages.setdefault(peer, _Outage(self._clock.now(), self._ledger.safe))
 
-    def _end_outage(self, owner: Incarnation) -> None:
-        self.outages.pop(owner, None)
-        self.unlinked.discard(owner)
+    def _end_outage(self, peer: Incarnation) -> None:
+        self.outages.pop(peer, None)
+        self.unlinked.discard(peer)
 
-    def _ask_for_lease(self, owner: Incarnation, outage: _Outage) -> None:
+    def _ask_for_lease(self, peer: Incarnation, outage: _Outage) -> None:
         def answered(result: QueryResult) -> None:
             outage.is_asked = False
-            if owner not in self.unlinked and (result.unable or result.answers.get(owner)):
-                self._end_outage(owner)
+            if peer not in self.unlinked and (result.unable or result.answers.get(peer)):
+                self._end_outage(peer)
 
         with suppress(Unavailable):  # the next tick asks again
             outage.is_asked = True
-            self._cluster_queries.ask(IsServing(), answered, nodes=(owner,))
+            self._cluster_queries.ask(IsServing(), answered, nodes=(peer,))
             return
         outage.is_asked = False
 
@@ -198,13 +198,13 @@ class Failovers(Part):
         """Ask each node whose calls were returned for an answer. It follows the calls that were on their way."""
         returning = self._calls.held.returning
 
-        def answered(owner: Incarnation, _: QueryResult) -> None:
-            returning.pop(owner, None)
+        def answered(peer: Incarnation, _: QueryResult) -> None:
+            returning.pop(peer, None)
 
-        for owner in [owner for owner, is_asked in returning.items() if not is_asked]:
-            returning[owner] = True
-            done = partial(answered, owner)
-            nodes = () if self._ledger.tables.is_dead(owner) else (owner,)
+        for peer in [peer for peer, is_asked in returning.items() if not is_asked]:
+            returning[peer] = True
+            done = partial(answered, peer)
+            nodes = () if self._ledger.tables.is_dead(peer) else (peer,)
             self._cluster_queries.ask(IsServing(), done, nodes=nodes, extra_s=SLOW_LINK_S, is_limited=False)
 
     # ---- drains
@@ -235,7 +235,7 @@ class Failovers(Part):
         Then announce the callee like a drained one first, so that calls wait (rule 128).
         """
         has_lapsed = not self._ledger.serving() or self._clock.now() < self._serving_since + _LAPSE_S
-        if has_lapsed and self._served_as == self._ledger.owner:
+        if has_lapsed and self._served_as == self._ledger.incarnation:
             self.restarting.add(session)
             self._clock.call_later(_DRAINED_S, self.restarting.discard, session)
             self._leaving[session] = remove
@@ -245,7 +245,7 @@ class Failovers(Part):
 
     def _remove_announced(self) -> None:
         """Announce the components that have left, and remove the callees of those that all nodes know of."""
-        if not self._leaving or self._cluster_queries.stopped or self._served_as != self._ledger.owner:
+        if not self._leaving or self._cluster_queries.stopped or self._served_as != self._ledger.incarnation:
             return  # an incarnation's end removes its callees
         is_linked = len(self.linked_nodes()) + 1 == len(self._ledger.tables.up)
         if self._ledger.serving() and (is_linked or self._clock.now() >= self._serving_since + _RELINK_S):
@@ -290,7 +290,7 @@ class Failovers(Part):
         return True
 
     def linked_nodes(self) -> list[Incarnation]:
-        own = self._ledger.owner.name
+        own = self._ledger.incarnation.name
         return [each for each in self._ledger.tables.up if each.name != own and self._node.is_linked(each.name)]
 
     # ---- the ledger
@@ -316,16 +316,16 @@ class Failovers(Part):
         drained = vacancies.drained
         for session in list(takewhile(lambda each: now >= drained[each] + _DRAINED_S, drained)):
             del drained[session]
-        for owner, outage in list(self.outages.items()):
-            if owner not in tables.up:
-                self._end_outage(owner)
-            elif owner not in self.unlinked and not outage.is_asked:
-                self._ask_for_lease(owner, outage)
+        for peer, outage in list(self.outages.items()):
+            if peer not in tables.up:
+                self._end_outage(peer)
+            elif peer not in self.unlinked and not outage.is_asked:
+                self._ask_for_lease(peer, outage)
 
     def on_serving(self) -> None:
         """Ask for the vacancies of the drains that were announced before this node joined."""
         former = self._served_as
-        self._served_as = self._ledger.owner
+        self._served_as = self._ledger.incarnation
         if former == self._served_as:
             self._serving_since = self._clock.now()
             self._remove_announced()
@@ -355,12 +355,12 @@ class Failovers(Part):
         tables.vacancies.drained.update(former.vacancies.drained)
         for loss in former.vacancies.losses:
             self._add(Loss(loss.realm, list(former.vacancies.of(loss)), loss.index, since=self._since(loss)))
-        for owner in [each for each in former.up if each not in tables.up]:
+        for peer in [each for each in former.up if each not in tables.up]:
             by_realm: dict[str, list[tuple[str, str]]] = {}
-            for realm, row in former.registrations_of(owner):
+            for realm, row in former.registrations_of(peer):
                 by_realm.setdefault(realm, []).append((row.match, row.procedure))
             for realm, procedures in by_realm.items():
-                self._add(Loss(realm, procedures, self._ledger.applied, owner))
+                self._add(Loss(realm, procedures, self._ledger.applied, peer))
 
     def _add(self, loss: Loss) -> None:
         """Add a loss that this node has not seen in the log, without the procedures that have a callee."""

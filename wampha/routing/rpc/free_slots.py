@@ -162,12 +162,12 @@ class FreeSlots(Part):
         demand.offered += 1
         slots.offered += 1
         spare = 0
-        if demand.offered == len(demand.since) and demand.source != self._ledger.owner:
+        if demand.offered == len(demand.since) and demand.source != self._ledger.incarnation:
             spare = max(0, slots.free - 1) // sum(bool(each.since) for each in self.demands[registration].values())
             demand.has_spare = spare > 0
         done = partial(self._on_answered, demand, slots, spare, self._clock.now())
         ahead = slots.calls_within(_AHEAD_TRIPS * demand.trip_s, queue_max)
-        question = SlotFree(self._ledger.owner, registration, session, spare, ahead, turn.user)
+        question = SlotFree(self._ledger.incarnation, registration, session, spare, ahead, turn.user)
         self._queries.ask(question, done, nodes=(demand.source,), is_limited=False)
 
     def _on_answered(
@@ -177,7 +177,7 @@ class FreeSlots(Part):
         demand.offered -= 1
         demand.has_spare &= not spare
         now = self._clock.now()
-        if demand.source in result.answers and demand.source != self._ledger.owner:
+        if demand.source in result.answers and demand.source != self._ledger.incarnation:
             demand.trip_s = min(demand.trip_s or math.inf, max(now - sent_at, 1e-9))
         demand.update(result.answers.get(demand.source, Waiting()), now)
         slots.offered -= 1

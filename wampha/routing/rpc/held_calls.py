@@ -106,10 +106,10 @@ class HeldCalls(Part):
             self._bytes -= entry.size
         return entry is not None
 
-    def discard_from(self, owner: Incarnation) -> None:
-        """Remove the held calls from node `owner`, which died or whose link lost messages."""
+    def discard_from(self, peer: Incarnation) -> None:
+        """Remove the held calls from node `peer`, which died or whose link lost messages."""
         for source, number in list(self._calls):
-            if source == owner:
+            if source == peer:
                 self.discard(source, number)
 
     def ticked(self) -> None:

@@ -196,7 +196,7 @@ class Callees:
         if row is None or row.id != local.id:
             return False
         if row is not local.row:
-            if row.callee(self._ledger.owner, local.session.id) is None:
+            if row.callee(self._ledger.incarnation, local.session.id) is None:
                 return False
             local.row = row
         return True
@@ -331,8 +331,8 @@ class Callees:
         demands = self._free_slots.demands
         queued = (each for each in session.registrations if any(one.since for one in demands.get(each, {}).values()))
         for row in filter(None, (tables.registered(session.realm, each) for each in queued)):
-            owners = tables.up if is_late else [callee.owner for callee in row.callees]
-            if len({node_of(owner.name) for owner in owners}) == 1:
+            members = tables.up if is_late else [callee.owner for callee in row.callees]
+            if len({node_of(member.name) for member in members}) == 1:
                 return True
         return False
 
@@ -630,7 +630,7 @@ class Callees:
         tables = self._ledger.tables
         if session not in self._registrations.joining_workers or tables.readable_by_members() < JOB_RUNS_SINCE:
             return False
-        has_other_node = len({node_of(owner.name) for owner in tables.up}) > 1
+        has_other_node = len({node_of(member.name) for member in tables.up}) > 1
         return has_other_node and not all(map(self.has_substitute, self._registrations.of(session)))
 
     def let_jobs_move(self, session: Session) -> None:

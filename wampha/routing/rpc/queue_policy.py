@@ -60,7 +60,7 @@ class QueuePolicy:
 
     def is_full(self, row: Registration, callee: Callee) -> bool:
         """Return True if the callee is at its concurrency limit. For a remote callee, only this node's calls count."""
-        if callee.owner != self._ledger.owner:
+        if callee.owner != self._ledger.incarnation:
             return self._rpc.calls.load(callee) >= callee.concurrency
         local = self._registrations.active.get((row.id, callee.session))
         if local is not None:
@@ -113,7 +113,7 @@ class QueuePolicy:
         """
         previous = next((each for each in reversed(pending.caller.calls.values()) if each is not pending), None)
         callee = previous.target if previous and previous.refusals and previous.refusals.queued_at is None else None
-        if callee is None or callee.owner == self._ledger.owner or callee not in row.callees:
+        if callee is None or callee.owner == self._ledger.incarnation or callee not in row.callees:
             return None
         return callee.owner if callee.concurrency <= max(1, self._rpc.away_callees.long_calls(row, callee)) else None
 

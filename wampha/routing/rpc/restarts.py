@@ -53,7 +53,9 @@ class Restarts:
         queries.answer(CalleeUnregisters, self._note_unregistered, answers=bool)
 
     def announce_unregister(self, realm: str, row: Registration, session: int) -> None:
-        if (callee := row.callee(self._ledger.owner, session)) and self._is_named(realm, row.match, row.procedure):
+        if (callee := row.callee(self._ledger.incarnation, session)) and self._is_named(
+            realm, row.match, row.procedure
+        ):
             self._queries.ask(CalleeUnregisters(callee.index), lambda _: None, is_limited=False)
 
     def _note_unregistered(self, question: CalleeUnregisters) -> bool:

@@ -87,7 +87,7 @@ class WaitPolicy:
         caller = pending.caller
         if caller.is_internal or pending.has_begun() or not self.is_on(pending):
             return False
-        return caller.departure is None or len({node_of(owner.name) for owner in self._ledger.tables.up}) > 1
+        return caller.departure is None or len({node_of(member.name) for member in self._ledger.tables.up}) > 1
 
     def note_returned(self, pending: PendingCall, callee: Callee, reason: NotTaken) -> None:
         """Remember a callee that did not get the call because it fails over: it is drained, suspended or lost."""

@@ -25,18 +25,18 @@ _ABOVE_PROCESS_IDS: Final = 2**22
 _FAKE_PROCESS_IDS: Final = 2**30
 
 
-def welcome_authextra(authextra: Options, owner: Incarnation, peer: ClientAddress) -> Options:
+def welcome_authextra(authextra: Options, incarnation: Incarnation, peer: ClientAddress) -> Options:
     """Add the node's identity and the client's address to WELCOME's `authextra`."""
-    added = TextMap(_router(owner), x_cb_peer=peer.endpoint)
+    added = TextMap(_router(incarnation), x_cb_peer=peer.endpoint)
     return {**authextra, **added} if authextra else added
 
 
 @lru_cache(maxsize=1)
-def _router(owner: Incarnation) -> Options:
+def _router(incarnation: Incarnation) -> Options:
     return {
-        "x_cb_node": node_of(owner.name),
-        "x_cb_worker": f"worker{number_of(owner.name):03}",
-        "x_cb_pid": _ABOVE_PROCESS_IDS + owner.incarnation % _FAKE_PROCESS_IDS,
+        "x_cb_node": node_of(incarnation.name),
+        "x_cb_worker": f"worker{number_of(incarnation.name):03}",
+        "x_cb_pid": _ABOVE_PROCESS_IDS + incarnation.id % _FAKE_PROCESS_IDS,
     }
 
 

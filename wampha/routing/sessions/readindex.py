@@ -78,12 +78,12 @@ class ReadIndex(Part):
     # ---- one round
 
     def _ask(self, current: _Round) -> None:
-        nodes = [owner for owner in self._ledger.tables.up if owner not in current.asked]
+        nodes = [member for member in self._ledger.tables.up if member not in current.asked]
         current.asked.update(nodes)
         try:
             self._cluster_queries.ask(StandsAt(), partial(self._on_answers, current), nodes=nodes)
         except Unavailable:
-            self._on_answers(current, QueryResult({}, tuple(owner.name for owner in nodes)))
+            self._on_answers(current, QueryResult({}, tuple(member.name for member in nodes)))
 
     def _on_answers(self, current: _Round, result: QueryResult) -> None:
         current.missing.update(dict.fromkeys(result.missing))
@@ -100,9 +100,9 @@ class ReadIndex(Part):
             self._ask(current)  # a node has just joined
 
     def _give_up(self, current: _Round) -> None:
-        behind = (owner for owner, index in current.indexes.items() if index > self._ledger.applied)
-        silent = (owner for owner in self._ledger.tables.up if owner not in current.indexes)  # such as a new member
-        current.missing.update(dict.fromkeys(owner.name for owner in (*behind, *silent)))
+        behind = (member for member, index in current.indexes.items() if index > self._ledger.applied)
+        silent = (member for member in self._ledger.tables.up if member not in current.indexes)  # such as a new member
+        current.missing.update(dict.fromkeys(member.name for member in (*behind, *silent)))
         self._end(current)
 
     def _end(self, current: _Round) -> None:

@@ -66,10 +66,10 @@ class Delivery:
         self._notify = notify
         self.forward = self._forward if notify is None else self._notify_and_forward
 
-    def _notify_and_forward(self, owner: Incarnation, relayed: Relayed) -> bool:
+    def _notify_and_forward(self, peer: Incarnation, relayed: Relayed) -> bool:
         if self._notify is not None:
-            self._notify(owner, relayed)
-        return self._forward(owner, relayed)
+            self._notify(peer, relayed)
+        return self._forward(peer, relayed)
 
     def unblock(self, awaited: Hashable) -> None:
         """Resume the clients that were paused for `awaited`, such as a slow node or an authorizer's decision."""

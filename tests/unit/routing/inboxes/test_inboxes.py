@@ -323,7 +323,7 @@ def test_a_flood_for_one_user_leaves_the_events_of_others_and_limits_the_memory(
         except NodeBehind:
             waits += 1
             fleet.run(0.2)
-            assert fleet["c"].owner in fleet["c"].outbox.reliefs
+            assert fleet["c"].incarnation in fleet["c"].outbox.reliefs
         fleet["c"].clock.advance(0)
         fleet.commit()
         assert fleet["c"].ledger.tables.kept.inboxes["realm1"].queue_bytes < 130_000

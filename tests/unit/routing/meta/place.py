@@ -81,7 +81,7 @@ class Place:
     def kill(self, name: str) -> None:
         """Declare a node dead (rule 26) on all others."""
         node = self.cluster.nodes.pop(name)
-        self.cluster.log.append(Down(node.owner, 1))
+        self.cluster.log.append(Down(node.incarnation, 1))
         for wire in [wire for wire in self.cluster.wires if name in wire]:
             del self.cluster.wires[wire]
         self.cluster.settle()

@@ -214,7 +214,7 @@ def test_a_restart_tells_a_shorter_age_from_downtime(downtime_s: int, counted: i
     node = Filled(["doc.1"], **MINUTE).leader
     node.clock.advance(100)
     node.ledger.journal = Mock(stopped_ms=node.clock.wall_ms() - 1000 * downtime_s)
-    writer = Mock(keep_all=lambda _, done: done())
+    writer = Mock(store_all=lambda _, done: done())
     HistoryExpiry(node.router._ports, writer, declarations=Mock(holds=False)).ticked()
     node.clock.advance(0.1)
     assert node.counters["deleted_by_setting"] == counted

@@ -25,7 +25,7 @@ def test_every_node_gives_the_same_list_of_nodes(cluster: Cluster) -> None:
     assert [entry["name"] for entry in lists[0]] == ["a", "b", "c"]
     assert lists[0][0] == {
         "name": "a",
-        "incarnation": f"{cluster['a'].owner.incarnation:016x}",
+        "incarnation": f"{cluster['a'].incarnation.id:016x}",
         "address": "127.0.0.1:1",
         "version": "0",
         "leads": True,
@@ -75,10 +75,10 @@ def test_node_up_and_down_events_are_published_once_on_every_node(cluster: Clust
             watchers[-1].take()
     cluster.add("d")
     cluster.settle()
-    gone = cluster["c"].owner
+    gone = cluster["c"].incarnation
     cluster.log.append(Down(gone, 1))
     cluster.log.append(Down(gone, 1))
-    cluster.log.append(Leave(cluster["d"].owner))
+    cluster.log.append(Leave(cluster["d"].incarnation))
     for node in cluster.nodes.values():
         node.ledger.apply()
     for up, down in (watchers[:2], watchers[2:]):
@@ -98,11 +98,11 @@ def test_workers_join_and_leave_as_one_node_and_a_restart_publishes_down_and_up(
         cluster.settle()
     watcher.take()
     younger = Incarnation("b", 6)
-    cluster.log.append(Down(cluster["b"].owner, 1))
+    cluster.log.append(Down(cluster["b"].incarnation, 1))
     cluster.log.append(Up(younger, (), "x:1", "0", VERSION))
     cluster.log.append(Down(younger, 1))
-    cluster.log.append(Down(cluster["worker-2.b"].owner, 1))
-    cluster.log.append(Up(Incarnation("c", 7), (cluster["c"].owner.incarnation,), "x:2", "0", VERSION))
+    cluster.log.append(Down(cluster["worker-2.b"].incarnation, 1))
+    cluster.log.append(Up(Incarnation("c", 7), (cluster["c"].incarnation.id,), "x:2", "0", VERSION))
     cluster["a"].ledger.apply()
     told = [(event.payload.args(), event.payload.kwargs().get("reason")) for event in watcher.take()]
     assert told == [(["b"], "down"), (["c"], "succeeded"), (["c"], None)]
@@ -113,7 +113,7 @@ def test_a_node_that_leaves_in_the_same_batch_causes_no_up_event() -> None:
     watcher = node.join()
     watcher.subscribed(UP)
     watcher.subscribed(DOWN)
-    late = type(node.owner)("late", 5)
+    late = type(node.incarnation)("late", 5)
     node.log.append(Up(late, (), "x:1", "0"))
     node.log.append(Leave(late))
     node.ledger.apply()

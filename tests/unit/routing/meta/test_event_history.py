@@ -51,7 +51,7 @@ class Place:
     def ask(self, subscription: Any, *args: Any, asker: Peer | None = None, **kwargs: Any) -> Any:
         asker = asker or self.asker
         asker.call(GET_EVENTS, Payload.of([subscription, *args], kwargs))
-        self.cluster.hear(self.home.owner.name)  # a node asks the others about an unknown publication
+        self.cluster.hear(self.home.incarnation.name)  # a node asks the others about an unknown publication
         (answer,) = (message for message in asker.take() if isinstance(message, Result | Error))
         return answer
 
@@ -169,7 +169,7 @@ def test_every_node_gives_the_same_answer_and_a_late_one_too() -> None:
     place = Place("b")
     place.publish(*range(10))
     subscription = place.subscribed()
-    place.cluster.log.append(Down(place.cluster["a"].owner, 1))
+    place.cluster.log.append(Down(place.cluster["a"].incarnation, 1))
     del place.cluster.nodes["a"]
     place.cluster.settle()
     late = place.cluster.add("late")

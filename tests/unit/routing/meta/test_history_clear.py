@@ -133,7 +133,7 @@ def test_a_realm_loses_its_events_and_only_its_cookies(monkeypatch: pytest.Monke
     place = Place()
     for number, realm in enumerate(("realm1", BINDING + "realm1", "realm2", "", "realm1")):  # "": HELLO without one
         identity = Identity(realm, "joe", "ticket", b"")
-        place.cluster.log.append(RememberCookie(place.node.owner, bytes([number]), identity, 9, 9))
+        place.cluster.log.append(RememberCookie(place.node.incarnation, bytes([number]), identity, 9, 9))
     place.cluster.settle()
     assert place.erase_realm() == [None]
     assert place.histories() == {}
@@ -185,7 +185,7 @@ def test_without_erase_no_rewrite_becomes_due_and_an_earlier_one_stays_due() -> 
 
 def test_only_deleting_by_id_or_prefix_needs_all_nodes_upgraded() -> None:
     place = Place()
-    place.node.ledger.tables.nodes[place.cluster["a"].owner] = NodeRow("a:1", "0.9.0", 5)
+    place.node.ledger.tables.nodes[place.cluster["a"].incarnation] = NodeRow("a:1", "0.9.0", 5)
     assert "Upgrade all" in place.clear("com.a", {"match": "prefix"}, procedure=DELETE).payload.args()[0]
     assert isinstance(place.clear("com.state", {"erase": False}), Result)
 

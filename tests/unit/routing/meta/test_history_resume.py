@@ -446,7 +446,7 @@ def test_a_node_publishes_nothing_until_the_log_has_its_declaration(place: Place
     with pytest.raises(NodeBehind):
         place.publisher.publish("doc.1")
     place.cluster.settle()
-    assert node.owner in node.outbox.reliefs
+    assert node.incarnation in node.outbox.reliefs
     place.publisher.publish("doc.1")
 
 

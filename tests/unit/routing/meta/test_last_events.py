@@ -86,7 +86,7 @@ def test_later_log_entries_wait_too_and_keep_their_order(leaving: Leaving) -> No
 
 def test_the_mark_of_a_dead_node_is_not_awaited(leaving: Leaving) -> None:
     leaving.place.cluster.log.append(Lead(2, "a"))
-    leaving.place.cluster.log.append(Down(leaving.place.b.owner, 2))
+    leaving.place.cluster.log.append(Down(leaving.place.b.incarnation, 2))
     leaving.place.a.ledger.apply()
     assert leaving.told() == ["last", leaving.session]
     assert leaving.place.a.clock.pending() == 0

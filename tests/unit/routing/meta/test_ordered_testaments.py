@@ -69,7 +69,7 @@ def test_it_is_stored_and_delivered_once_however_the_session_ends(devices, how, 
     elif how == "down":
         devices.die("a")
     else:
-        devices.log.append(Leave(devices.nodes.pop("a").owner))
+        devices.log.append(Leave(devices.nodes.pop("a").incarnation))
     devices.run()
     assert [*map(texts, watchers), stored(devices)] == 3 * [["online", "offline"]]
     assert devices.retained() == ["online" if kind == "plain" else "offline"]

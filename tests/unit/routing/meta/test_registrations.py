@@ -181,7 +181,7 @@ def test_the_caller_gets_an_error_if_a_node_does_not_answer() -> None:
     place = Place("b")
     callee = place.join()
     registration = place.registered(callee, "p")
-    place.cluster["a"].outbox.network = lambda owner, relayed: False
+    place.cluster["a"].outbox.network = lambda peer, relayed: False
     assert place.refusal("wamp.registration.remove_callee", registration, callee.session) == "wamp.error.unavailable"
 
 

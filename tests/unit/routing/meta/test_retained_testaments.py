@@ -35,8 +35,8 @@ def test_it_is_retained_and_delivered_once_however_the_session_ends(devices: Dev
     elif how == "down":
         devices.die("a")
     else:
-        gone = devices.nodes.pop("a").owner
-        devices.log.append(Leave(gone) if how == "left" else Up(Incarnation("a", 1), (gone.incarnation,), "", "", 4))
+        gone = devices.nodes.pop("a").incarnation
+        devices.log.append(Leave(gone) if how == "left" else Up(Incarnation("a", 1), (gone.id,), "", "", 4))
     devices.run()
     assert [texts(each) for each in watchers] == [["online", "offline"]] * 2
     assert devices.retained() == ["offline"]

@@ -99,7 +99,7 @@ def test_a_realm_can_show_sessions_in_crossbar_format(home: str, extra: dict[str
 
 def test_crossbar_format_names_the_answering_node_to_the_client() -> None:
     place = Place("b", realms=[RealmRules("like", {"user": Permissions((ALL,))}, sessions_like_crossbar=True)])
-    owner = place.b.ledger.owner
+    owner = place.b.ledger.incarnation
     for extra in (None, {"authid": "exporter/1", "x_cb_node": "forged"}):
         (welcome,) = place.b.join(realm="like", authextra=extra).opening
         assert welcome.details["authextra"] == {
@@ -107,7 +107,7 @@ def test_crossbar_format_names_the_answering_node_to_the_client() -> None:
             "x_cb_node": "b",
             "x_cb_worker": "worker001",
             "x_cb_peer": "tcp4:192.0.2.1:50000",
-            "x_cb_pid": 2**22 + owner.incarnation % 2**30,
+            "x_cb_pid": 2**22 + owner.id % 2**30,
         }
     assert place.b.join().opening[0].details["authextra"] == {}
 
@@ -462,7 +462,7 @@ def test_the_death_of_a_node_is_on_leave_for_each_of_its_sessions_once() -> None
     gone = [place.join().session for _ in range(450)]
     watcher = place.watch(ON_LEAVE)
     place.cluster.log.append(Lead(2, "a"))
-    place.cluster.log.append(Down(place.b.owner, 2))
+    place.cluster.log.append(Down(place.b.incarnation, 2))
     place.a.use_up_slices()
     place.a.ledger.apply()
     assert len(watcher.client.sent) == 20  # in one event-loop iteration
@@ -496,7 +496,7 @@ def test_thousands_are_killed_over_several_iterations(monkeypatch: pytest.Monkey
     place.b.finish_work()
     assert [bool(each.client.sent) for each in killed] == [True, True, False, True, True]
     place.cluster.report_sessions()
-    assert not place.b.ledger.tables.session_table.killed(place.b.owner)
+    assert not place.b.ledger.tables.session_table.killed(place.b.incarnation)
 
 
 @pytest.mark.parametrize("node", ["a", "b"])
@@ -520,8 +520,8 @@ def test_on_leave_and_the_local_answer_wait_until_killed_sessions_have_ended(
 def test_a_session_that_is_revived_on_another_node_joins_under_another_publication_id() -> None:
     place = Place("b")
     watcher = place.watch(ON_JOIN)
-    member = SessionRow.of(Join(7, "realm1", "joe", "user", "anonymous", "static"), place.b.owner)
-    for owner in (place.a.owner, place.b.owner):
+    member = SessionRow.of(Join(7, "realm1", "joe", "user", "anonymous", "static"), place.b.incarnation)
+    for owner in (place.a.incarnation, place.b.incarnation):
         place.a.router._clients.meta.applied([SessionJoined(structs.replace(member, owner=owner))])
     first, second = watcher.take()
     assert first.payload.args() == second.payload.args()

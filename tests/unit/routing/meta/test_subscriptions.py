@@ -109,7 +109,7 @@ def test_an_answer_that_lacks_a_node_says_so() -> None:
     place = Place("b")
     here, there = place.join(node="a"), place.join()
     subscription, *_ = [place.subscribed(peer, "t") for peer in (here, there)]
-    place.cluster["a"].outbox.network = lambda owner, relayed: False
+    place.cluster["a"].outbox.network = lambda incarnation, relayed: False
     for procedure, value in (("list_subscribers", [here.session]), ("count_subscribers", 1)):
         answer = place.ask(f"wamp.subscription.{procedure}", subscription)
         assert isinstance(answer, Result)
@@ -204,7 +204,7 @@ def test_the_caller_gets_an_error_if_a_node_does_not_answer() -> None:
     place = Place("b")
     peer = place.join()
     subscription = place.subscribed(peer, "t")
-    place.cluster["a"].outbox.network = lambda owner, relayed: False
+    place.cluster["a"].outbox.network = lambda incarnation, relayed: False
     refusal = place.refusal("wamp.subscription.remove_subscriber", subscription, peer.session)
     assert refusal == "wamp.error.unavailable"
 
@@ -417,7 +417,7 @@ def test_a_new_incarnation_reports_nothing_of_the_dead_one() -> None:
     place.subscribed(peer, "t")
     place.rest()
     heard(watcher)
-    place.home.ledger.owner = Incarnation("b", 7)
+    place.home.ledger.incarnation = Incarnation("b", 7)
     place.home.router.fenced("it was declared dead")
     place.home.tick()
     assert not [command for command in place.home.ledger.queue if isinstance(command[0], Report)]

@@ -129,7 +129,7 @@ def test_a_testament_survives_the_death_of_its_home_node() -> None:
     elsewhere = place.watch("t.last", third)
     place.result(ADD, "t.last", ["last"], {}, by=peer)
     place.cluster.log.append(Lead(2, "a"))
-    place.cluster.log.append(Down(place.b.owner, 2))
+    place.cluster.log.append(Down(place.b.incarnation, 2))
     place.a.ledger.apply()
     third.ledger.apply()
     (one,), (two,) = got(watcher), got(elsewhere)

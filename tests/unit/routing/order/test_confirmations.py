@@ -26,7 +26,7 @@ class Asker:
         self.linked = {"b", "c"}
         self.done: list[str] = []
         tables = SimpleNamespace(up={A, B, C})
-        self.ledger = SimpleNamespace(applied=5, safe=4, owner=A, tables=tables, serving=lambda: self.is_serving)
+        self.ledger = SimpleNamespace(applied=5, safe=4, incarnation=A, tables=tables, serving=lambda: self.is_serving)
         ports = SimpleNamespace(
             ledger=self.ledger, node=SimpleNamespace(is_linked=self.linked.__contains__), counters=Counters()
         )

@@ -112,7 +112,7 @@ def test_a_gap_ends_that_wait(cluster: Cluster) -> None:
     peer, publisher = subscriber(cluster, "b"), cluster["a"].join()
     publish(publisher, 1, PLAIN), publish(publisher, 2)
     cluster.wires["a", "b"].clear()
-    cluster["a"].router.node_lost(cluster["b"].owner)
+    cluster["a"].router.node_lost(cluster["b"].incarnation)
     cluster.commit()
     assert got(peer) == [2]
 
@@ -235,7 +235,7 @@ def test_an_event_stops_waiting_for_its_turn(cluster: Cluster, cause: str) -> No
     if cause == "death":
         cluster.die("a")
     elif cause == "gap":
-        cluster["b"].router.node_lost(cluster["a"].owner)
+        cluster["b"].router.node_lost(cluster["a"].incarnation)
     else:
         cluster["b"].tick(17.0)  # the link may still resume
         assert got(far) == [0]
@@ -247,14 +247,14 @@ def test_an_event_stops_waiting_for_its_turn(cluster: Cluster, cause: str) -> No
 def test_a_node_that_has_rejoined_lets_events_wait_for_their_turn(cluster: Cluster, gap: str) -> None:
     """A fenced node draws a new incarnation, and then reports each link that it closes as a gap."""
     b = cluster["b"]
-    current, up = b.ledger.owner, b.ledger.tables.up
+    current, up = b.ledger.incarnation, b.ledger.tables.up
     if gap == "of the former incarnation":
-        b.ledger.owner = Incarnation("b", 999)
-        up[b.ledger.owner] = up[current]
+        b.ledger.incarnation = Incarnation("b", 999)
+        up[b.ledger.incarnation] = up[current]
     since = up.pop(current)
-    b.router.node_lost(cluster["a"].owner)
-    up.pop(b.ledger.owner, None)
-    b.ledger.owner, up[current] = current, since
+    b.router.node_lost(cluster["a"].incarnation)
+    up.pop(b.ledger.incarnation, None)
+    b.ledger.incarnation, up[current] = current, since
     _, far = alternating(cluster)
     cluster.settle()
     assert got(far) == [0, 1, 2, 3, 4]
@@ -338,7 +338,7 @@ def test_portions_precede_later_events_and_the_testament(monkeypatch: pytest.Mon
     publisher.goodbye()
     for _ in range(4):
         store(cluster["a"]), cluster["a"].tick()
-    cluster["b"].router._clients.meta.marked(cluster["a"].owner, 1000)
+    cluster["b"].router._clients.meta.marked(cluster["a"].incarnation, 1000)
     cluster["b"].ledger.apply()
     assert got(peer) == [0]
     cluster["b"].clock.advance(0)

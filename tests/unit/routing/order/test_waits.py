@@ -221,7 +221,7 @@ def test_a_waiting_message_waits_for_a_node_that_has_fallen_behind() -> None:
     listener, peer = cluster.subscribed("b", "t"), cluster["a"].join()
     peer.subscribe("pending")
     peer.publish("t")
-    cluster["a"].outbox.behind[cluster["b"].owner] = None
+    cluster["a"].outbox.behind[cluster["b"].incarnation] = None
     cluster.report_sessions()
     assert kinds(listener) == []
     cluster["a"].outbox.behind.clear()

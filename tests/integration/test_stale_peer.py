@@ -12,7 +12,7 @@ from tests.support.nodes import SECRET, Cluster, NodeProcess, eventually
 from tests.support.wampclient import EVENT
 from wampha.cluster.frames import FrameReader
 from wampha.cluster.handshake import Channel, Handshake, Membership, RefusedByPeer, Stage, configuration_hash
-from wampha.config.schema import ClusterSettings
+from wampha.config.cluster import ClusterSettings
 from wampha.node.cluster import _shared_times
 
 

@@ -22,7 +22,7 @@ from tests.checkers.history import GOODBYE, KILLED, LOST, OK, Fault
 from tests.checkers.presence import LAST_WORDS, ON_JOIN, ON_LEAVE
 from tests.simulation.nodes.load import Load, Watchers
 from tests.simulation.nodes.world import World
-from wampha.config.schema import Drain
+from wampha.config.node import Drain
 
 CONVERGED_S = 5.0
 NOTICED_S = 3.0

@@ -14,7 +14,8 @@ import pytest
 from tests.checkers.history import OK, SINGLE, Invocation, Operation
 from tests.simulation.nodes.client import Client
 from tests.simulation.nodes.world import World
-from wampha.config.schema import ProcedureSettings, Settings
+from wampha.config.realms import ProcedureSettings
+from wampha.config.schema import Settings
 from wampha.routing.rpc import call_router
 from wampha.routing.rpc.call_delays import CallDelays
 from wampha.routing.rpc.failover import Failovers

@@ -10,8 +10,8 @@ from twisted.internet.address import IPv4Address
 
 from tests.support.core import Node
 from tests.support.transports import Bench, RecordingTransport
+from wampha.config.listeners import ListenerSettings
 from wampha.config.private_files import PrivateFiles
-from wampha.config.schema import ListenerSettings
 from wampha.node.access_points import AccessPoints
 from wampha.transport.connection_limits import DescriptorReserve
 from wampha.transport.listener import hand_over

@@ -15,8 +15,8 @@ from tests.support.core import Cluster, Node, Peer, RecorderClient, hello
 from tests.support.presence import FEED, GrantingLogin, extend, settings_of
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.steps import Grant
+from wampha.config.realms import Realm
 from wampha.config.rules import realm_rules
-from wampha.config.schema import Realm
 from wampha.messages.model import Event, Invocation, Result, Subscribed
 from wampha.messages.payload import Payload
 from wampha.names import authids

@@ -15,9 +15,11 @@ from pydantic import BaseModel, ValidationError
 from wampha.config.endpoints import BindAddress, bind_address, host_of, is_loopback
 from wampha.config.error_messages import did_you_mean
 from wampha.config.mqtt import MQTT
+from wampha.config.node import Drain
 from wampha.config.paths import canonical
 from wampha.config.proxies import covers_all_addresses
-from wampha.config.schema import Drain, HistorySettings, Settings, is_secret
+from wampha.config.realms import HistorySettings
+from wampha.config.schema import Settings, is_secret
 from wampha.config.section import parse_stars
 from wampha.config.yaml_document import Document, PathInFile, format_path
 from wampha.limits import KIB, MIB, Limits

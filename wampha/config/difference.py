@@ -14,7 +14,8 @@ from typing import Any, Final, NamedTuple, TypeVar, cast, get_args, get_origin
 
 from pydantic import BaseModel
 
-from wampha.config.schema import Permission, Settings
+from wampha.config.realms import Permission
+from wampha.config.schema import Settings
 from wampha.marks import Mark
 from wampha.names.authids import PLACEHOLDERS, has_placeholder
 from wampha.routing.config_check import SECRETS

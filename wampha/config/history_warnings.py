@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from wampha.config.schema import HistorySettings, Settings
+from wampha.config.realms import HistorySettings
+from wampha.config.schema import Settings
 from wampha.config.yaml_document import Document
 from wampha.names.uri import EXACT
 from wampha.state.stored_event import OVERHEAD_BYTES

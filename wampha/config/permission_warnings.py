@@ -7,7 +7,8 @@ from typing import Final
 
 from wampha.config.consistency import of_auths
 from wampha.config.mqtt import MQTT
-from wampha.config.schema import Permission, Realm, Role, Settings
+from wampha.config.realms import Permission, Realm, Role
+from wampha.config.schema import Settings
 from wampha.config.yaml_document import Document, PathInFile
 from wampha.names.authids import CLIENT_ID, PLACEHOLDER, has_placeholder
 from wampha.names.uri import PREFIX, is_reserved

@@ -11,8 +11,9 @@ from itertools import islice
 from typing import Final
 
 from wampha.config.consistency import select
+from wampha.config.realms import RealmTemplate, Role
 from wampha.config.rules import permission_of
-from wampha.config.schema import RealmTemplate, Role, Settings
+from wampha.config.schema import Settings
 from wampha.config.yaml_document import Document, PathInFile
 from wampha.names.authids import has_placeholder
 from wampha.names.patterns import PatternIndex, common

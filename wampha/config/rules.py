@@ -7,10 +7,12 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from wampha.config import schema
+from wampha.config import realms
 from wampha.config.authentication import Auth
 from wampha.config.components import ComponentSettings
+from wampha.config.listeners import ListenerSettings
 from wampha.config.mqtt import METHODS, MQTT
+from wampha.config.schema import Settings
 from wampha.names.patterns import PatternIndex
 from wampha.names.uri import EXACT, is_reserved
 from wampha.routing.rules.auth_procedures import ACCESS, CODEC, WORKER, AuthProcedure, Purpose
@@ -30,7 +32,7 @@ _Roles = Mapping[str, Permissions | Authorizer]
 
 
 def rules_of(
-    settings: schema.Settings, components: Iterable[ComponentSettings]
+    settings: Settings, components: Iterable[ComponentSettings]
 ) -> tuple[list[RealmRules], list[RealmTemplate]]:
     """Return the realms and templates, each with its authenticators, authorizers and codecs.
 
@@ -55,12 +57,12 @@ def rules_of(
     return sections[:count], templates
 
 
-def realm_template(template: schema.RealmTemplate) -> RealmTemplate:
+def realm_template(template: realms.RealmTemplate) -> RealmTemplate:
     match, pattern = template.pattern
     return RealmTemplate(match, pattern, replace(realm_rules(template), linger_s=template.linger_s))
 
 
-def _procedure_rule(entry: schema.ProcedureSettings) -> ProcedureRule:
+def _procedure_rule(entry: realms.ProcedureSettings) -> ProcedureRule:
     return ProcedureRule(
         match=entry.match,
         uri=entry.uri,
@@ -74,7 +76,7 @@ def _procedure_rule(entry: schema.ProcedureSettings) -> ProcedureRule:
     )
 
 
-def realm_rules(realm: schema.Realm) -> RealmRules:
+def realm_rules(realm: realms.Realm) -> RealmRules:
     filtered = realm.pattern_subscriptions != "whole"
     any_pattern = realm.pattern_subscriptions == "any"
     resume = realm.resumable_sessions
@@ -102,7 +104,7 @@ def realm_rules(realm: schema.Realm) -> RealmRules:
     )
 
 
-def role_rules(role: schema.Role, *, filtered: bool, any_pattern: bool = False) -> Permissions | Authorizer:
+def role_rules(role: realms.Role, *, filtered: bool, any_pattern: bool = False) -> Permissions | Authorizer:
     permissions = [*map(permission_of, role.permissions)]
     if not role.authorizer:
         return static_permissions(permissions, role=role.name, filtered=filtered, any_pattern=any_pattern)
@@ -110,7 +112,7 @@ def role_rules(role: schema.Role, *, filtered: bool, any_pattern: bool = False) 
     return Authorizer(role.authorizer, role.authorizer_cache_s, fixed)
 
 
-def permission_of(permission: schema.Permission) -> Permission:
+def permission_of(permission: realms.Permission) -> Permission:
     return Permission(
         uri=permission.uri,
         match=permission.match,
@@ -121,7 +123,7 @@ def permission_of(permission: schema.Permission) -> Permission:
     )
 
 
-def _history_spec(history: schema.HistorySettings) -> HistorySpec:
+def _history_spec(history: realms.HistorySettings) -> HistorySpec:
     common = (history.match, history.uri, history.limit, history.bytes_max)
     extended = (history.ordered, history.topic_limit or 0, math.ceil((history.age_s or 0) * 1000))
     return ExtendedHistorySpec(*common, *extended) if any(extended) else HistorySpec(*common)
@@ -140,7 +142,7 @@ class _Use(NamedTuple):
 
 
 def _auth_procedures(
-    settings: schema.Settings,
+    settings: Settings,
     components: Iterable[ComponentSettings],
     roles: Sequence[_Roles],
     section_of: Callable[[str], int | None],
@@ -179,7 +181,7 @@ def _sections_for(realm: str | None, section_of: Callable[[str], int | None], co
     return () if section is None else (section,)
 
 
-def _uses(settings: schema.Settings, section_of: Callable[[str], int | None]) -> dict[_Use, tuple[str | int, ...]]:
+def _uses(settings: Settings, section_of: Callable[[str], int | None]) -> dict[_Use, tuple[str | int, ...]]:
     """Map each use of an authenticator, authorizer, codec or worker to the first configuration key that names it."""
     uses: dict[_Use, tuple[str | int, ...]] = {}
     sections = [(name, *each) for name in ("realms", "realm_templates") for each in enumerate(getattr(settings, name))]
@@ -201,7 +203,7 @@ def _uses(settings: schema.Settings, section_of: Callable[[str], int | None]) ->
 
 
 def _codec_uses(
-    settings: schema.Settings, section_of: Callable[[str], int | None], count: int
+    settings: Settings, section_of: Callable[[str], int | None], count: int
 ) -> Iterator[tuple[_Use, tuple[str | int, ...]]]:
     """Yield the decoders and encoders of MQTT payloads. One realm's permissions never reserve another's codec."""
     for index, listener in enumerate(settings.listeners):
@@ -216,7 +218,7 @@ def _codec_uses(
                         yield _Use(uri, realm, (section,), CODEC), ("listeners", index, MQTT, "payloads", at, key)
 
 
-def _may_redirect(listener: schema.ListenerSettings) -> bool:
+def _may_redirect(listener: ListenerSettings) -> bool:
     """Return True if a login can put an MQTT client into another realm than `mqtt.realm`."""
     if listener.mqtt.auth:
         sections = [listener.mqtt.auth]

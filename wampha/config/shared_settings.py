@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from wampha.config.schema import ClusterSettings, Settings
+from wampha.config.cluster import ClusterSettings
+from wampha.config.schema import Settings
 from wampha.names.voters import share_majority
 
 _GUIDE: Final = 'See docs/reference/cluster.md, "Change settings that all nodes share"'

@@ -6,10 +6,12 @@ from collections.abc import Iterator
 from typing import Final
 
 from wampha.config.authentication import Auth, Method
+from wampha.config.listeners import ListenerSettings
 from wampha.config.mqtt import DURABLE_WINDOW_MAX, METHODS, MQTT
 from wampha.config.paths import WebSocketPath
 from wampha.config.proxies import PROXY_PROTOCOL
-from wampha.config.schema import ListenerSettings, Realm, Settings
+from wampha.config.realms import Realm
+from wampha.config.schema import Settings
 from wampha.config.section import wamp_pattern, with_stars
 from wampha.config.tokens import TokenIssuer
 from wampha.config.yaml_document import Document, PathInFile

@@ -9,8 +9,8 @@ from typing import Any, Final
 from weakref import WeakValueDictionary
 
 from wampha.auth.listener_methods import ListenerAuth
+from wampha.config.listeners import ListenerSettings
 from wampha.config.mqtt import MqttSettings
-from wampha.config.schema import ListenerSettings
 from wampha.extension import Host
 from wampha.guests import GuestRealm, Guests
 from wampha.mqtt.queue_budget import QueueBudget

@@ -14,7 +14,8 @@ import msgspec
 from msgspec.structs import replace
 
 from wampha.config.mqtt import METHODS, MQTT
-from wampha.config.schema import Realm, Role, Settings
+from wampha.config.realms import Realm, Role
+from wampha.config.schema import Settings
 from wampha.limits import KIB
 from wampha.names.patterns import PatternIndex
 from wampha.routing.rules.named_permissions import static_permissions

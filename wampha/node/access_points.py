@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.signed_tickets import CheckerSlot
 from wampha.config.authentication import Auth
+from wampha.config.listeners import ListenerSettings
 from wampha.config.logins import listener_auth
 from wampha.config.mqtt import MQTT
 from wampha.config.paths import LongPollPath, WebSocketPath
-from wampha.config.schema import ListenerSettings, Settings
+from wampha.config.schema import Settings
 from wampha.limits import ConnectionLimits, Limits, LiveLimits, overridden
 from wampha.system.logger import Logger
 from wampha.system.tls import Expiry

@@ -19,7 +19,8 @@ from wampha.cluster.handshake import SharedSettings
 from wampha.cluster.links import LinkOwner, Links
 from wampha.cluster.streams import Gap
 from wampha.config.authorities import admission_of
-from wampha.config.schema import ClusterSettings, Settings
+from wampha.config.cluster import ClusterSettings
+from wampha.config.schema import Settings
 from wampha.ledger.base import NodeLedger
 from wampha.ledger.consensus.pysyncobj_adapter import Options
 from wampha.ledger.disk.data_directory import DataDirectory

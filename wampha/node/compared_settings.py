@@ -6,9 +6,11 @@ import hashlib
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple, TypeVar
 
+from wampha.config.cluster import ClusterSettings
 from wampha.config.difference import fingerprint
 from wampha.config.key_digests import key_digests
-from wampha.config.schema import ClusterSettings, ListenerSettings, Settings
+from wampha.config.listeners import ListenerSettings
+from wampha.config.schema import Settings
 from wampha.routing.config_check import Configuration
 from wampha.transport.tls import Trust
 

@@ -7,7 +7,7 @@ import os
 from pathlib import Path
 from typing import Final
 
-from wampha.config.schema import WORKERS_MAX
+from wampha.config.node import WORKERS_MAX
 from wampha.system.cgroups import GROUPS, OWN, directories, number, read
 
 BYTES_EACH: Final = 80 * 2**20  # memory of a worker with few clients, and of each extra process

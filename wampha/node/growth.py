@@ -11,7 +11,8 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final, Protocol
 
-from wampha.config.schema import ClusterSettings, Settings
+from wampha.config.cluster import ClusterSettings
+from wampha.config.schema import Settings
 from wampha.errors import StartError
 from wampha.ledger.disk.voter_files import VoterRecord
 from wampha.ledger.founding.growth import Growth

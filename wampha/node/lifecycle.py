@@ -8,7 +8,7 @@ import attrs
 from twisted.internet import defer
 
 from wampha.cluster.links import Links
-from wampha.config.schema import Drain
+from wampha.config.node import Drain
 from wampha.ledger.base import NodeLedger
 from wampha.metrics import Counters
 from wampha.node.extensions import Extensions

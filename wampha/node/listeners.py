@@ -11,8 +11,9 @@ import attrs
 
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.config.authentication import Auth
+from wampha.config.listeners import ListenerSettings
 from wampha.config.proxies import TrustedProxies as ProxySettings
-from wampha.config.schema import ListenerSettings, Settings
+from wampha.config.schema import Settings
 from wampha.messages.serializers import serializers
 from wampha.node.access_points import AccessPoint, AccessPoints
 from wampha.routing.router import Router

@@ -20,10 +20,11 @@ from wampha import __version__
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.steps import RandomSource
 from wampha.cluster.dialer import TcpEndpoints
+from wampha.config.cluster import ClusterSettings
 from wampha.config.load import ConfigFile
 from wampha.config.private_files import PrivateFiles
 from wampha.config.rules import rules_of
-from wampha.config.schema import ClusterSettings, Settings
+from wampha.config.schema import Settings
 from wampha.errors import StartError
 from wampha.extension import Host
 from wampha.ledger.consensus.pysyncobj_adapter import Options

@@ -11,8 +11,10 @@ from collections.abc import Sequence
 from typing import Any, Final, TypeVar
 
 from wampha.config.authentication import Anonymous, Auth, Method
+from wampha.config.listeners import ListenerSettings
+from wampha.config.realms import Realm, RealmTemplate, Role
 from wampha.config.rules import permission_of
-from wampha.config.schema import ListenerSettings, Realm, RealmTemplate, Role, Settings
+from wampha.config.schema import Settings
 
 _SETTINGS_SHOWN_MAX: Final = 2000  # realms, roles and permissions together; describing them takes about 10 ms
 _PRINCIPALS_READ_MAX: Final = 10_000  # per method, to find their roles

@@ -25,7 +25,7 @@ from twisted.internet import defer
 
 from wampha.cluster.links import Links
 from wampha.config.consistency import DRAIN_END_S
-from wampha.config.schema import Drain
+from wampha.config.node import Drain
 from wampha.ledger.base import NodeLedger
 from wampha.node.extensions import Extensions
 from wampha.node.lifecycle import Lifecycle

@@ -9,7 +9,8 @@ from typing import Any, ClassVar
 from twisted.internet import defer
 
 from wampha.config.presence import PresenceSettings
-from wampha.config.schema import RealmTemplate, Settings
+from wampha.config.realms import RealmTemplate
+from wampha.config.schema import Settings
 from wampha.extension import Extension
 from wampha.names.patterns import PatternIndex
 from wampha.names.uri import PRESENCE_LIST

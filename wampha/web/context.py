@@ -6,8 +6,9 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
+from wampha.config.listeners import ListenerSettings
 from wampha.config.paths import PathSettings
-from wampha.config.schema import ListenerSettings, Settings
+from wampha.config.schema import Settings
 from wampha.extension import Host
 from wampha.names.workers import node_of
 from wampha.system.threads import Threads

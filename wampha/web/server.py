@@ -15,8 +15,8 @@ from urllib.parse import unquote_to_bytes
 from twisted.web import server
 from twisted.web.resource import getChildForRequest
 
+from wampha.config.listeners import ListenerSettings
 from wampha.config.paths import canonical
-from wampha.config.schema import ListenerSettings
 from wampha.transport.listener_context import Service
 from wampha.transport.websocket.factory import WebSocketFactory
 from wampha.web import access_log

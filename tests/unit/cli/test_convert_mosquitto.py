@@ -17,8 +17,8 @@ from wampha.cli.configure.convert import convert
 from wampha.cli.configure.mosquitto import conversion
 from wampha.cli.configure.mosquitto.acl import ROLE_PERMISSIONS_MAX
 from wampha.cli.configure.mosquitto.conversion import Conversion
-from wampha.config import schema
 from wampha.config.load import examine
+from wampha.config.realms import Role
 from wampha.config.rules import role_rules
 from wampha.config.yaml_document import FILE_BYTES_MAX
 from wampha.errors import ConfigError
@@ -44,7 +44,7 @@ def rights(found: Conversion, user: str | None, client_id: str = "lamp") -> Any:
     auth = settings["listeners"][0]["auth"]
     name = (auth["ticket"]["principals"][user] if user else auth["anonymous"])["role"]
     section = next(each for each in settings["realms"][0]["roles"] if each["name"] == name)
-    role: Any = role_rules(schema.Role.model_validate(section), filtered=True)
+    role: Any = role_rules(Role.model_validate(section), filtered=True)
     own, actions = role.for_name(user or "random", name_in_uris, client_id), {"read": "subscribe", "write": "publish"}
     return lambda access, topic: own.judge(actions[access], "exact", Naming(False).uri_of(topic))[0]
 

@@ -8,7 +8,7 @@ import pytest
 from twisted.internet.task import Clock
 
 from wampha.components.extension import ComponentsExtension
-from wampha.config.schema import Drain
+from wampha.config.node import Drain
 
 
 @pytest.mark.parametrize("deadline_s", [25, 60])

@@ -13,8 +13,8 @@ from pydantic import ValidationError
 from tests.model.rights import UNIVERSE, fits
 from wampha.config.crossbar.permissions import Converted, convert_permissions
 from wampha.config.crossbar.realms import ACTIONS
+from wampha.config.realms import Permission as Stated
 from wampha.config.rules import permission_of
-from wampha.config.schema import Permission as Stated
 from wampha.config.section import parse_stars
 from wampha.errors import NotAuthorized
 from wampha.routing.rules.permissions import Permissions

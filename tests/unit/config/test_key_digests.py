@@ -15,8 +15,9 @@ from pydantic import BaseModel
 
 from tests.support.pki import IS_CA, crl, issue, pem
 from tests.unit.config.changes import BEFORE, TICKET, changed
+from wampha.config.cluster import ClusterSettings
 from wampha.config.key_digests import key_digests
-from wampha.config.schema import ClusterSettings, Settings
+from wampha.config.schema import Settings
 from wampha.node.compared_settings import LoadedTrust, configuration_of
 from wampha.routing.config_keys import KeyDigests, differing_keys
 from wampha.transport.tls import Trust

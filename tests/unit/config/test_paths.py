@@ -9,8 +9,8 @@ from zipfile import ZIP_LZMA, ZIP_STORED, ZipFile
 
 import pytest
 
+from wampha.config.listeners import ListenerSettings
 from wampha.config.load import examine, load
-from wampha.config.schema import ListenerSettings
 from wampha.errors import ConfigError
 
 MANUAL = Path(__file__).parents[3] / "docs" / "build" / "hosting.md"

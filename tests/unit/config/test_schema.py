@@ -13,7 +13,8 @@ from wampha.cli.configure.check import schema_text
 from wampha.config import schema
 from wampha.config.endpoints import BindAddress, bind_address, check_address, is_loopback
 from wampha.config.load import load
-from wampha.config.schema import HistorySettings, Permission, Settings
+from wampha.config.realms import HistorySettings, Permission
+from wampha.config.schema import Settings
 from wampha.config.section import Section
 from wampha.limits import Limits
 

@@ -6,7 +6,7 @@ import dataclasses
 
 import pytest
 
-from wampha.config.schema import ClusterSettings
+from wampha.config.cluster import ClusterSettings
 from wampha.ledger.timing import ROUND_TRIP_S, Timing
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.mqtt_node import MqttNode
 from tests.unit.routing.policies import rules
-from wampha.config import schema
+from wampha.config.realms import Role
 from wampha.config.rules import role_rules
 
 BOTH = {"publish": True, "subscribe": True}
@@ -16,7 +16,7 @@ LEVELS = ("lamp", "a", "a.b", "a/b", "a%2Fb", "*", "", "%", "%2B")
 
 
 def permit(node: MqttNode, *uris: str) -> MqttNode:
-    role = schema.Role.model_validate({"name": "user", "permissions": [{"uri": uri, "allow": BOTH} for uri in uris]})
+    role = Role.model_validate({"name": "user", "permissions": [{"uri": uri, "allow": BOTH} for uri in uris]})
     first, *others = rules(node.core)
     node.core.router.reconfigure([replace(first, roles={"user": role_rules(role, filtered=False)}), *others])
     node.pass_time(0.2)

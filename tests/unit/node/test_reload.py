@@ -11,8 +11,9 @@ from twisted.internet.testing import MemoryReactorClock
 from twisted.logger import capturedLogs
 
 from tests.support.core import FakeClock, RecordedAudit
+from wampha.config.cluster import ClusterSettings
 from wampha.config.load import ConfigFile, Loaded
-from wampha.config.schema import ClusterSettings, Settings
+from wampha.config.schema import Settings
 from wampha.errors import ConfigError
 from wampha.metrics import Counters
 from wampha.node.node import Node

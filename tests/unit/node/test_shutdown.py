@@ -10,7 +10,7 @@ import pytest
 from twisted.internet import defer
 
 from tests.support.core import FakeClock
-from wampha.config.schema import Drain
+from wampha.config.node import Drain
 from wampha.node.shutdown import Shutdown
 from wampha.routing.runtime.work import ENDS, SLICE_S, Work
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from twisted.internet.task import Clock
 
-from wampha.config import schema
+from wampha.config.realms import RealmTemplate
 from wampha.config.rules import realm_template
 from wampha.names.peer import ClientAddress
 from wampha.observe.prometheus import SessionCounts
@@ -23,7 +23,7 @@ def sessions(count: int, realm: str = "realm1", kind: tuple[str, str] = ("websoc
 
 
 def router(open_sessions: Any) -> Any:
-    template = realm_template(schema.RealmTemplate.model_validate({"name": "tenants.*"}))
+    template = realm_template(RealmTemplate.model_validate({"name": "tenants.*"}))
     rules = [RealmRules("realm1", {}), RealmRules("realm2", {}), *map(template.named, ("tenants.a", "tenants.b"))]
     realms = {each.name: SimpleNamespace(rules=each) for each in rules}
     manager = SimpleNamespace(realm_of=lambda session: realms[session.realm])

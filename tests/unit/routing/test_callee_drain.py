@@ -10,7 +10,7 @@ import pytest
 from tests.support.core import Node, Peer
 from tests.unit.routing.backends import MISSING, REALM, UNAVAILABLE, WAIT_S, Scene, invoked
 from tests.unit.routing.steps import kinds
-from wampha.config.schema import Drain
+from wampha.config.node import Drain
 from wampha.messages.model import Invocation, Result, Subscribed, Unregistered
 from wampha.messages.payload import Payload
 from wampha.names.uri import SESSION_DRAIN

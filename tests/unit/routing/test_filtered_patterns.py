@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.support.core import ALL, Cluster, Node, Peer
+from wampha.config.realms import Realm
 from wampha.config.rules import realm_rules
-from wampha.config.schema import Realm
 from wampha.messages.model import Event, Subscribed
 from wampha.messages.payload import Payload
 from wampha.routing.rules.permissions import Permission, Permissions

@@ -17,7 +17,7 @@ from tests.unit.routing.policies import configure, rules
 from tests.unit.routing.resuming import RULES
 from tests.unit.routing.steps import reported, run
 from wampha.auth.steps import ProcedureResult
-from wampha.config import schema
+from wampha.config.realms import Allow, Role
 from wampha.config.rules import role_rules
 from wampha.errors import NotAuthorized
 from wampha.messages.model import NO_OPTIONS, Error, Event, Invocation, Subscribe, Subscribed
@@ -31,9 +31,7 @@ def role(*uris: str, filtered: bool = False, **more: Any) -> Any:
     """Return the rules of a role that may subscribe to and call `uris`, except those that start with `!`."""
     allow = {"subscribe": True, "call": True}
     permissions = [{"uri": uri.lstrip("!"), "allow": {} if uri[0] == "!" else allow} for uri in uris]
-    return role_rules(
-        schema.Role.model_validate({"name": "user", "permissions": permissions, **more}), filtered=filtered
-    )
+    return role_rules(Role.model_validate({"name": "user", "permissions": permissions, **more}), filtered=filtered)
 
 
 @pytest.mark.parametrize(
@@ -92,7 +90,7 @@ def test_a_pattern_is_allowed_only_if_each_of_its_uris_is(seed: int) -> None:
         permissions = [
             {"match": match, "uri": uri, "allow": {"subscribe": rng.random() < 0.7}} for match, uri in stated
         ]
-        unverified = role_rules(schema.Role.model_validate({"name": "r", "permissions": permissions}), filtered=False)
+        unverified = role_rules(Role.model_validate({"name": "r", "permissions": permissions}), filtered=False)
         assert isinstance(unverified, Permissions)
         sessions = [unverified, *map(unverified.for_name, names)]
         allowed = [set(filter(each.may_receive, uris)) for each in sessions]
@@ -137,7 +135,7 @@ def test_sessions_with_client_ids_share_a_cache_but_no_verdicts(seed: int) -> No
     for _ in range(25):
         stated = [_pattern(rng, ("a", "{authid}", "{client_id}")) for _ in range(4)] + [("prefix", "")] * seed
         listed = [{"match": match, "uri": uri, "allow": {"subscribe": rng.random() < 0.7}} for match, uri in stated]
-        shared: Any = role_rules(schema.Role.model_validate({"name": "r", "permissions": listed}), filtered=False)
+        shared: Any = role_rules(Role.model_validate({"name": "r", "permissions": listed}), filtered=False)
         sessions = {(u, c): shared.for_name(u, client_id=c) for u, c in itertools.product(("", *names), repeat=2)}
         allowed = {key: set(filter(each.may_receive, uris)) for key, each in sessions.items()}
         for (user, client), session in sessions.items():
@@ -153,7 +151,7 @@ def test_with_any_pattern_a_subscription_gets_only_the_permitted_topics() -> Non
     section = {"name": "user", "permissions": [{"uri": "u.{authid}.*", "allow": {"subscribe": True}}]}
     node, user = (
         Node(reports_sessions=True),
-        role_rules(schema.Role.model_validate(section), filtered=True, any_pattern=True),
+        role_rules(Role.model_validate(section), filtered=True, any_pattern=True),
     )
     first, *_ = rules(node)
     node.router.reconfigure([replace(first, roles={"all": first.roles["user"], "user": user}, filtered=True)])
@@ -165,7 +163,7 @@ def test_with_any_pattern_a_subscription_gets_only_the_permitted_topics() -> Non
     node.join(role="all")
     node.run(0.5)
     assert [each.details["topic"] for each in joe.client.take() if isinstance(each, Event)] == ["u.joe.x"]
-    assert not user.same_as(role_rules(schema.Role.model_validate(section), filtered=True))
+    assert not user.same_as(role_rules(Role.model_validate(section), filtered=True))
     with pytest.raises(NotAuthorized):
         user.fixed.require_pattern("register", "prefix", "")
 
@@ -360,7 +358,7 @@ def test_a_migration_checks_the_permissions_but_not_with_the_authorizer(cluster:
 
 
 def test_a_reload_notices_each_change() -> None:
-    everything = {"uri": "*", "allow": dict.fromkeys(schema.Allow().model_dump(by_alias=True), True)}
+    everything = {"uri": "*", "allow": dict.fromkeys(Allow().model_dump(by_alias=True), True)}
     variants = [
         ((), {}),
         (("a",), {}),

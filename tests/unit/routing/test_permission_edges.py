@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from wampha.config import schema
+from wampha.config.realms import Role
 from wampha.config.rules import role_rules
 from wampha.errors import NotAuthorized
 from wampha.names.authids import CLIENT_ID
@@ -22,7 +22,7 @@ PUBLISH = frozenset(("publish",))
 def role(uris: str, *, filtered: bool = False, **settings: Any) -> Any:
     """Return the rules of a role that may subscribe to these URIs, except to those that start with `!`."""
     permissions = [{"uri": uri.lstrip("!"), "allow": {"subscribe": uri[0] != "!"}} for uri in uris.split()]
-    section = schema.Role.model_validate({"name": "user", "permissions": permissions, **settings})
+    section = Role.model_validate({"name": "user", "permissions": permissions, **settings})
     return role_rules(section, filtered=filtered)
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from wampha.config.realms import Realm
 from wampha.config.rules import realm_rules
-from wampha.config.schema import Realm
 from wampha.errors import NotAuthorized
 from wampha.routing.rules.client_features import Undeclared
 from wampha.routing.rules.permissions import ACTIONS, PLAIN, Permission, Permissions, Verdict

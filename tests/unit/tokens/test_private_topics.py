@@ -9,7 +9,7 @@ import pytest
 from tests.support.core import Node
 from tests.unit.routing.policies import configure
 from tests.unit.tokens.site import USERS, Identity, Site, User
-from wampha.config import schema
+from wampha.config.realms import Role
 from wampha.config.rules import role_rules
 from wampha.messages.model import NO_OPTIONS, Call, Error, Subscribe
 from wampha.messages.payload import Payload
@@ -24,7 +24,7 @@ def site(provider: Identity) -> Site:
         {"uri": "u.{authid}.*", "allow": {"subscribe": True, "publish": True}},
         {"uri": "wamp.session.add_testament", "allow": {"call": True}},
     ]
-    role = schema.Role.model_validate({"name": "user", "permissions": permissions})
+    role = Role.model_validate({"name": "user", "permissions": permissions})
     configure(node, role_rules(role, filtered=False))
     return Site(node, provider, users={**USERS, "authid_prefix": "corp:"})
 

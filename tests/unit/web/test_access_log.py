@@ -11,7 +11,7 @@ from twisted.logger import LogLevel, capturedLogs, formatEvent
 
 from tests.support.transports import Bench
 from tests.support.website import Website
-from wampha.config.schema import ListenerSettings
+from wampha.config.listeners import ListenerSettings
 from wampha.observe.logs.logs import SHOWN_MAX
 
 PAGE: dict[str, Any] = {"path": "/page", "type": "json", "value": 1}

@@ -16,8 +16,9 @@ from wampha.config.crossbar.load import examine as examine_crossbar
 from wampha.config.error_messages import did_you_mean
 from wampha.config.load import examine
 from wampha.config.mqtt import MQTT
+from wampha.config.realms import Realm, Role
 from wampha.config.rules import permission_of, role_rules, rules_of
-from wampha.config.schema import Realm, Role, Settings
+from wampha.config.schema import Settings
 from wampha.config.section import parse_stars, with_stars
 from wampha.config.yaml_document import Document, PathInFile, read
 from wampha.errors import ConfigError, InvalidUri, NotAuthorized

@@ -16,7 +16,7 @@ from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.operate.stored_file import describe, name_of, read_file, source_of
 from wampha.cli.values import Printer, print_note
 from wampha.config.consistency import EACH, select
-from wampha.config.schema import NodeSettings
+from wampha.config.node import NodeSettings
 from wampha.config.yaml_document import read
 from wampha.errors import ConfigError, StartError
 from wampha.ledger.disk.data_directory import DataDirectory

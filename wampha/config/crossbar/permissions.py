@@ -17,8 +17,8 @@ from typing import Any, Final, NamedTuple
 
 from pydantic import ValidationError
 
+from wampha.config.realms import Permission as Stated
 from wampha.config.rules import permission_of
-from wampha.config.schema import Permission as Stated
 from wampha.config.section import parse_stars, with_stars
 from wampha.names.patterns import common, matcher
 from wampha.names.uri import EXACT, PREFIX, WILDCARD

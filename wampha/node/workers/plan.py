@@ -16,9 +16,11 @@ from dataclasses import asdict, dataclass, field
 from itertools import count, islice
 from typing import Any, Final
 
+from wampha.config.cluster import ClusterSettings, Voter
 from wampha.config.endpoints import bind_address
+from wampha.config.listeners import ListenerSettings
 from wampha.config.paths import LongPollPath, WebSocketPath
-from wampha.config.schema import ClusterSettings, ListenerSettings, Settings, Voter
+from wampha.config.schema import Settings
 from wampha.names.workers import VOTERS, node_of, processes, socket_address, worker_name
 from wampha.routing.ports import Ledger
 from wampha.state.commands import Incarnation

@@ -12,7 +12,7 @@ from wampha.names.uri import EXACT, is_reserved
 
 
 class ProcedureRule(NamedTuple):
-    """An entry of a realm's `procedures` (`config.schema.ProcedureSettings`)."""
+    """An entry of a realm's `procedures` (`config.realms.ProcedureSettings`)."""
 
     match: str
     uri: str

@@ -17,7 +17,7 @@ from wampha.state.commands import ExtendedHistorySpec, HistorySpec
 
 @dataclass(frozen=True, slots=True)
 class ResumptionRules:
-    """A realm's limits for resumable sessions (`config.schema.ResumableSessions`)."""
+    """A realm's limits for resumable sessions (`config.realms.ResumableSessions`)."""
 
     grace_s: float
     buffer_bytes: int

@@ -1,0 +1,93 @@
+"""The section `node`: a node's name, directories, worker processes and graceful shutdown."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any, Final, Literal
+
+from pydantic import BeforeValidator, Field
+
+from wampha.config.section import Name, Section
+from wampha.marks import Live
+
+WORKERS_MAX: Final = 32  # each worker has links to all others, and to the cluster's leader
+
+
+class Drain(Section):
+    """Graceful shutdown on SIGTERM or `wampha drain`. The node serves each client until its turn to be disconnected."""
+
+    spread_s: float = Field(
+        10.0,
+        ge=0,
+        le=3600,
+        description="drain period: seconds over which clients are disconnected; it is shorter with few clients, "
+        "because the node disconnects at least 100 per second",
+    )
+    answer_s: float | None = Field(
+        None,
+        ge=0,
+        le=300,
+        description="seconds to finish a client's pending calls before disconnecting it; calls that begin meanwhile "
+        "get this time once more. Without a value, that time is 2 s, but running calls may continue until 10 s before "
+        "`deadline_s`, for at most 60 s",
+    )
+    deadline_s: float = Field(
+        25.0,
+        ge=1,
+        le=3600,
+        description="shutdown timeout: the node stops after this many seconds, even if work remains; by default, "
+        "Kubernetes kills a pod after 30 s",
+    )
+
+    @property
+    def step_s(self) -> float:
+        """The time for each of the two steps of a session's drain."""
+        return 2.0 if self.answer_s is None else self.answer_s
+
+    @property
+    def calls_s(self) -> float:
+        """The time for running calls from the drain's start. It leaves 5 s for sessions to migrate, and 5 s to stop."""
+        return 0.0 if self.answer_s is not None else min(self.deadline_s - 10.0, 60.0)
+
+
+def _check_workers(given: Any) -> Any:
+    # Without this check, pydantic reports two errors: one for each member of the union.
+    if isinstance(given, str) and given.isdecimal():  # quoted, or from a reference
+        given = int(given)
+    if given == "auto" or (type(given) is int and 1 <= given <= WORKERS_MAX):
+        return given
+    raise ValueError(f"should be auto, or a number from 1 to {WORKERS_MAX}")
+
+
+Workers = Annotated[Annotated[int, Field(ge=1, le=WORKERS_MAX)] | Literal["auto"], BeforeValidator(_check_workers)]
+
+
+class NodeSettings(Section):
+    """The name, directories and processes of this node."""
+
+    name: Name = Field("wampha", description="name of this node; must be unique in the cluster")
+    run_dir: str | None = Field(
+        None,
+        min_length=1,
+        description="local directory, created if missing. It holds the admin socket for `wampha sessions`, `reload`, "
+        "`drain` and other commands. It also holds a lock file that proves after a restart that the old process is "
+        "dead, so the cluster need not wait for its lease to expire",
+    )
+    data_dir: str | None = Field(
+        None,
+        min_length=1,
+        description="local directory, created if missing, where a standalone node or a voter persists retained events, "
+        "histories, durable MQTT sessions and login cookies; set it on all voters to survive a stop of all nodes",
+    )
+    workers: Workers = Field(
+        1,
+        description="number of worker processes that share this node's clients, to use several CPU cores; auto: one "
+        "per core",
+    )
+    watch_files_s: float = Field(
+        0.0,
+        ge=0,
+        le=3600,
+        description="polling interval for automatic reload, in seconds: the node reloads when its configuration file "
+        "or a file that it references changes; 0: reload only on request, such as SIGHUP",
+    )
+    drain: Live[Drain] = Field(Drain(), description="graceful shutdown")

@@ -24,6 +24,8 @@ from wampha.config import (
     permission_warnings,
     precedence,
 )
+from wampha.config.checks.logins import world_readable_warning
+from wampha.config.checks.selection import EACH, select
 from wampha.config.crossbar.file import NAMES, is_node, is_node_file
 from wampha.config.extensions import EXTENSIONS
 from wampha.config.plugins import BUILT_IN
@@ -145,16 +147,15 @@ def _resolve_paths(document: Document, directory: Path) -> None:
     `node.run_dir` and the paths inside endpoint strings stay unchanged.
     """
     data = document.data
-    each = consistency.EACH
     absolute = directory.absolute()
     _resolve(document, ("node",), absolute, "data_dir")
-    for path, module in list(consistency.select(data, "plugins", each, "module")):
+    for path, module in list(select(data, "plugins", EACH, "module")):
         if not str(module).startswith(BUILT_IN):
             document.files.update(_resolve(document, path[:-1], directory, "module"))
-    for tls in (("listeners", each, "tls"), ("cluster", "tls")):
+    for tls in (("listeners", EACH, "tls"), ("cluster", "tls")):
         document.files.update(_resolve(document, tls, directory, *_TLS_FILES))
-    paths = consistency.select(data, "listeners", each, "paths", each)
-    for section, given in (*paths, *consistency.select(data, "components", each)):
+    paths = select(data, "listeners", EACH, "paths", EACH)
+    for section, given in (*paths, *select(data, "components", EACH)):
         if isinstance(given, dict) and (section[0] == "components" or given.get("type") in _PROGRAMS):
             # A program runs in `directory` by default. Its paths are absolute, since the node may run elsewhere.
             document.data = _replaced(document.data, section, {"directory": ".", **given})
@@ -168,7 +169,7 @@ def _resolve(document: Document, section: PathInFile, directory: Path, *keys: st
     """Resolve the file names at `keys` in `section`, and return them. The key `a.*` means the entries of list `a`."""
     files = []
     for key in keys:
-        for path, name in list(consistency.select(document.data, *section, *key.split("."))):
+        for path, name in list(select(document.data, *section, *key.split("."))):
             if isinstance(name, str) and (name or key not in _NEVER_EMPTY):
                 files.append(directory / name)
                 document.data = _replaced(document.data, path, str(directory / name))
@@ -206,7 +207,7 @@ def _warn_of_files(document: Document, section: PathInFile, tls: Tls | ClusterTl
             document.warn((*section, key), message)
     with contextlib.suppress(OSError), Path(tls.key).open("rb") as file:
         if is_world_readable(file):
-            document.warn((*section, "key"), consistency.world_readable_warning(tls.key))
+            document.warn((*section, "key"), world_readable_warning(tls.key))
 
 
 def _warn_of_trust(document: Document, section: PathInFile, tls: Tls) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from wampha.config.consistency import of_auths
+from wampha.config.checks.selection import of_auths
 from wampha.config.mqtt import MQTT
 from wampha.config.realms import Permission, Realm, Role
 from wampha.config.schema import Settings

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Final
 
-from wampha.config.consistency import select
+from wampha.config.checks.selection import select
 from wampha.config.realms import RealmTemplate, Role
 from wampha.config.rules import permission_of
 from wampha.config.schema import Settings

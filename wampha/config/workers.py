@@ -6,7 +6,7 @@ import platform
 from collections.abc import Iterator
 from typing import Any, Final
 
-from wampha.config.consistency import EACH, select
+from wampha.config.checks.selection import EACH, select
 from wampha.config.endpoints import PORT_MAX, bind_address
 from wampha.config.yaml_document import Document, PathInFile
 

@@ -24,7 +24,7 @@ import attrs
 from twisted.internet import defer
 
 from wampha.cluster.links import Links
-from wampha.config.consistency import DRAIN_END_S
+from wampha.config.checks.limits import DRAIN_END_S
 from wampha.config.node import Drain
 from wampha.ledger.base import NodeLedger
 from wampha.node.extensions import Extensions

@@ -8,7 +8,8 @@ from itertools import combinations, product
 from typing import Final
 from urllib.parse import urlsplit
 
-from wampha.config.consistency import Problem, token_uses
+from wampha.config.checks.names import token_uses
+from wampha.config.checks.selection import Problem
 from wampha.config.schema import Settings
 from wampha.config.tokens import TokenIssuer, listed, url_problem
 from wampha.config.yaml_document import Document

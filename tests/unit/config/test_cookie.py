@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from wampha.config import consistency
+from wampha.config.checks.logins import check_cookies
 from wampha.config.load import load
 from wampha.errors import ConfigError
 
@@ -63,8 +63,8 @@ def test_unusable_cookie_settings_are_rejected(tmp_path: Path, old: str, new: st
 
 def test_an_ssl_endpoint_counts_as_tls() -> None:
     auth = {"cookie": {"login": False, "same_site": "none", "name": "__Host-id"}}
-    assert not list(consistency._cookies({"listeners": ({"endpoint": "ssl:8443", "auth": auth},)}))
-    assert len(list(consistency._cookies({"listeners": ({"endpoint": "tcp:8443", "auth": auth},)}))) == 2
+    assert not list(check_cookies({"listeners": ({"endpoint": "ssl:8443", "auth": auth},)}))
+    assert len(list(check_cookies({"listeners": ({"endpoint": "tcp:8443", "auth": auth},)}))) == 2
 
 
 def test_same_site_none_is_allowed_behind_a_tls_proxy(tmp_path: Path) -> None:

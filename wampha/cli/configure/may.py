@@ -10,7 +10,7 @@ from typing import Final
 import click
 
 from wampha.cli.exit_status import CommandFailed, Exit
-from wampha.config.consistency import select
+from wampha.config.checks.selection import select
 from wampha.config.crossbar.file import is_node_file
 from wampha.config.crossbar.load import examine as examine_crossbar
 from wampha.config.error_messages import did_you_mean

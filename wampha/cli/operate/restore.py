@@ -15,7 +15,7 @@ import click
 from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.operate.stored_file import describe, name_of, read_file, source_of
 from wampha.cli.values import Printer, print_note
-from wampha.config.consistency import EACH, select
+from wampha.config.checks.selection import EACH, select
 from wampha.config.node import NodeSettings
 from wampha.config.yaml_document import read
 from wampha.errors import ConfigError, StartError

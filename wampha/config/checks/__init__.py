@@ -1,0 +1,1 @@
+"""The rules that `consistency.py` applies to a configuration file, by subject. Each yields its problems."""

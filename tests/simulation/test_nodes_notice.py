@@ -20,7 +20,7 @@ from wampha.ledger.raft import RaftLedger
 from wampha.messages.relayed import Forward
 from wampha.routing.meta import testaments
 from wampha.routing.meta.sessions import SessionApi
-from wampha.routing.pubsub.subscriptions import Subscription
+from wampha.routing.pubsub.subscription import Subscription
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.invocations import Callees
 from wampha.routing.sessions.session import IncomingCall

@@ -55,9 +55,9 @@ CORE_IMPORTS = {
     "state.tables routing.rules.permissions routing.rules.named_permissions state.inbox_table "
     "routing.rules.inbox_limits routing.sessions.session",
     "plugins": "routing.access.local_procedures routing.ports",
-    "presence": "routing.cluster_queries routing.ports routing.pubsub.subscriptions routing.realms.realm "
-    "routing.reconciler routing.rpc.meta_procedures routing.rules.feeds routing.runtime.work routing.sessions.session "
-    "routing.sessions.unconnected state.commands",
+    "presence": "routing.cluster_queries routing.ports routing.pubsub.subscription routing.pubsub.subscriptions "
+    "routing.realms.realm routing.reconciler routing.rpc.meta_procedures routing.rules.feeds routing.runtime.work "
+    "routing.sessions.session routing.sessions.unconnected state.commands",
     "tokens": "routing.cluster_queries routing.ports",
     "web": "routing.cluster_queries routing.ports routing.pubsub.event_keys routing.replies routing.router "
     "state.commands",

@@ -18,7 +18,7 @@ from wampha.presence.feed import ACTION, pieces
 from wampha.presence.peers import PresenceReceipt, PresenceUpdate
 from wampha.presence.presence import BEAT_S, Entries, Presence, Section
 from wampha.presence.table import Place
-from wampha.routing.pubsub.subscriptions import Observer
+from wampha.routing.pubsub.subscription import Observer
 from wampha.routing.realms.realm import Realm
 from wampha.routing.reconciler import RowKey
 from wampha.routing.rpc.meta_procedures import MetaCall

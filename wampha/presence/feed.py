@@ -17,7 +17,7 @@ from wampha.metrics import Counters
 from wampha.names.uri import derived_publication
 from wampha.presence.table import Place, Table, User
 from wampha.routing.ports import Clock, Outbox
-from wampha.routing.pubsub.subscriptions import Subscription
+from wampha.routing.pubsub.subscription import Subscription
 from wampha.routing.runtime.work import SLICE_S, Steps
 from wampha.routing.sessions.session import Session
 

@@ -15,7 +15,8 @@ from wampha.presence.feed import ACTION, Feed, Feeds
 from wampha.presence.peers import Peers
 from wampha.presence.table import Place, Table, User
 from wampha.routing.ports import Cancellable
-from wampha.routing.pubsub.subscriptions import Subscription, Subscriptions
+from wampha.routing.pubsub.subscription import Subscription
+from wampha.routing.pubsub.subscriptions import Subscriptions
 from wampha.routing.reconciler import RowKey
 from wampha.routing.rules.feeds import not_configured, permission_for
 from wampha.routing.runtime.work import Steps, Task

@@ -21,7 +21,7 @@ from wampha.routing.failures import GROUPS, Failure, shortened
 from wampha.routing.ports import Clock, Ports
 from wampha.routing.pubsub.broker import Delivered
 from wampha.routing.pubsub.receiver_filter import ReceiverFilter
-from wampha.routing.pubsub.subscriptions import Subscription
+from wampha.routing.pubsub.subscription import Subscription
 from wampha.routing.realms.realm import Realm
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rules.slow_policy import ABOUT_SLOW, ON_SLOW

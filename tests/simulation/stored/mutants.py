@@ -18,7 +18,7 @@ from wampha.routing.order.turns import Turns
 from wampha.routing.pubsub import event_store_writer
 from wampha.routing.pubsub.broker import Broker
 from wampha.routing.pubsub.retention import Retention
-from wampha.routing.pubsub.subscriptions import Subscription
+from wampha.routing.pubsub.subscription import Subscription
 from wampha.routing.realms import skipped_events
 
 Patch = pytest.MonkeyPatch

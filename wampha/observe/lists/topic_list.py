@@ -18,7 +18,7 @@ from wampha.observe.lists.searches import ROWS_MAX, ListQuery, Searches, SearchR
 from wampha.observe.lists.session_list import key_of
 from wampha.routing.cluster_queries import QueryResult, Question
 from wampha.routing.ports import Ledger
-from wampha.routing.pubsub.subscriptions import Subscription
+from wampha.routing.pubsub.subscription import Subscription
 from wampha.routing.router import Router
 from wampha.routing.rpc.call_counts import CallCount, ProcedureKey
 from wampha.routing.singletons import REALM as SINGLETONS

@@ -117,6 +117,8 @@ class Links:
         self._refusals: Final = RefusalLog()
         self._flapping: Final = Flapping()
         counters.problems.watch(lambda: self._refusals.problems(omitted=self._contacts.peers() - self._up.keys()))
+
+        # Connections, and the control frames and forwarded messages that they carry.
         self._connections: Final = Connections(
             membership=self._membership,
             node=node,
@@ -140,6 +142,8 @@ class Links:
             flusher=self,
             wait_s=wait_s,
         )
+
+        # Dialling, and the state of each peer's links.
         self._current: Final[dict[tuple[str, Channel], Link]] = {}  # the current link for each peer and channel
         self._contacts: Final = Contacts(
             membership=self._membership,
@@ -162,11 +166,15 @@ class Links:
         counters.problems.watch(self._detours.problems)
         self._up: Final[dict[str, None]] = {}  # peers between `on_up` and `on_down`
         self._round_trips: Final[dict[str, RoundTrips]] = {}  # for each peer with an open control link
+
+        # Public members that the parts implement.
         self.refusal_by: Final = self._refusals.refusal_by
         self.forward: Final = self._streams.forward  # bound directly, to save a call per message
         # A live view of the slow peers, whose queue has exceeded a quarter of `link_queue_bytes_max`.
         self.behind: Final[Collection[Incarnation]] = self._streams.behind
         self.has_restarted: Final = self._streams.has_restarted
+
+        # Flushes and the keep-alive timer.
         self._flush_due = False
         self._flush_follows: Final = flush_follows
         self._ticker: Final = PostponedTimer(self._clock, self._on_timer)

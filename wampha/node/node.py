@@ -134,7 +134,8 @@ class Node:
         self.audit: Final = Audit(self._clock)
         self._threads: Final = Threads(reactor=reactor, counters=self.counters)
 
-        # The layers. Each needs only earlier ones, and reaches later ones through this node.
+        # The layers follow. Each needs only earlier ones, and reaches later ones through this node.
+        # The links and the ledger.
         self.cluster: Final = ClusterLayer(
             settings=settings,
             parts=self,
@@ -152,10 +153,14 @@ class Node:
         self.ledger = self.cluster.ledger
         self._growth: Final = ClusterGrowth(self.cluster, self, self.counters)
         self.delivery: Final = Delivery(links=self.links, cluster=self.cluster, counters=self.counters, reactor=reactor)
+
+        # Keys and certificates for logins.
         self._decoy_key: Final = DecoyKey(self._rng.randbytes(32), self._clock, self._threads)
         self._access_points: Final = AccessPoints(self._decoy_key.value)  # type: ignore[arg-type]  # it changes in place
         self._certificates: Final = NodeCertificates(self._access_points, self.cluster.files.encryption)
         self._expiry_watch: Final = ExpiryWatch(self._certificates, self._clock)
+
+        # The router.
         self.work: Final = Work(self._clock, self.ledger)
         ports = self._make_ports()
         random_source = RandomSource(self._rng.randbytes, _utc)
@@ -164,11 +169,15 @@ class Node:
         self._store_notes = store_notes(compared(settings))
         self.counters.problems.watch(lambda: self._store_notes if self._reports else ())
         self.status_report: Final = StatusReport(node=self, ledger=self.ledger, clock=self._clock)
+
+        # The listeners for clients.
         self.lease_gate: Final = LeaseGate(serving=self.ledger.serving, reactor=reactor)
         self.client_listeners: Final = self._make_client_listeners(ports)
         digests = configuration_of(compared(settings), self._certificates.trust())
         self.router.configuration_check.set_fingerprint(digests.fingerprint, digests.keys)
         self.listeners: Final = Listeners(listeners=self.client_listeners.configured, owner=self, reactor=reactor)
+
+        # Monitoring, extensions, and the control of all parts.
         self.monitor: Final = self._make_monitor()
         self.extensions: Final = Extensions(self._make_host(config_file, random_source))
         self.extensions.prepare(settings)()

@@ -50,6 +50,8 @@ class SessionParts(Group):
         self.configuration_check: Final = ConfigurationCheck(ports, cluster_queries=queries)
         self.realms: Final = Realms(ports, host=host)
         calls.gaps.watchers.append(self.realms.report_gap)
+
+        # Sessions: the router's own, and those of clients from HELLO to their end.
         self.local_procedures: Final = LocalProcedures()
         self.internal_sessions: Final = InternalSessions(
             local=self.local_procedures,
@@ -73,6 +75,8 @@ class SessionParts(Group):
         realms = self.realms.by_name
         sessions = manager.sessions
         updates = self.registry.session_updates
+
+        # Questions to other nodes about their sessions.
         self.holders: Final = Holders(ports, queries, order, sessions=sessions)
         self.read_index: Final = ReadIndex(ports, cluster_queries=queries, order=order, session_updates=updates)
         self.former_sessions: Final = FormerSessions(
@@ -86,6 +90,8 @@ class SessionParts(Group):
             random_source=setup.random_source,
         )
         manager.former_sessions = self.former_sessions
+
+        # Stored events, and the testaments, keys and inboxes that sessions leave behind.
         self.history_upkeep: Final = HistoryUpkeep(
             ports, realms=self.realms, event_store_writer=store.writer, session_manager=manager
         )
@@ -101,6 +107,8 @@ class SessionParts(Group):
             ports, order, realms=self.realms, manager=manager, read_index=self.read_index, ordered_testaments=ordered
         )
         self.inboxes: Final = Inboxes(ports, store=store, log_delivery=order.log_delivery)
+
+        # The meta API, and the parts that build on it.
         self.meta: Final = MetaApis(
             ports,
             queries,
@@ -121,6 +129,8 @@ class SessionParts(Group):
         self.traffic_meter: Final = TrafficMeter(
             realms=realms, calls=calls.calls, ledger=ports.ledger, clock=ports.clock
         )
+
+        # The parts that each realm gets.
         self.services: Final = RealmServices(
             calls=calls,
             order=order,

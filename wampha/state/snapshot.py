@@ -1,7 +1,7 @@
 """Encodes and decodes snapshots of the tables in pieces, while the log keeps being applied.
 
 Each piece is a version byte followed by MessagePack. The first piece is a header with the list of members. The rows
-follow in order, section by section (`snapshot_sections.py`), and refer to a node by its position in that list. The rows
+follow in order, section by section (`sections/`), and refer to a node by its position in that list. The rows
 per piece are limited, so no piece blocks the event loop for long.
 """
 
@@ -15,7 +15,10 @@ from typing import Any, Final
 import msgspec
 
 from wampha.state.commands import Incarnation, UnreadableError, UnsupportedError
-from wampha.state.snapshot_sections import ORIGINAL_SECTIONS, SECTIONS, HistorySection, Piece, Section, share_events
+from wampha.state.sections.base import Section
+from wampha.state.sections.catalog import ORIGINAL_SECTIONS, SECTIONS, Piece
+from wampha.state.sections.events import HistorySection
+from wampha.state.sections.sharing import share_events
 from wampha.state.tables import NodeRow, Route, Tables
 
 VERSION: Final = 3

@@ -12,7 +12,7 @@ from wampha.state import sorted_events
 from wampha.state.commands import ExtendedHistorySpec, HistorySpec, KeptEvent
 from wampha.state.history import History
 from wampha.state.losses import Losses
-from wampha.state.snapshot_sections import HistorySection
+from wampha.state.sections.events import HistorySection
 from wampha.state.stored_event import LARGE_BYTES, StoredEvent, weight
 
 

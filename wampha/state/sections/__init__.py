@@ -1,0 +1,1 @@
+"""Convert the rows of each table to and from the pieces of a snapshot."""

@@ -1,0 +1,76 @@
+"""List all sections of a snapshot.
+
+A new table needs a `Section` in this package, and an entry at the end of `SECTIONS`. That sets the order of the pieces.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from wampha.state.sections.base import Section
+from wampha.state.sections.cookies import CookieSection, CookiesPiece
+from wampha.state.sections.events import (
+    HandledPiece,
+    HandledSection,
+    HistoriesPiece,
+    HistorySection,
+    LossesPiece,
+    LossSection,
+    OrderingPiece,
+    OrderingSection,
+    RetainedPiece,
+    RetainedSection,
+)
+from wampha.state.sections.inboxes import InboxesPiece, InboxSection
+from wampha.state.sections.routes import RegistrationSection, RegistrationsPiece, RouteSection, RoutesPiece
+from wampha.state.sections.sessions import (
+    HomeSection,
+    HomesPiece,
+    KeySection,
+    KeysPiece,
+    LockSection,
+    LocksPiece,
+    SessionSection,
+    SessionsPiece,
+    TermsPiece,
+    TermsSection,
+    TestamentSection,
+    TestamentsPiece,
+)
+
+Piece = (
+    RoutesPiece
+    | RegistrationsPiece
+    | SessionsPiece
+    | TestamentsPiece
+    | HomesPiece
+    | LocksPiece
+    | RetainedPiece
+    | HistoriesPiece
+    | HandledPiece
+    | CookiesPiece
+    | OrderingPiece
+    | LossesPiece
+    | KeysPiece
+    | TermsPiece
+    | InboxesPiece
+)
+SECTIONS: Final[tuple[Section, ...]] = (
+    RouteSection(),
+    RegistrationSection(),
+    SessionSection(),
+    TestamentSection(),
+    HomeSection(),
+    LockSection(),
+    RetainedSection(),
+    HistorySection(),
+    HandledSection(),
+    CookieSection(),
+    OrderingSection(),
+    LossSection(),
+    KeySection(),
+    TermsSection(),
+    InboxSection(),
+)
+# All releases know the first nine sections. Later ones have rows only after commands of a newer version were applied.
+ORIGINAL_SECTIONS: Final = 9

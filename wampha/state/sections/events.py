@@ -1,0 +1,208 @@
+"""The snapshot sections with retained events and histories, including the order and the losses of ordered ones."""
+
+from __future__ import annotations
+
+from bisect import bisect
+from collections.abc import Iterator, Sequence
+from itertools import accumulate, groupby
+from operator import attrgetter
+from typing import Any
+
+import msgspec
+
+from wampha.state.commands import Incarnation
+from wampha.state.event_table import ERASURES, Handled
+from wampha.state.losses import Loss, Losses
+from wampha.state.ordering import Declaration
+from wampha.state.retained_table import View
+from wampha.state.sections.base import BYTES_PER_ROW, Section, SnapshotStart
+from wampha.state.stored_event import StoredEvent, weight, weights
+from wampha.state.tables import Tables
+
+
+class _RetainedRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    realm: str
+    kept: StoredEvent
+
+
+class RetainedPiece(msgspec.Struct, frozen=True, array_like=True, tag=6):
+    rows: list[_RetainedRow]
+
+
+class RetainedSection(Section):
+    piece = RetainedPiece
+    event_field = "kept"
+
+    def rows(self, tables: Tables) -> list[tuple[str, View]]:
+        archives = (*sorted(tables.kept.archives.items()), (ERASURES, tables.kept.erasures))
+        return [(realm, archive.retained.view()) for realm, archive in archives]
+
+    def weigh(self, row: StoredEvent) -> int:
+        return 1 + weight(row.event) // BYTES_PER_ROW
+
+    def restore(self, rows: Sequence[_RetainedRow], tables: Tables, members: Sequence[Incarnation]) -> None:
+        for row in rows:
+            tables.kept.in_realm(row.realm).restore(row.kept)
+
+
+class _HistoryRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    realm: str
+    match: str
+    topic: str
+    kept: StoredEvent
+
+
+class HistoriesPiece(msgspec.Struct, frozen=True, array_like=True, tag=7):
+    rows: list[_HistoryRow]
+
+
+_HistoryName = tuple[str, str, str]  # realm, match, topic
+_Events = tuple[_HistoryName, list[StoredEvent]]  # consecutive events of one history
+
+
+class HistorySection(Section):
+    """The snapshot section with the event histories.
+
+    An event is written once for each history that holds it, even if it is also retained.
+    """
+
+    piece = HistoriesPiece
+    event_field = "kept"
+
+    def rows(self, tables: Tables) -> list[_Events]:
+        return [
+            ((realm, *pattern), history.copy_events())
+            for realm, archive in sorted(tables.kept.archives.items())
+            for pattern, history in sorted(archive.histories.items())  # a restore omits empty ones, and so their order
+        ]
+
+    def parts(self, histories: Sequence[_Events], limit: int) -> Iterator[list[_Events]]:
+        """Divide the histories into pieces that weigh at most `limit` rows, or have one event."""
+        part: list[_Events] = []
+        room = limit
+        for name, events in histories:
+            start = 0
+            while start < len(events):
+                sizes = weights(events[start : start + max(1, room)])
+                totals = list(accumulate([1 + size // BYTES_PER_ROW for size in sizes]))
+                if part and totals[0] > room:
+                    yield part
+                    part = []
+                    room = limit
+                    continue
+                count = max(1, bisect(totals, room))
+                part.append((name, events[start : start + count]))
+                start += count
+                room -= totals[count - 1]
+        if part:
+            yield part
+
+    def pack_all(
+        self, keys: Sequence[_HistoryName], rows: Sequence[list[StoredEvent]], start: SnapshotStart
+    ) -> list[tuple[object, ...]]:
+        """Convert a result of `parts`, which has a list of events for each key."""
+        histories = zip(keys, rows, strict=True)
+        return [(realm, match, topic, kept) for (realm, match, topic), events in histories for kept in events]
+
+    def restore(self, rows: Sequence[_HistoryRow], tables: Tables, members: Sequence[Incarnation]) -> None:
+        for (realm, match, topic), same in groupby(rows, attrgetter("realm", "match", "topic")):
+            tables.kept.in_realm(realm).history(match, topic).restore_all([row.kept for row in same])
+
+
+class _HandledRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    member: int  # position in members
+    handled: Handled
+
+
+class HandledPiece(msgspec.Struct, frozen=True, array_like=True, tag=8):
+    rows: list[_HandledRow]
+
+
+class HandledSection(Section):
+    """The snapshot section with the number and refused events of each node's last applied batch of events to store."""
+
+    piece = HandledPiece
+
+    def rows(self, tables: Tables) -> list[tuple[str, list[tuple[Incarnation, Handled]]]]:
+        return [("", list(tables.kept.handled.items()))]
+
+    def pack(self, realm: str, row: tuple[Incarnation, Handled], start: SnapshotStart) -> tuple[object, ...]:
+        owner, handled = row
+        return (start.position[owner], handled)
+
+    def restore(self, rows: Sequence[_HandledRow], tables: Tables, members: Sequence[Incarnation]) -> None:
+        for row in rows:
+            tables.kept.handled[members[row.member]] = row.handled
+
+
+class _OrderingRow(msgspec.Struct, frozen=True, array_like=True):
+    epoch: str
+    declared: list[tuple[int, Declaration]]  # (position in members, its declaration)
+    since: list[tuple[bytes, int]]
+    floor: int
+
+
+class OrderingPiece(msgspec.Struct, frozen=True, array_like=True, tag=16):
+    rows: list[_OrderingRow]
+
+
+class OrderingSection(Section):
+    """The snapshot section with the epoch and the nodes' declarations. It has one row, or none without an epoch."""
+
+    piece = OrderingPiece
+
+    def rows(self, tables: Tables) -> list[tuple[str, list[tuple[Any, ...]]]]:
+        table = tables.kept.ordering
+        row = (list(table.declared.items()), list(table.since.items()), table.floor)
+        return [(table.epoch, [row])] if table.epoch else []
+
+    def pack(self, epoch: str, row: tuple[Any, ...], start: SnapshotStart) -> tuple[object, ...]:
+        declared, *rest = row
+        return (epoch, [(start.position[owner], each) for owner, each in declared], *rest)
+
+    def restore(self, rows: Sequence[_OrderingRow], tables: Tables, members: Sequence[Incarnation]) -> None:
+        table = tables.kept.ordering
+        for row in rows:
+            table.epoch, table.since, table.floor = row.epoch, dict(row.since), row.floor
+            table.declared = {members[member]: each for member, each in row.declared}
+
+
+class _LossRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    realm: str
+    match: str
+    topic: str
+    loss: Loss | None
+    totals: tuple[int, int, int] | None = None  # the arguments of `Losses`
+
+
+class LossesPiece(msgspec.Struct, frozen=True, array_like=True, tag=17):
+    rows: list[_LossRow]
+
+
+class LossSection(Section):
+    """The snapshot section with each ordered history's `Losses`: one row with totals, then one for each topic.
+
+    It is empty without an epoch, as in a journal, because positions are valid only in their epoch.
+    """
+
+    piece = LossesPiece
+
+    def rows(self, tables: Tables) -> list[tuple[tuple[str, str, str], list[Loss | tuple[int, int, int]]]]:
+        return [
+            ((realm, *pattern), [(losses.bytes_max, losses.floor, losses.newest), *losses.by_topic.values()])
+            for realm, archive in (sorted(tables.kept.archives.items()) if tables.kept.ordering.epoch else ())
+            for pattern, history in sorted(archive.histories.items())
+            if (losses := history.losses) is not None
+        ]
+
+    def pack(self, history: tuple[str, str, str], row: Loss | tuple[int, ...], _: SnapshotStart) -> tuple[object, ...]:
+        return (*history, row) if isinstance(row, Loss) else (*history, None, row)
+
+    def restore(self, rows: Sequence[_LossRow], tables: Tables, members: Sequence[Incarnation]) -> None:
+        for row in rows:
+            history = tables.kept.in_realm(row.realm).history(row.match, row.topic)
+            if row.totals is not None:
+                history.losses = Losses(*row.totals)
+            else:
+                assert history.losses is not None and row.loss is not None, "a history's losses lack their first row"
+                history.losses.restore(row.loss)

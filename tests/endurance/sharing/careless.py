@@ -403,7 +403,7 @@ CARELESS: Final = {
         Careless(bad_arguments, sees=(_APP_ERROR,)),
         Careless(short_timeouts, sees=(_TIMEOUT,), call_s=_SLOW_S),  # a handler keeps its slot after the timeout
         Careless(calls_and_closes, sees=()),
-        Careless(unread_results),
+        Careless(unread_results, may_see=("disconnected",)),  # as a slow client
         Careless(wrong_password, sees=(_NO_LOGIN,)),
         Careless(many_rooms),
         Careless(many_subscriptions),

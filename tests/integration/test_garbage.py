@@ -22,6 +22,7 @@ from tests.support.longpoll import LongPollClient
 from tests.support.nodes import (
     ALL_RIGHTS,
     META_REALM,
+    QUEUED_REALM,
     REALM,
     RESUMABLE_REALM,
     Cluster,
@@ -75,6 +76,11 @@ class Collected:
         for realm in settings["realms"]:
             if realm["name"] == RESUMABLE_REALM:
                 realm["resumable_sessions"]["grace_s"] = SHORT_S
+            if realm["name"] == QUEUED_REALM:
+                realm["history"] = [{"uri": "garbage.ordered", "ordered": True, "event_bytes_max": 4096}]
+                realm["queues"] = [{"name": "garbage", "uri": "garbage.job", "call": "garbage.run"}]
+                worker = {"name": "worker", "permissions": [{"uri": "garbage.run", "allow": {"register": True}}]}
+                realm["roles"].append(worker)
             if realm["name"] == META_REALM:
                 realm["roles"].append({"name": "asked", "authorizer": "garbage.authorize"})
         settings["listeners"][0]["auth"]["ticket"] = {"principals": {"asked": {"ticket": "secret", "role": "asked"}}}
@@ -193,6 +199,15 @@ def call(join: Join) -> None:
         callee.next(INTERRUPT)
 
 
+def have_requests_refused(join: Join) -> None:
+    with join(realm=QUEUED_REALM) as session:
+        for topic in ("garbage.ordered", "garbage.job"):
+            with pytest.raises(AnsweredError, match="payload_size_exceeded"):
+                session.publish(topic, ["x" * 70_000])
+        with pytest.raises(AnsweredError, match="not_authorized"):
+            session.register("garbage.run")
+
+
 def leave_calls_open(join: Join) -> None:
     with join() as callee, join() as caller:
         callee.register("garbage.open")
@@ -235,6 +250,7 @@ WAYS: Final = [
     be_killed,
     subscribe_and_register,
     call,
+    have_requests_refused,
     leave_calls_open,
     leave_testaments,
     not_come_back,

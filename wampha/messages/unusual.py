@@ -90,7 +90,10 @@ class FallbackReader:
             except ProtocolViolation:
                 raise
             except Exception as fast_error:  # libraries raise all kinds of errors for untrusted input
-                error = fast_error
+                return self._read_slowly(data, fast_error)
+        return self._read_slowly(data, error)
+
+    def _read_slowly(self, data: bytes, error: Exception) -> Any:
         parts = self._split(data)
         if parts is not None:
             message = self._header(parts)
@@ -124,10 +127,10 @@ class FallbackReader:
             payload = payload_of(self._family, parts, sealed=is_transparent(options), depth_max=self._depth_max)
         except PayloadTooDeep as refusal:
             self._counters.add("messages_too_deep")
-            return InvalidPayload(message, refusal)
+            return InvalidPayload(message, refusal.without_frames())
         except WampError as refusal:
             self._counters.add("payloads_refused")
-            return InvalidPayload(message, refusal)
+            return InvalidPayload(message, refusal.without_frames())
         return msgspec.structs.replace(message, payload=payload)
 
     # ---- the whole message at once

@@ -235,7 +235,7 @@ class Dynamic:
             try:
                 value = _returned(self.encoder, result)
             except Refused as refused:
-                done(refused)
+                done(refused.without_frames())
                 return
             if type(value) is str:
                 done(value.encode(errors="replace"))

@@ -363,7 +363,7 @@ def _check_permission(permissions: Rights, action: str, match: str, uri: str) ->
     try:
         permissions.require_pattern(action, match, uri)
     except NotAuthorized as refused:
-        return refused
+        return refused.without_frames()
     return None
 
 

@@ -241,7 +241,7 @@ class Login:
             self._finished = True
         except SessionRefused as refused:
             self._finished = True
-            self._refuse(refused.with_traceback(None))  # it would form a reference cycle
+            self._refuse(refused.without_frames())
         else:
             self._await(step)
 
@@ -295,4 +295,4 @@ def next_step(method: Steps, answer: Any) -> _Next:
     except StopIteration as end:
         return end.value  # type: ignore[no-any-return]
     except SessionRefused as refused:
-        return refused.with_traceback(None)
+        return refused.without_frames()

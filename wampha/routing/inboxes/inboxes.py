@@ -215,7 +215,7 @@ class Inboxes(Part):
         try:
             self.check(session, name)
         except NotAuthorized as error:
-            return error
+            return error.without_frames()
         return None
 
     def _mark(self, waiters: list[Callback]) -> None:

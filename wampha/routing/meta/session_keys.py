@@ -118,7 +118,7 @@ class SessionKeys(Part):
         try:
             self._check_usable(key)
         except WampError as error:
-            done(error)
+            done(error.without_frames())
             return
         if testament is not None:
             count_added(session, DETACHED, testament)
@@ -165,7 +165,7 @@ class SessionKeys(Part):
         try:
             self.check(session, fact.key)
         except WampError as error:
-            request.done(error)
+            request.done(error.without_frames())
             return
         holder = self.holder(session.realm, fact.key)
         user = User.of(session.grant)
@@ -209,7 +209,7 @@ class SessionKeys(Part):
         try:
             self.check(request.session, request.fact.key)
         except WampError as error:
-            return error
+            return error.without_frames()
         return Unavailable("The holder of this key has changed meanwhile; try again.")
 
     def _confirm(self, requests: list[_Request]) -> None:

@@ -484,6 +484,7 @@ class Realm:
 
     def refuse(self, session: Session, message: Any, error: WampError) -> None:
         """Answer a request with ERROR, unless it is a PUBLISH without `acknowledge`."""
+        error.without_frames()  # a handler may have raised it from a variable
         if isinstance(error, NotAuthorized):
             self._audit.record(
                 "denied", {**audit_fields(session), "request": type(message).__name__.upper(), "why": str(error)}

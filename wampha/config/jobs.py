@@ -43,7 +43,8 @@ class QueueSettings(UriEntry):
         ge=128 * KIB,
         le=1024 * MIB,
         description="maximum size of the waiting, running and failed jobs, in bytes; publishers of further ones get an "
-        "error. A job counts as 300 bytes plus its topic, options and payload",
+        "error, but users with at most a hundredth of it may exceed it by a tenth. A job counts as 300 bytes plus "
+        "its topic, options and payload",
     )
 
     @field_validator("call", "failed")

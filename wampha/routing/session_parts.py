@@ -19,7 +19,9 @@ from wampha.routing.meta.testaments import TestamentApi
 from wampha.routing.meta.wiring import MetaApis
 from wampha.routing.order.parts import OrderParts
 from wampha.routing.ports import Ports
+from wampha.routing.pubsub.job_reserves import JobReserves
 from wampha.routing.pubsub.parts import StoreParts
+from wampha.routing.pubsub.store_users import StoreUsers
 from wampha.routing.realms.realm import RealmServices
 from wampha.routing.realms.realms import RealmHost, Realms
 from wampha.routing.relay import Relay
@@ -131,6 +133,8 @@ class SessionParts(Group):
         )
 
         # The parts that each realm gets.
+        self.store_users: Final = StoreUsers(ports.ledger, ports.stores, sessions)
+        self._job_reserves: Final = JobReserves(ports, self.store_users)
         self.services: Final = RealmServices(
             calls=calls,
             order=order,
@@ -142,5 +146,6 @@ class SessionParts(Group):
             meta_events=self.meta,
             announcements=self.announcements,
             declarations=self.declarations,
+            job_reserves=self._job_reserves,
             payload_checks=PayloadChecks(ports, self.local_procedures),
         )

@@ -418,6 +418,6 @@ CARELESS: Final = {
         Careless(backlog),
         Careless(busy_room, sees=(_TOO_LARGE, PASSED)),  # a harm by one of the last three would outlast its case
         Careless(retained_topics, sees=(PASSED, _FORBIDDEN)),
-        Careless(failing_jobs),
+        Careless(failing_jobs, may_see=(_UNAVAILABLE,)),
     )
 }

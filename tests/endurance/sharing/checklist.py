@@ -83,7 +83,7 @@ def _add_application(realm: Section) -> None:
     """Add a queue for the users' jobs, as the manual advises, and one for the backend's."""
     mail = {"name": "mail", "uri": "jobs.mail", "call": "mail.send", "attempts": 3}
     realm["queues"] = [
-        mail | {"failed": "failed.mail", "keep_failed": False},
+        mail | {"failed": "failed.mail", "keep_failed": False, "bytes_max": 16 << 20},
         {"name": "bulk", "uri": "jobs.bulk", "call": "bulk.run"},
     ]
     realm["history"].append({"uri": "failed.mail", "limit": 100})

@@ -29,6 +29,7 @@ HISTORY: Final = "history"
 RETAINED: Final = "retained"
 NEARLY_FULL: Final = 0.8
 _SAMPLE_EVENTS: Final = 5000  # of one store, which take about 20 ms
+_QUICK_SAMPLE_EVENTS: Final = 500  # for an estimate in one step
 _GOLDEN_RATIO: Final = 1.618033988749895  # the fractions of its multiples never repeat
 _PREFIX_COMPONENTS: Final = 16  # no longer prefix is examined
 
@@ -137,6 +138,16 @@ class StoreUsers:
             session = local or self._ledger.tables.session_table.get(realm, event.publisher)
             authid = None if session is None else session.authid
         return Publisher(None, event.publisher) if authid is None else Publisher(authid, None)
+
+    def bytes_by_publisher(self, store: StoreId) -> Counter[Publisher]:
+        """Estimate each publisher's bytes in a store that has events. A small publisher may be missing."""
+        count, portions = _content(self._ledger.tables.kept.archives[store.realm], store)
+        share = min(1.0, _QUICK_SAMPLE_EVENTS / count)
+        sizes = Counter[Publisher]()
+        for portion in _sampled(portions, share):
+            for stored in portion:
+                sizes[self.publisher_of(store.realm, stored.event)] += round(weight(stored.event) / share)
+        return sizes
 
     def largest(self, fill: Fill) -> Generator[None, None, LargestUser | None]:
         """Return a store's largest user, or None if the store is empty by now. Yield after each small step."""

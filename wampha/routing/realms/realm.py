@@ -30,6 +30,7 @@ from wampha.routing.order.pipeline import Pipeline
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.broker import Broker
 from wampha.routing.pubsub.declarations import Declarations
+from wampha.routing.pubsub.job_reserves import JobReserves
 from wampha.routing.pubsub.parts import StoreParts
 from wampha.routing.pubsub.retention import Retention
 from wampha.routing.pubsub.subscription_events import SubscriptionEvents
@@ -93,6 +94,7 @@ class RealmServices(NamedTuple):
     meta_events: MetaEvents
     announcements: Announcements
     declarations: Declarations
+    job_reserves: JobReserves
     payload_checks: PayloadChecks
 
 
@@ -131,7 +133,9 @@ class Realm:
         scope = RealmScope(
             rules, uris, services.order, services.pending_requests, services.announcements, services.payload_checks
         )
-        self.retention: Final = Retention(ports, rules=rules, declarations=services.declarations)
+        self.retention: Final = Retention(
+            ports, rules=rules, declarations=services.declarations, reserves=services.job_reserves
+        )
         events = SubscriptionEvents(rules.name, ports.ledger, services.session_updates, services.announcements)
         self.subscriptions: Final = Subscriptions(
             ports, scope, retention=self.retention, events=events, meta=services.meta_events

@@ -252,6 +252,22 @@ def test_a_burst_is_spread_over_copies_that_block(homes):
     assert max(burst(shop, 4 * len(homes))) == 5
 
 
+def test_a_silent_copy_gets_no_call_while_another_has_none():
+    shop = Shop()
+    shop.freeze(1)
+    shop.shares(3, "a", stuck={1})
+    shop.run(3)
+    assert shop.shares(12, "a", stuck={0, 1}) == [6, 0, 6]
+
+
+def test_a_crashing_copy_does_not_take_the_share_of_a_silent_one():
+    shop = Shop()
+    shop.freeze(1)
+    shop.shares(3, "a", stuck={1})
+    shop.run(3)
+    assert shop.shares(30, "a", stuck={1}, errors={2: CRASH})[2] <= 12
+
+
 def test_a_copy_that_stays_silent_gets_no_part_of_a_burst():
     shop = Shop()
     shop.freeze(1)

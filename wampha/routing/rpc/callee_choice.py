@@ -89,7 +89,9 @@ class CalleeChoice:
         responsive = self._away.responsive(row, callees)
         if len(responsive) == len(callees):
             return callees
-        most_owed = max(self._records[callee.session].without_result(row.id) for callee in responsive)
+        records = [self._records[callee.session] for callee in responsive]
+        least_owed = min(record.owed for record in records)
+        most_errors = max(record.errors(row.id) for record in records)  # a crashing callee only looks idle
         busy_s = DOUBT_S + self._norms[row.id].duration_s
 
         def is_awake(callee: Callee) -> bool:
@@ -98,7 +100,7 @@ class CalleeChoice:
                 return True
             record = self._records[callee.session]
             may_be_busy = silent_s < busy_s and not record.has_missed_call()
-            return may_be_busy and record.owed < most_owed
+            return may_be_busy and record.owed < max(least_owed, most_errors)
 
         return [callee for callee in callees if is_awake(callee)]
 

@@ -34,7 +34,7 @@ REVOCABLE = {"subscriber": ("subscription_revocation",), "publisher": (), "calle
 class Rooms:
     """A backend on node a, which authorizes and publishes, and a member on node b."""
 
-    def __init__(self, *, is_resumable: bool = False) -> None:
+    def __init__(self, *, is_resumable: bool = False, **options: Any) -> None:
         self.cluster = Cluster(
             *"abc",
             roles={"member": Authorizer(AUTHORIZE)},
@@ -43,7 +43,7 @@ class Rooms:
             **({"resumption": ResumptionRules(30.0, 100_000, 10), "reports_sessions": True} if is_resumable else {}),
         )
         self.backend = self.cluster["a"].join()
-        self.backend.register(AUTHORIZE)
+        self.backend.register(AUTHORIZE, **options)
         self.run(0.1)
         self.backend.take()
         self.member = self.cluster["b"].join(role="member", features=REVOCABLE, resumable=is_resumable)
@@ -141,6 +141,41 @@ def test_a_slow_concurrent_authorizer_gets_early_questions(rooms: Rooms) -> None
     assert kinds(rooms.member) == [Subscribed] * 15
 
 
+@pytest.mark.parametrize(("slow_s", "at_once"), [(1, 4), (2, 2), (3, 1)])
+def test_an_authorizer_that_has_become_slower_gets_the_early_questions_that_are_safe(
+    rooms: Rooms, slow_s: float, at_once: int
+) -> None:
+    rooms.enter("room.quick")
+    for _ in range(10):
+        rooms.cluster["b"].join(role="member").subscribe("room.slow")
+    questions = rooms.questions()
+    rooms.run(slow_s)
+    rooms.answer(*questions)
+    rooms.run()
+    for _ in range(10):
+        rooms.cluster["b"].join(role="member").subscribe("room.pending")
+    for number in range(10):
+        rooms.member.subscribe(f"room.{number}")
+    assert len(rooms.questions()) == 10 + at_once
+
+
+@pytest.mark.parametrize(("concurrency", "at_once"), [(6, 2), (30, 4)])
+def test_a_node_asks_ahead_within_its_share_of_a_declared_concurrency(concurrency: int, at_once: int) -> None:
+    rooms = Rooms(concurrency=concurrency)
+    rooms.member.subscribe("room.hanging")
+    for _ in range(12):
+        rooms.run(0.5)
+    rooms.backend.take()
+    rooms.member.subscribe("room.slow")
+    (question,) = rooms.questions()
+    rooms.run(3)
+    rooms.answer(question)
+    rooms.run()
+    for number in range(10):
+        rooms.member.subscribe(f"room.{number}")
+    assert len(rooms.questions()) == at_once
+
+
 def test_one_user_with_many_rooms_leaves_a_blocking_authorizer_to_the_others(rooms: Rooms) -> None:
     for number in range(100):
         rooms.member.subscribe(f"room.{number}")
@@ -171,7 +206,10 @@ def test_a_plug_in_gets_only_a_few_questions_of_a_session_at_once() -> None:
     assert plugin.call_count == 4
 
 
-def test_a_timeout_stops_the_early_questions_of_all_sessions(rooms: Rooms) -> None:
+@pytest.mark.parametrize("options", [{}, {"concurrency": 30}])
+def test_a_timeout_stops_the_early_questions_of_all_sessions(options: dict[str, int]) -> None:
+    rooms = Rooms(**options)
+    rooms.enter("room.quick")
     rooms.member.subscribe("room.hanging")
     for _ in range(12):
         rooms.run(0.5)

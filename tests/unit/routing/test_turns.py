@@ -315,6 +315,14 @@ def test_a_page_with_many_rooms_hardly_delays_others_at_a_blocking_authorizer():
     assert guarded.rounds_to_enter() <= 5
 
 
+def test_a_question_passes_the_early_ones_in_the_queue_of_an_authorizer():
+    guarded = Guarded(1000, concurrency=1)
+    guarded.open_rooms("careless", rooms=300)
+    for _ in range(20):
+        assert guarded.work()
+    assert guarded.rounds_to_enter() <= 3
+
+
 @pytest.mark.parametrize("queue", [0, 1000])
 def test_no_session_of_a_user_starves_at_an_authorizer_with_one_slot(queue):
     guarded = Guarded(queue, concurrency=1)

@@ -73,6 +73,8 @@ _LOSSES_MAX: Final = 2  # if one call loses more callees than this, assume that 
 _FIRST_RATE: Final = 13  # calls per second that a procedure is assumed to answer, until its answers show more
 _HASHES_MAX: Final = 32  # in the thread pool, which must keep room for reloads and operators' logins
 _BACKLOG_MAX: Final = 20_000  # calls that wait for one window; one for each connection by default
+# The purpose of a second session of the router. Sessions take turns in a callee's queue, so other questions pass these.
+_EARLY_QUESTIONS: Final = "early questions"
 HASH: Final = CallProcedure("", "the password check", ())  # stands for a procedure in the call of a password hash
 OVERLOADED: Final = ProcedureResult(error=Unavailable.uri, final=False, cause="it is overloaded, so was not called")
 _Procedure = tuple[str, str]  # realm, URI
@@ -92,6 +94,7 @@ class AuthCall:
     may_wait: bool = attrs.field(default=True, kw_only=True)  # queue the call if no callee takes it
     user: str = attrs.field(default="", kw_only=True)  # the authid, if the call is about a session's message
     session: int = attrs.field(default=0, kw_only=True)  # the id of that session
+    is_early: bool = attrs.field(default=False, kw_only=True)  # that message has not had its turn (rule 88)
     open: bool = attrs.field(init=False, default=True)
     is_abandoned: bool = attrs.field(init=False, default=False)  # its client has left, or was refused
     error: str = attrs.field(init=False, default="")  # the URI of the error that last queued the call
@@ -195,7 +198,7 @@ class AuthCalls(Part):
         else:
             self._wait(window, call)
 
-    def has_spare_time(self, realm: str, uri: str, pending: int) -> bool:
+    def has_spare_time(self, realm: str, uri: str, user: str, pending: int) -> bool:
         """Return True if an authorizer can take an early question of a session with `pending` questions (rule 88)."""
         queue = self._by_procedure.get((realm, uri))
         if queue is not None and queue.waiting:
@@ -203,7 +206,10 @@ class AuthCalls(Part):
         if is_reserved(uri):  # a plug-in has no window for messages
             return pending < AHEAD
         window = self._windows.get((realm, uri))
-        return window is not None and window.has_spare_time
+        if window is None:
+            return False
+        self._read_declared(window, (realm, uri))
+        return window.has_spare_time(user, self._processes())
 
     def retry(self, serving: bool = False) -> None:
         """Retry the queued calls of procedures that have a new callee. Called when the replicated log advances.
@@ -258,9 +264,12 @@ class AuthCalls(Part):
         if call.ask is HASH:
             window = _Window(_HASHES_MAX, self._limits.hello_timeout_s / 4, _HASHES_MAX)
         else:
-            share = _FIRST_RATE * self._timeout_s / max(1, len(self._ledger.tables.up))
+            share = _FIRST_RATE * self._timeout_s / self._processes()
             window = _Window(share, self._timeout_s)
         return self._windows.setdefault(_procedure(call), window)
+
+    def _processes(self) -> int:
+        return max(1, len(self._ledger.tables.up))
 
     def _forget_windows(self, now: float) -> None:
         """Remove the unused windows. A slow, registered procedure keeps a raised limit for its next burst."""
@@ -338,7 +347,10 @@ class AuthCalls(Part):
     def _start(self, window: _Window, call: AuthCall) -> None:
         call.seen = self._newest_callee(_procedure(call))
         ended = partial(self._ended, window, call, window.start(self._clock.now(), call.user))
-        (call.run or self._internal_sessions.ask)(call.ask, ended)
+        if call.run is not None:
+            call.run(call.ask, ended)
+        else:
+            self._internal_sessions.ask(call.ask, ended, _EARLY_QUESTIONS if call.is_early else "")
 
     def _ended(self, window: _Window, call: AuthCall, start: Start, result: ProcedureResult) -> None:
         now = self._clock.now()

@@ -116,9 +116,9 @@ class Authorization:
         return REST in self.fixed.judge(*key, mostly=True)[1]
 
     def ask_ahead(self, action: str, match: str, uri: str, options: Options) -> bool:
-        if self._was_unavailable or not self._auth_calls.has_spare_time(
-            self._realm, self.procedure, len(self._awaited)
-        ):
+        if self._was_unavailable:
+            return False
+        if not self._auth_calls.has_spare_time(self._realm, self.procedure, self._grant.authid, len(self._awaited)):
             return False
         key = _Key(action, match, uri)
         is_open = uri in OPEN_PROCEDURES and action == "call"
@@ -181,9 +181,9 @@ class Authorization:
         step = CallProcedure(self._realm, self._authorizer.procedure, (subject, key.uri, key.action, call_options))
         answered = partial(self._on_result, key, decision, options if is_early else None)
         may_wait = not self._was_unavailable
-        self._auth_calls.ask(
-            AuthCall(step, answered, may_wait=may_wait, user=self._grant.authid, session=self._session)
-        )
+        user = self._grant.authid
+        call = AuthCall(step, answered, may_wait=may_wait, user=user, session=self._session, is_early=is_early)
+        self._auth_calls.ask(call)
         return decision
 
     def _on_result(self, key: _Key, decision: Decision, early_options: Options | None, result: ProcedureResult) -> None:

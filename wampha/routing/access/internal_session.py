@@ -132,7 +132,7 @@ class InternalSessions:
     _local: LocalProcedures
     _by_realm: dict[str, dict[str, InternalSession]] = attrs.field(factory=dict, init=False)
 
-    def ask(self, ask: CallProcedure, on_result: Callable[[ProcedureResult], None]) -> None:
+    def ask(self, ask: CallProcedure, on_result: Callable[[ProcedureResult], None], purpose: str = "") -> None:
         """Call an authenticator or authorizer, and pass its result or error to `on_result`.
 
         `on_result` runs exactly once, within the timeout and possibly before this returns.
@@ -140,7 +140,7 @@ class InternalSessions:
         if (local := self._local.find(ask.procedure)) is not None:
             local(ask, on_result)
             return
-        if (internal_session := self.of(ask.realm)) is None:
+        if (internal_session := self.of(ask.realm, purpose)) is None:
             on_result(ProcedureResult(error="wamp.error.no_such_realm"))
         else:
             internal_session.call(ask.procedure, ask.args, self._timeout_s, on_result)

@@ -52,6 +52,7 @@ class Window(Generic[_Call]):
         self._limit = limit
         self._proven_limit = 0.0  # the highest limit that an answer has allowed since the last overload
         self._early_limit: float = AHEAD  # an early question starts only while fewer calls run (rule 88)
+        self._timely_calls = 0.0  # even a blocking callee would answer this many in time; 0 after a late call
         self._first_limit: Final = limit
         self._limit_max: Final = limit_max
         self._timeout_s: Final = timeout_s
@@ -69,11 +70,6 @@ class Window(Generic[_Call]):
         return self._running < min(max(self._limit, self.declared), self._limit_max)
 
     @property
-    def has_spare_time(self) -> bool:
-        """True if one more call would hardly delay the others."""
-        return self.has_room and not self.waiting and self._running + 1 <= self._early_limit
-
-    @property
     def user_limit(self) -> float:
         """The number of calls with which one user keeps the procedure busy, or infinity if that is unknown."""
         return max(AHEAD, 2 * self.declared) if self.is_all_declared else math.inf
@@ -81,6 +77,16 @@ class Window(Generic[_Call]):
     @property
     def has_grown(self) -> bool:
         return self._limit > self._first_limit
+
+    def has_spare_time(self, user: str, processes: int) -> bool:
+        """Return True if an early question about this user would hardly delay the others, or is one of a safe few.
+
+        Those few need no comparison with a call that ran alone, which is outdated once the work has become slower.
+        """
+        limit = self._early_limit
+        if self._timely_calls and self.users.get(user, 0) < AHEAD:
+            limit = max(limit, self._timely_calls, self.declared / processes)
+        return self.has_room and not self.waiting and self._running + 1 <= limit
 
     def is_unused(self, now: float) -> bool:
         return not self._running and not self.waiting and now >= self._used_at + MEMORY_S
@@ -111,6 +117,7 @@ class Window(Generic[_Call]):
         """Take away the slot of a call that ended too late, because the callee may still be running it."""
         self._limit = max(1, min(self._limit, self._limit_max) - 1)
         self._early_limit = 0
+        self._timely_calls = 0
         if start.was_full:  # otherwise the procedure has kept up, so this is an outage or a call that hangs
             self._proven_limit = 0
             self._overloaded_until = now + MEMORY_S
@@ -128,6 +135,7 @@ class Window(Generic[_Call]):
         self._proven_limit = max(self._proven_limit, self._fitting_calls(now, start, answers))
         self._limit = max(self._limit, self._proven_limit)
         self._adapt_early_limit(answers, took_s)
+        self._timely_calls = answers * _factor(_AIM * self._timeout_s, took_s)
 
     def forget_burst(self) -> None:
         """Take back the room that a fast procedure has not used since the last time. Its answers soon regain it.

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-# The kinds are model-labelled, from each application's traits.
-_LONG_CALL_WAITS = "a long call waits for its last copy's drain; in return, running calls can finish"
+# The kinds are model-labelled. Each seed's loss went away when the mechanism of its kind was switched off.
+_LONG_CALL_WAITS = "calls wait for their last copy's long drain; in return, running calls can finish"
 _LONG_CALL_IS_CUT = "a long call begins during its last copy's drain; in return, short calls are served"
 _FIRST_BURST = "a crowd needs further rounds at a slow concurrent authenticator; in return, login storms pass"
 _EARLY_QUESTIONS = "early questions fill a slow or failing authorizer; in return, many subscriptions are quick"
-_EARLIER_CALLS = "quicker subscriptions move the calls into the incident"
-_FEWER_QUESTIONS = "a slow authorizer gets fewer early questions, and so fewer repeats; in return, none is overloaded"
+_EARLIER_CALLS = "early questions move the calls into the incident; in return, many subscriptions are quick"
+_NO_SPARE_TIME = (
+    "an overloaded authorizer gets no early questions, which would fill its limit and get a second try; "
+    "in return, they overload none that keeps up"
+)
 _CALLS_IN_TURN = "a burst of calls is authorized one by one; in return, no approval outlives its withdrawal"
-_FROZEN_COPY = "a frozen copy keeps its share at first; in return, busy copies keep theirs"
-_NESTED_AT_BLOCKED = "nested calls also wait at other blocked copies; in return, a burst is spread over busy copies"
+_FROZEN_COPY = "a frozen copy keeps its share while all others have calls; in return, blocked copies keep theirs"
 
 # The release's version -> seed -> the kind of loss, and the gain that it pays for.
 ACCEPTED: dict[str, dict[int, str]] = {
@@ -23,10 +25,10 @@ ACCEPTED: dict[str, dict[int, str]] = {
         10973: _LONG_CALL_IS_CUT,
     },
     "0.10.0": {
-        **dict.fromkeys((10312, 10895), _FEWER_QUESTIONS),
-        **dict.fromkeys((10219, 10579), _CALLS_IN_TURN),
-        10970: _FROZEN_COPY,
-        10973: _LONG_CALL_IS_CUT,
-        30079: _NESTED_AT_BLOCKED,
+        **dict.fromkeys((10219, 10579, 40394, 40504), _CALLS_IN_TURN),
+        **dict.fromkeys((10970, 40491), _FROZEN_COPY),
+        **dict.fromkeys((10973, 40029), _LONG_CALL_IS_CUT),
+        40197: _FIRST_BURST,
+        40399: _NO_SPARE_TIME,
     },
 }

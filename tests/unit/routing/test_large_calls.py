@@ -156,7 +156,7 @@ def test_anonymous_users_with_random_authids_get_equal_shares_of_a_full_node() -
     assert [accepted(each, 50) for each in callers] == [8, 4, 3, 2, 2]
     for _ in range(19):
         callee.result(callee.one().request)
-    assert accepted(callers[-1], 50) == 8, "the shares of users without calls are free again"
+    assert [accepted(each, 50) for each in callers[:2]] == [8, 4], "the shares of users without calls are free again"
 
 
 def test_the_node_s_limit_refuses_only_after_the_call_s_timeout() -> None:

@@ -196,7 +196,7 @@ class Load:
         """Publish at each node that keeps a changed file from binding, so that the oracle soon enforces that file."""
         nodes = set()
         for name, tenure in self._world.tenures.items():
-            nodes.update([name] if tenure.owner is None else [incarnation.name for incarnation in tenure.awaited])
+            nodes.update([name] if tenure.incarnation is None else [incarnation.name for incarnation in tenure.awaited])
         for resident in self.residents:
             is_idle = resident.is_ready and not resident.pending
             if is_idle and resident.realm == REALM and resident.node in nodes:

@@ -23,7 +23,7 @@ class Tenure:
 
     file: File
     is_loaded: bool = True  # False during the reload
-    owner: Incarnation | None = None  # the incarnation that stored the first event
+    incarnation: Incarnation | None = None  # the one that stored the first event
     index: int = 0  # of that event's log entry
     awaited: set[Incarnation] = field(default_factory=set)  # members that may still have writes from before that entry
     has_bound: bool = False  # perhaps before the cluster was founded again

@@ -149,11 +149,11 @@ class Oracle:
         self._cluster = cluster
         self.contents = restored
         for tenure in self._world.tenures.values():
-            tenure.owner = None
+            tenure.incarnation = None
 
     def _advance_tenures(self, sent: Sent, owner: Incarnation, index: int, tables: Tables) -> None:
-        if sent.tenure is not None and sent.tenure.owner is None:
-            sent.tenure.owner = owner
+        if sent.tenure is not None and sent.tenure.incarnation is None:
+            sent.tenure.incarnation = owner
             sent.tenure.index = index
             sent.tenure.awaited = set(tables.up) - {owner}
         for tenure in self._world.tenures.values():
@@ -163,8 +163,8 @@ class Oracle:
     def _follow_members(self, tables: Tables) -> None:
         for name, tenure in self._world.tenures.items():
             tenure.awaited.intersection_update(tables.up)
-            if name not in self._world.voters and tenure.owner not in tables.up:
-                tenure.owner = None
+            if name not in self._world.voters and tenure.incarnation not in tables.up:
+                tenure.incarnation = None
             tenure.has_bound = tenure.has_bound or tenure.binds
 
     # ---- one entry

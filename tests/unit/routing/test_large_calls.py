@@ -170,6 +170,20 @@ def test_the_node_s_limit_refuses_only_after_the_call_s_timeout() -> None:
     assert refusal(caller.one(), CALL, request) == "wamp.error.unavailable"
 
 
+def test_the_node_s_limit_refuses_a_call_after_the_timeout_that_the_realm_gives_it() -> None:
+    cluster = Cluster("a", limits=Limits(calls_bytes_max=MIB))
+    serve(cluster, "a", features=REROUTES)
+    caller = cluster["a"].join()
+    accepted(caller, 2)
+    stall(cluster, caller, 3 * STALL_S)
+    waits = caller.client_handler._realm.dealer.waits
+    waits.adapt([ProcedureRule("exact", "work", timeout_s=60)])
+    assert accepted(caller, 1) == 0
+    waits.adapt([ProcedureRule("exact", "work", timeout_s=10)])
+    request = caller.call("work", PIECE)
+    assert refusal(caller.one(), CALL, request) == "wamp.error.unavailable"
+
+
 def test_a_stalled_caller_that_has_closed_its_connection_is_read_to_its_end() -> None:
     cluster = Cluster("a", limits=Limits(calls_bytes_max=MIB))
     serve(cluster, "a", features=REROUTES)

@@ -19,6 +19,7 @@ from typing import Any, Final
 from unittest.mock import patch
 
 import msgspec
+from twisted.logger import LogEvent, globalLogPublisher
 
 from tests.simulation import world as world_module
 from tests.simulation.runs import run
@@ -358,7 +359,7 @@ def _a_young_leader_declares_dead(original: Any, self: LeaseBook, own: Any, tabl
 
 @_wrapped("26-term", NodeRules, "_down")
 def _down_of_any_term(original: Any, self: NodeRules, index: int, down: Any) -> Any:
-    return self._end(down.owner, "down")
+    return self._end(index, down.owner, "down")
 
 
 @_wrapped("26-dying", LeaseBook, "grant")
@@ -783,14 +784,30 @@ def search(name: str, seeds: Iterable[int], voters: int = 3, observers: int = 1)
 
 
 def noticed(scene: Callable[[], object]) -> str:
-    """Run a scene. Return the first line of its error, or an empty string if it passes."""
+    """Run a scene. Return the first line of its error, or an empty string if it passes.
+
+    Any failure counts, except a bug in the mutant itself. That is raised, even if a node has caught and logged it.
+    """
+    errors: list[BaseException] = []
+
+    def observe(event: LogEvent) -> None:
+        if (failure := event.get("log_failure")) is not None:
+            errors.append(failure.value)
+
+    sentence = ""
+    globalLogPublisher.addObserver(observe)
     try:
         scene()
-    except Exception as error:  # any failure counts, except a bug in the mutant itself
-        if traceback.extract_tb(error.__traceback__)[-1].filename == __file__:
-            raise
-        return (str(error).splitlines() or [type(error).__name__])[0][:300]
-    return ""
+    except Exception as error:
+        errors.append(error)
+        sentence = (str(error).splitlines() or [type(error).__name__])[0][:300]
+    finally:
+        globalLogPublisher.removeObserver(observe)
+    for error in errors:
+        frames = traceback.extract_tb(error.__traceback__)
+        if frames and frames[-1].filename == __file__:
+            raise error
+    return sentence
 
 
 if __name__ == "__main__":

@@ -457,7 +457,7 @@ class World:
             assert _owners(tables) <= set(tables.up), f"{host.name} has rows of the dead"
             have = {route(row.topic) for row in tables.routes_of(owner)}
             have |= {registration(row.procedure) for _, row in tables.registrations_of(owner)}
-            assert have == set(host.wants), f"{host.name} wants {sorted(host.wants)} and has {sorted(have)}"
+            assert have == set(host.wants), f"{host.name} wants {set(host.wants)} and has {have}"
             assert all(want.acknowledged for want in host.wants.values()), f"{host.name} waits for an acknowledgement"
 
 

@@ -1,6 +1,6 @@
 """The root of the configuration schema: frozen models that reject unknown keys and describe each setting.
 
-Each large section has its own module. Rules that involve several keys, such as unique names, are in `consistency.py`.
+Each large section has its own module. Rules that involve several keys, such as unique names, are in `checks/`.
 """
 
 from __future__ import annotations

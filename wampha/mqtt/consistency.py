@@ -1,4 +1,4 @@
-"""Check that MQTT clients can log in and join a realm. `config/consistency.py` checks that the named realms exist."""
+"""Check that MQTT clients can log in and join a realm. `config/checks/` ensures that the named realms exist."""
 
 from __future__ import annotations
 

@@ -7,11 +7,12 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from msgspec import structs
 
 from tests.support.job_routes import request
 from tests.support.jobs import QUEUE, World, calls, fill, finish, number_of, realm_with
 from wampha.observe.actions.job_changes import JobChanges
-from wampha.state.commands import MoveJobs, Outcome
+from wampha.state.commands import JOBS, MoveJobs, Outcome
 
 SMS = {"name": "sms", "uri": "jobs.sms.*", "call": "sms.send"}
 
@@ -83,6 +84,26 @@ def test_deleting_all_jobs_takes_those_that_fail_before_the_deletion_applies(who
     answer = request(world, "/jobs/delete", node="a", realm="app", queue="mail", jobs="all", **whose)
     assert answer == (200, {"jobs": 3, "left": 0})
     assert world.counts() == {"mail": (0, 0)}
+
+
+def test_deleting_the_failed_jobs_spares_one_that_another_operator_has_just_repeated() -> None:
+    world = World("a", attempts=1, failed=None)
+    worker = world.worker("a")
+    fill(world, world.client("a"), 1)
+    world.run(0.5)
+    worker.error(calls(worker)[0].request, "app.error")
+    world.run(0.5)
+    ledger = world["a"].ledger
+    propose = ledger.propose
+
+    def repeat_first(deletion: MoveJobs, done: Callable[[Outcome], None]) -> None:
+        ledger.propose = propose
+        propose(structs.replace(deletion, target=JOBS), lambda _: None)
+        propose(deletion, done)
+
+    ledger.propose = repeat_first
+    request(world, "/jobs/delete", node="a", realm="app", queue="mail", jobs="failed")
+    assert world.counts() == {"mail": (1, 0)}
 
 
 def test_a_reload_corrects_the_procedure_of_one_queue_while_its_jobs_wait() -> None:

@@ -42,6 +42,16 @@ def test_others_can_publish_in_a_queue_that_one_user_has_filled(monkeypatch, sam
     assert finish(world, world.worker("b", concurrency=200)) == [*range(count), "ann", "bob"]
 
 
+def test_a_small_sample_still_shows_that_a_user_is_large(monkeypatch):
+    monkeypatch.setattr(store_users, "_QUICK_SAMPLE_EVENTS", 1)
+    world = World("a", bytes_max=BYTES_MAX)
+    carl = world.client("a", "carl")
+    publish_until_refused(world, carl)
+    publish_until_refused(world, carl, "")
+    world.run(11, step_s=1)
+    assert publish_until_refused(world, carl, "") == 0
+
+
 def test_a_second_large_user_leaves_the_reserve_to_the_others():
     world = World("a", bytes_max=BYTES_MAX)
     publish_until_refused(world, world.client("a", "carl"))

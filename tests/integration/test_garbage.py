@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import http.client
+import json
 import socket
 import ssl
 import struct
@@ -206,6 +207,8 @@ def have_requests_refused(join: Join) -> None:
                 session.publish(topic, ["x" * 70_000])
         with pytest.raises(AnsweredError, match="not_authorized"):
             session.register("garbage.run")
+        with pytest.raises(AnsweredError, match="nests deeper"):
+            session.publish("garbage.deep", json.loads("[" * 100 + "]" * 100))
 
 
 def leave_calls_open(join: Join) -> None:

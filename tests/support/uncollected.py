@@ -70,6 +70,20 @@ def _name(thing: Any) -> str:
     return type(thing).__qualname__
 
 
+def _kept_errors() -> Counter[str]:
+    """Describe the caught errors that survive a collection. Drop their frames, so that each is reported once."""
+    from wampha.errors import WamphaError
+
+    kept: Counter[str] = Counter()
+    if sys.exception() is not None:  # the signal has interrupted an error's handler
+        return kept
+    for each in gc.get_objects():
+        if issubclass(type(each), WamphaError) and each.__traceback__:  # also in a cycle that a message hides
+            kept[f"{_name(each)} -> {each.__traceback__.tb_frame.f_code.co_qualname}"] += 1
+            each.without_frames()
+    return kept
+
+
 def _tell(file: Path) -> None:
     from wampha.transport.connection import ClientConnection
 
@@ -79,6 +93,7 @@ def _tell(file: Path) -> None:
     gc.set_debug(0)
     gc.garbage.clear()
     gc.collect()
+    garbage += _kept_errors()
     connections = sum(isinstance(each, ClientConnection) for each in gc.get_objects())
     unfinished = file.with_suffix(".new")
     unfinished.write_text(json.dumps({"garbage": garbage, "connections": connections}))

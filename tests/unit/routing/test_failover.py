@@ -12,6 +12,7 @@ from msgspec import structs
 
 from tests.support import core
 from tests.support.core import EVERYTHING, Node, Peer
+from tests.support.kept_errors import keeping_no_frames
 from tests.unit.routing.backends import CANCELED, MISSING, REALM, UNAVAILABLE, WAIT_S, Scene, invoked
 from wampha.auth.anonymous import Anonymous
 from wampha.auth.listener_methods import ListenerAuth
@@ -254,7 +255,8 @@ def test_a_caller_that_loses_its_permission_while_it_waits_is_refused(scene: Sce
     scene.call("p", 1)
     only_register = Permission(uri="", match="prefix", allow=frozenset(("register",)))
     scene.configure(replace(REALM, roles={"user": Permissions((only_register,))}))
-    assert invoked(scene.backend("c", "p")) == []
+    with keeping_no_frames():
+        assert invoked(scene.backend("c", "p")) == []
     assert scene.errors() == ["wamp.error.not_authorized"]
 
 

@@ -11,6 +11,7 @@ import pytest
 from twisted.logger import formatEvent, globalLogPublisher
 
 from tests.support.fakerouter import JsonStandIn, MsgpackStandIn, UnwritableError
+from tests.support.kept_errors import keeping_no_frames
 from tests.support.transports import Bench
 from tests.unit.transport.subscribers import event, messages, subscribers
 from wampha.routing.resume.session_outbox import SessionOutbox
@@ -34,7 +35,8 @@ def test_an_event_is_encoded_once_for_all_receivers_of_a_kind() -> None:
 def test_an_event_too_large_for_one_client_is_skipped_for_it_and_counted() -> None:
     bench = Bench()
     small, large = bench.open_rawsocket(0x11), bench.open_rawsocket(0xF1)
-    bench.delivery.deliver(subscribers(bench), event(b"[" + b" " * 2000 + b"]"))
+    with keeping_no_frames():
+        bench.delivery.deliver(subscribers(bench), event(b"[" + b" " * 2000 + b"]"))
     bench.delivery.deliver(subscribers(bench), event(publication=8))
     bench.delivery.flush()
     assert [message[2] for message in messages(small)] == [8]

@@ -159,7 +159,7 @@ class WaitPolicy:
             if permissions is not None:  # an authorizer is asked once for each call
                 permissions.require("call", procedure, pending.call.options)
         except NotAuthorized as denied:
-            return callee_lost() if attempts is not None and attempts.losses else denied
+            return callee_lost() if attempts is not None and attempts.losses else denied.without_frames()
         if attempts is None or not attempts.is_waiting:
             return None
         if registration is not None:

@@ -145,7 +145,7 @@ class MessageStep(Step):
             self._in_turn_only = self._may_succeed_later(error)
             if self._in_turn_only:
                 return False
-            if not self.postpones(self._refuse, error):
+            if not self.postpones(self._refuse, error.without_frames()):
                 self._refuse(error)
         else:
             if self.kind != STORE:

@@ -132,7 +132,7 @@ class Delivery:
             frame = group.frame(event)
             return RequiredFrame(frame) if event.details and event.is_ordered and type(frame) is bytes else frame
         except WamphaError as error:
-            self._problem = error
+            self._problem = error.without_frames()
         except Exception as error:  # a failure in one format must not affect the others
             _log.failure("internal error while encoding an event as {id}", id=group.serializer.SERIALIZER_ID)
             self._problem = error

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from tests.support.core import ALL, EVERYTHING, MEANT, Cluster, Node, Peer, Reconnect
+from tests.support.kept_errors import keeping_no_frames
 from tests.unit.routing.steps import kinds
 from wampha.errors import RetryLater
 from wampha.limits import Limits
@@ -214,6 +215,12 @@ def test_refusals_that_wait_for_their_turn_are_limited_too() -> None:
     with pytest.raises(RetryLater):
         for _ in range(_PIPELINE_BYTES_MAX // 16):
             stalled.peer.subscribe("not a uri")
+
+
+def test_a_refusal_that_waits_for_its_turn_keeps_no_input() -> None:
+    stalled = Stalled()
+    with keeping_no_frames():
+        stalled.peer.subscribe("not a uri")
 
 
 def test_a_waiting_message_waits_for_a_node_that_has_fallen_behind() -> None:

@@ -29,6 +29,6 @@ ACCEPTED: dict[str, dict[int, str]] = {
         **dict.fromkeys((10970, 40491), _FROZEN_COPY),
         **dict.fromkeys((10973, 40029), _LONG_CALL_IS_CUT),
         40197: _FIRST_BURST,
-        40399: _NO_SPARE_TIME,
+        **dict.fromkeys((40201, 40399), _NO_SPARE_TIME),
     },
 }

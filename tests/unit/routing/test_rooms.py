@@ -25,6 +25,7 @@ from wampha.messages.payload import Payload
 from wampha.routing.meta.authorizers import PURGE, Revoked
 from wampha.routing.rules.permissions import Authorizer, Permission
 from wampha.routing.rules.realm_rules import ResumptionRules
+from wampha.routing.sessions.callee_record import CRASH
 from wampha.state.commands import ExtendedHistorySpec
 
 AUTHORIZE, POSITION, RESUME = "rooms.authorize", "wampha.history.position", "wampha.history.resume"
@@ -139,6 +140,18 @@ def test_a_slow_concurrent_authorizer_gets_early_questions(rooms: Rooms) -> None
         rooms.answer(*questions)
     rooms.run()
     assert kinds(rooms.member) == [Subscribed] * 15
+
+
+def test_a_quick_crash_is_no_measure_for_the_next_answers(rooms: Rooms) -> None:
+    rooms.member.subscribe("room.crash")
+    (question,) = rooms.questions()
+    rooms.run(0.001)
+    rooms.backend.take()
+    rooms.backend.error(question.request, CRASH)
+    rooms.run()
+    for number in range(60):
+        rooms.member.subscribe(f"room.{number}")
+    assert rooms.answer_all() == [4, 13, 43]
 
 
 @pytest.mark.parametrize(("slow_s", "at_once"), [(1, 4), (2, 2), (3, 1)])

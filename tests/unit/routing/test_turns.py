@@ -315,6 +315,15 @@ def test_a_page_with_many_rooms_hardly_delays_others_at_a_blocking_authorizer():
     assert guarded.rounds_to_enter() <= 5
 
 
+def test_many_pages_share_the_few_early_questions_at_a_blocking_authorizer():
+    guarded = Guarded()
+    for number in range(20):
+        guarded.open_rooms(f"user{number}", rooms=20)
+    for _ in range(100):
+        assert guarded.work()
+    assert guarded.rounds_to_enter() <= 20 + 4
+
+
 def test_a_question_passes_the_early_ones_in_the_queue_of_an_authorizer():
     guarded = Guarded(1000, concurrency=1)
     guarded.open_rooms("careless", rooms=300)

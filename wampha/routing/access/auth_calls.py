@@ -45,6 +45,7 @@ from wampha.routing.ports import Ports
 from wampha.routing.realms.realms import NO_SUCH_REALM
 from wampha.routing.runtime.fair_queue import FairQueue, Path
 from wampha.routing.runtime.parts import Part
+from wampha.routing.sessions.callee_record import CRASHES
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.state.tables import Callee
 
@@ -359,7 +360,7 @@ class AuthCalls(Part):
             window.shrink(now, start)
             if window.waiting:
                 self._report_overload(call.ask)
-        elif _is_answer(result):
+        elif _is_answer(result) and not (call.user and result.error in CRASHES):  # a crash skips the work
             window.grow(now, start)
         if _is_answer(result):
             self._retry_next_soon(call)  # before the calls that have not had their turn

@@ -85,7 +85,8 @@ class Window(Generic[_Call]):
         """
         limit = self._early_limit
         if self._timely_calls and self.users.get(user, 0) < AHEAD:
-            limit = max(limit, self._timely_calls, self.declared / processes)
+            few = len(self.users) + AHEAD - 1  # all users share the early ones, or each would lengthen the others' wait
+            limit = max(limit, min(few, self._timely_calls), self.declared / processes)
         return self.has_room and not self.waiting and self._running + 1 <= limit
 
     def is_unused(self, now: float) -> bool:

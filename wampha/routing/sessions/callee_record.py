@@ -11,7 +11,7 @@ import attrs
 import msgspec
 
 CRASH: Final = "wamp.error.runtime_error"  # most client libraries send this for an uncaught exception
-_CRASHES: Final = (CRASH, "wamp.error.invocation_exception")  # wampy.js sends the second
+CRASHES: Final = (CRASH, "wamp.error.invocation_exception")  # wampy.js sends the second
 MANY: Final = 5  # fewer errors in a row, or the errors of fewer users, may come from bad arguments
 DOUBT_S: Final = 10.0  # a guess about a copy holds this long without new evidence
 MEMORY_S: Final = 60.0  # the longest time for which one call or silence counts against a copy
@@ -43,7 +43,7 @@ class ErrorRun:
         self.length += 1
         if registration != self.registration:
             self.registration = None
-        if error in _CRASHES:
+        if error in CRASHES:
             self._add_crash(authid, now)
         else:
             self.crashes = 0

@@ -153,6 +153,8 @@ class Network:
         _ip("-n", self._switch, "link", "add", port, "type", "veth", "peer", "name", "eth0", "netns", host)
         _ip("-n", self._switch, "link", "set", port, "master", "bridge", "up")
         _ip("-n", host, "addr", "add", f"{address}/24", "dev", "eth0")
+        # An IPv6 link-local address would appear a second or two later, and Chromium would then abort its requests.
+        _ip("-n", host, "link", "set", "eth0", "addrgenmode", "none")
         _ip("-n", host, "link", "set", "eth0", "up")
         _ip("-n", host, "link", "set", "lo", "up")
         self.hosts[name] = Host(host, address, port)

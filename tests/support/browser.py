@@ -107,7 +107,8 @@ class Page:
         )
         scheme = {"name": "prefers-color-scheme", "value": "dark" if dark else "light"}
         self.call("Emulation.setEmulatedMedia", features=[scheme])
-        self.call("Page.navigate", url=url)
+        if error := self.call("Page.navigate", url=url).get("errorText"):
+            self.complaints.append(f"{error} ({url})")
 
     def value(self, expression: str) -> Any:
         """Evaluate a JavaScript expression and return its JSON value."""
@@ -116,12 +117,14 @@ class Page:
         return result["result"].get("value")
 
     def wait_for(self, expression: str, within_s: float = 15.0) -> Any:
-        """Wait until an expression is true and return its value. On timeout, fail with the page's text."""
+        """Wait until an expression is true and return its value. On timeout, fail with the page's text and errors."""
         deadline = time.monotonic() + within_s
         # the element may not exist yet
         guarded = f"(() => {{ try {{ return {expression}; }} catch {{ return false; }} }})()"
         while not (found := self._value_unless_navigating(guarded)):
-            assert time.monotonic() < deadline, f"never: {expression}\n{self.value('document.body.innerText')}"
+            assert time.monotonic() < deadline, (
+                f"never: {expression}\n{self.value('document.body.innerText')}\n{self.complaints}"
+            )
             time.sleep(0.05)
         return found
 

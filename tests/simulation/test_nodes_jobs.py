@@ -17,15 +17,15 @@ JOBS = Setting(jobs=True)
 SEEDS = range(60)  # searched if a change to the router's timing makes the named seed miss its mutant
 # Few seeds notice the other mutant, so it gets a scene.
 FIRST_SEEDS = {
-    "deleted-job-is-repeated": 1,
-    "old-settings-stay": 0,
+    "deleted-job-is-repeated": 3,
+    "old-settings-stay": 15,
     "delay-is-ignored": 0,
     "later-is-an-error": 0,
     "error-finishes-the-job": 0,
-    "failure-has-no-event": 0,
-    "stop-forgets-pauses": 0,
-    "no-node-adopts": 5,
-    "named-runs-are-ignored": 15,
+    "failure-has-no-event": 1,
+    "stop-forgets-pauses": 4,
+    "no-node-adopts": 19,
+    "named-runs-are-ignored": 2,
 }
 QUEUE = Queue("mail", timeout_s=8.0)
 

@@ -150,9 +150,9 @@ def is_ready_while_it_stops(patch: Patch) -> None:
         (lets_all_pass_at_once, "P10", BRIEF, 1),
         (loses_what_comes_too_fast, "P2/P5", BRIEF, 1),
         (lets_others_overtake_what_comes_too_fast, "P3", BRIEF, 1),
-        (keeps_empty_realms, "left over", BRIEF, 1),
+        (keeps_empty_realms, "left over", BRIEF, 2),
         (keeps_its_first_fingerprint, "P9", BRIEF, 2),
-        (drops_clients_without_a_word, "P7", DRAINED, 4),
+        (drops_clients_without_a_word, "P7", DRAINED, 1),
         (is_ready_while_it_stops, "P7", DRAINED, 1),
     ],
 )

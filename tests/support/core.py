@@ -111,6 +111,16 @@ class FakeLocalNode:
         self.config_differences.append(differing)
 
 
+class _FakeTimer:
+    def __init__(self, clock: FakeClock, timer: tuple[float, int, Callable[[], None]]) -> None:
+        self._clock = clock
+        self._timer = timer
+
+    def cancel(self) -> None:
+        if self._timer in self._clock._timers:
+            self._clock._timers.remove(self._timer)
+
+
 class FakeClock:
     """Virtual time. A test sets the wall clock by changing `epoch_ms`."""
 
@@ -130,14 +140,7 @@ class FakeClock:
         self._count += 1
         timer = (self._now + delay_s, self._count, lambda: call(*args))
         self._timers.append(timer)
-        clock = self
-
-        class Timer:
-            def cancel(self) -> None:
-                if timer in clock._timers:
-                    clock._timers.remove(timer)
-
-        return Timer()
+        return _FakeTimer(self, timer)
 
     def call_soon(self, call: Callable[[], None]) -> None:
         self.call_later(0, call)

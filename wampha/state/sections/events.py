@@ -163,7 +163,9 @@ class OrderingSection(Section):
     def restore(self, rows: Sequence[_OrderingRow], tables: Tables, members: Sequence[Incarnation]) -> None:
         table = tables.kept.ordering
         for row in rows:
-            table.epoch, table.since, table.floor = row.epoch, dict(row.since), row.floor
+            table.epoch = row.epoch
+            table.since = dict(row.since)
+            table.floor = row.floor
             table.declared = {members[member]: each for member, each in row.declared}
 
 

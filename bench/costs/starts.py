@@ -24,7 +24,7 @@ def release_checkout() -> Path:
     commit = releases.COMMITS[RELEASE]
     if releases.short_id(commit) is None:
         raise BenchError(f"This clone lacks release {RELEASE}. Run `git fetch --unshallow`, or name another checkout.")
-    return releases.unpacked(commit, new_directory() / RELEASE, RELEASE)
+    return releases.unpacked(commit, new_directory() / RELEASE)
 
 
 def _children_cpu_s() -> float:

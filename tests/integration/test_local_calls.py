@@ -43,7 +43,7 @@ def test_calls_stay_on_their_node_beside_an_older_one_and_leave_a_stuck_backend(
     new = cluster["a"]
     old = cluster.observer("b")
     new.settings["realms"][0]["procedures"] = LOCAL
-    use_code([old], unpacked(COMMITS["0.10.0"], tmp_path / "old", "0.10.0"))
+    use_code([old], unpacked(COMMITS["0.10.0"], tmp_path / "old"))
     with ExitStack() as stack:
         for node in cluster:
             stack.callback(node.kill)

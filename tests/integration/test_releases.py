@@ -35,7 +35,7 @@ from tests.integration.libraries import (
 from tests.integration.rolling_restart import LONG_S, Life, Outcome, Stop, restart, use_code
 from tests.support import warm
 from tests.support.nodes import META_REALM, QUEUED_REALM, START_S, Cluster, NodeProcess, eventually
-from tests.support.releases import COMMITS, LAST, V0_2, V0_7, V0_8, unpacked
+from tests.support.releases import LAST, V0_2, V0_7, V0_8, V0_10, reported_version, unpacked
 from tests.support.wampclient import CALL, EVENT, GOODBYE, INVOCATION, YIELD, AnsweredError, Session
 from wampha import __version__
 from wampha.cluster.handshake import Refusal
@@ -197,9 +197,9 @@ def converse_between(older: NodeProcess, newer: NodeProcess) -> None:
 def test_a_cluster_of_an_earlier_release_is_upgraded_and_rolled_back(
     fresh_cluster: Callable[[], Cluster], tmp_path: Path
 ) -> None:
-    number = list(COMMITS)[-1]
     cluster = fresh_cluster()
-    code = unpacked(LAST, tmp_path / "earlier", number)
+    code = unpacked(LAST, tmp_path / "earlier")
+    number = reported_version(LAST)
     use_code(cluster, code)
     for node in cluster:
         node.settings["listeners"][0]["auth"].update(PRINCIPALS)
@@ -228,7 +228,7 @@ def test_a_cluster_that_has_turned_on_data_dir_is_rolled_back_to_the_last_releas
 ) -> None:
     cluster = fresh_cluster()
     use_code(cluster, unpacked(V0_2, tmp_path / "founder"))  # its voters have no `data_dir`
-    watch = Watch(cluster.start(), V0_2)
+    watch = Watch(cluster.start(), reported_version(V0_2))
     watch.look()
 
     def roll(version: str, folder: Path | None) -> None:
@@ -237,19 +237,20 @@ def test_a_cluster_that_has_turned_on_data_dir_is_rolled_back_to_the_last_releas
             restart(node)
             watch.versions[node.name] = version
             watch.look()
-            if V0_2 not in watch.versions.values():
+            if reported_version(V0_2) not in watch.versions.values():
                 eventually(lambda: len(digests(cluster["a"])) == 1, START_S, "equal configurations", node.log)
 
-    roll(V0_7, unpacked(V0_7, tmp_path / "between"))  # it links with the founder and with the last release
+    for between in (V0_7, V0_10):  # each links with the one before
+        roll(reported_version(between), unpacked(between, tmp_path / between))
     last = unpacked(LAST, tmp_path / "last")
-    roll(LAST, last)
+    roll(reported_version(LAST), last)
     roll(__version__, None)
     for node in cluster:
         directory = tmp_path / f"data-{node.name}"
         node.settings["node"]["data_dir"] = str(directory)
         restart(node)
         eventually((directory / "journal").exists, START_S, f"the journal of {node.name}", node.log)
-    roll(LAST, last)
+    roll(reported_version(LAST), last)
     roll(__version__, None)
     for node in cluster:
         node.kill()

@@ -16,7 +16,7 @@ from tests.integration.rolling_restart import use_code
 from tests.support.mqtt import connect
 from tests.support.mqtt_cluster import stop, wait_until_ready
 from tests.support.nodes import ALL_RIGHTS, START_S, Cluster, NodeProcess, eventually
-from tests.support.releases import LAST, unpacked
+from tests.support.releases import LAST, reported_version, unpacked
 from tests.support.wampclient import ERROR, INVOCATION
 
 TEMPLATES: Final = {"shops.*": "shops.one", "teams.*": "teams.one"}  # -> a realm of it
@@ -83,7 +83,7 @@ def test_jobs_durable_sessions_and_tenants_positions_survive_an_upgrade_and_a_ro
             use_code([node], code)
             wait_until_ready(node.launch())
             with node.session() as session:
-                assert (session.welcome["agent"] == f"wampha-{LAST}") == (code is release)
+                assert (session.welcome["agent"] == f"wampha-{reported_version(LAST)}") == (code is release)
             store(node, after)
 
             for realm, start in starts.items():
@@ -119,4 +119,4 @@ def test_the_last_release_runs_the_jobs_whose_attempts_a_stop_has_stored(
         assert (job["details"], payload) == ({}, "payload")
         attempts.append(job["attempt"])
         node.stop()
-    assert attempts == [1, 2, 1, 3], "the last release neither reads nor changes the note"
+    assert attempts == [1, 2, 3, 4]

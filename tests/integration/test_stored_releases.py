@@ -9,7 +9,7 @@ import pytest
 
 from tests.integration.rolling_restart import restart, use_code
 from tests.support.nodes import META_REALM, START_S, Cluster, NodeProcess, eventually
-from tests.support.releases import LAST, V0_2, V0_4, V0_7, unpacked
+from tests.support.releases import V0_2, V0_4, V0_7, V0_10, unpacked
 from tests.support.wampclient import EVENT
 
 pytestmark = pytest.mark.integration
@@ -48,7 +48,7 @@ def test_journals_with_and_without_a_lineage_work_together(
 
     found_with(earlier)
     roll(unpacked(V0_7, tmp_path / "between"))
-    roll(unpacked(LAST, tmp_path / "last"))
+    roll(unpacked(V0_10, tmp_path / "last"))
     roll(None)  # the voters know no lineage
     found_with(None)
     assert all("ancestors" in path.with_name("lineage.json").read_text() for path in journals)

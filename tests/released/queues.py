@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from pathlib import Path
 from typing import Any, Final
 
@@ -14,6 +15,7 @@ from tests.support.web import ask
 DELETE: Final = "wampha.history.delete"
 _AUTHENTICATE: Final = 5
 _JOBS: Final = ("finished", "failed", "waiting", "also waiting")  # each is the job's argument and its key
+_DELAY_S: Final = 366 * 86400  # the maximum
 
 
 def job_queue(batch: str) -> dict[str, Any]:
@@ -35,6 +37,41 @@ def read(node: NodeProcess, batch: str) -> dict[str, Any]:
         f"queue with a gap of {batch}": _queued(node, batch),
         f"events after deletions of {batch}": _remaining_events(node, batch),
     }
+
+
+def delay_queue(batch: str) -> dict[str, Any]:
+    return {**job_queue(batch), "attempts": 5, "retry_s": 0.1}
+
+
+def leave_delays(node: NodeProcess, batch: str) -> None:
+    """Leave a delayed job, one that failed once and was then postponed, and one that waits for its third attempt."""
+    failure = ["com.example.error"]
+    answers = {"postponed": (failure, ["wampha.job.later", [_DELAY_S]]), "retried": (failure, failure)}
+    with node.session() as worker:
+        worker.publish(f"jobs.{batch}", ["delayed"], _delay_s=_DELAY_S)
+        for job, errors in answers.items():
+            worker.publish(f"jobs.{batch}", [job])
+            for error in errors:
+                registration = worker.register(f"work.{batch}")
+                request = worker.next(INVOCATION, START_S)[1]
+                worker.unregister(registration)
+                worker.connection.send([ERROR, INVOCATION, request, {}, *error])
+        worker.leave()
+
+
+def read_delays(node: NodeProcess, batch: str) -> dict[str, Any]:
+    """Return the failed attempts and the error of each job of `leave_delays`, and check that none is due early."""
+
+    def listed() -> list[Any]:
+        return sorted(_manage(node, "GET", f"/jobs?search={batch}")["unfinished"], key=lambda job: job["time_ms"])
+
+    eventually(lambda: any(job["attempts"] for job in listed()), START_S, "the jobs' states", lambda: str(listed()))
+    jobs = listed()
+    for job in jobs[:2]:
+        due_s = job["time_ms"] / 1000 + _DELAY_S
+        if time.time() < due_s:  # a sample outlives its delays
+            assert abs(job["state_ms"] / 1000 - due_s) < 60, job
+    return {f"delayed and retried jobs of {batch}": {str(job["id"]): [job["attempts"], job["error"]] for job in jobs}}
 
 
 def _leave_jobs(node: NodeProcess, batch: str) -> None:

@@ -45,6 +45,7 @@ SAMPLES: Final = Path(__file__).with_name("samples")
 STANDALONE, VOTER = "standalone", "voter"
 DURABLE: Final = "durable"  # a voter that also has durable MQTT sessions
 QUEUES: Final = "queues"  # a voter that also has jobs, an extended queue and single deletions
+DELAYS: Final = "delays"  # a standalone node that also has delayed and retried jobs
 EXPECTED: Final = "expected.json"  # the browsers' cookies, and the answers of the nodes that wrote the sample
 HISTORY_FILE: Final = "status-history"
 
@@ -55,6 +56,7 @@ _METHODS: Final = ("ticket", "wampcra", "scram", "wamp-scram", "cryptosign")  # 
 _SECTIONS: Final = {method: method.removeprefix("wamp-") for method in _METHODS}  # their keys in the configuration
 _COOKIE_S: Final = 315_360_000  # ten years, the maximum
 _SERIALIZERS: Final = ("json", "msgpack", "cbor")
+_ALONE: Final = (STANDALONE, DELAYS)
 _BATCHES: Final = ("first", "second")
 _CHALLENGE, _AUTHENTICATE = 4, 5
 _UNREADABLE: Final = re.compile(r".*(?:damaged|cannot read|cannot be read|Cannot store|incomplete write).*")
@@ -95,7 +97,7 @@ class Site:
     def __init__(self, kind: str, checkout: Checkout, folder: Path) -> None:
         folder.mkdir(exist_ok=True)
         self.data: Final = folder / "a"
-        self.cluster: Final = Cluster(folder, 1 if kind == STANDALONE else 3)
+        self.cluster: Final = Cluster(folder, 1 if kind in _ALONE else 3)
         self.node: Final[NodeProcess] = self.cluster["a"]
         self.monitoring, dynamic = free_ports(2)
         self.ports: Final = {"static": self.node.port, "dynamic": dynamic}  # by the source of the principals
@@ -111,9 +113,11 @@ class Site:
             if kind == QUEUES:
                 accept_mqtt(node, **devices.SETTINGS, extended_queues=True)
                 node.settings["realms"][0]["queues"] = [queues.job_queue(batch) for batch in _BATCHES]
+            if kind == DELAYS:
+                node.settings["realms"][0]["queues"] = [queues.delay_queue(batch) for batch in _BATCHES]
         self.node.settings["listeners"].append(_listener("dynamic", dynamic))
         self.node.settings["monitoring"] = {"endpoint": f"tcp:{self.monitoring}:interface=127.0.0.1"}
-        if kind == STANDALONE:
+        if kind in _ALONE:
             del self.node.settings["cluster"]
 
     @contextmanager
@@ -209,6 +213,8 @@ def write_sample(kind: str, checkout: Checkout, folder: Path, sample: Path, *, q
                 devices.leave_sessions(site.node.port, batch)
             if kind == QUEUES:
                 queues.leave(site.node, batch)
+            if kind == DELAYS:
+                queues.leave_delays(site.node, batch)
             cookies |= site.add_data(batch)
             answers = site.answers(cookies)
             if batch == "second" and any((checkout.root / "wampha" / "observe").rglob("history_file.py")):
@@ -224,6 +230,10 @@ def write_sample(kind: str, checkout: Checkout, folder: Path, sample: Path, *, q
         with site.running():
             for batch in batches:
                 answers |= queues.read(site.node, batch)
+    if kind == DELAYS:
+        with site.running():
+            for batch in batches:
+                answers |= queues.read_delays(site.node, batch)
     parts = (f'"{name}": {{\n{_lines(part)}\n}}' for name, part in (("cookies", cookies), ("answers", answers)))
     (sample / EXPECTED).write_text("{\n" + ",\n".join(parts) + "\n}\n")
 
@@ -232,7 +242,7 @@ def check_sample(kind: str, checkout: Checkout, folder: Path, sample: Path) -> N
     """Run nodes in `folder` on a copy of `sample`. They must answer as the nodes that wrote it."""
     site, expected = Site(kind, checkout, folder), json.loads((sample / EXPECTED).read_text())
     shutil.copytree(sample, site.data, ignore=shutil.ignore_patterns(EXPECTED))
-    if kind != STANDALONE and (sample / "lineage.json").exists():
+    if kind not in _ALONE and (sample / "lineage.json").exists():
         for name in ("b", "c"):  # cookies stay valid only if a majority has the data (protocol rule 78)
             shutil.copytree(sample, folder / name, ignore=shutil.ignore_patterns(EXPECTED, "*.voters", "status-*"))
             voter = folder / name / "voter.json"
@@ -244,6 +254,8 @@ def check_sample(kind: str, checkout: Checkout, folder: Path, sample: Path) -> N
                 answers |= devices.continue_sessions(site.node.port, batch)
             if f"list of jobs of {batch}" in expected["answers"]:
                 answers |= queues.read(site.node, batch)
+            if f"delayed and retried jobs of {batch}" in expected["answers"]:
+                answers |= queues.read_delays(site.node, batch)
     differences = {name: answers.get(name) for name, each in expected["answers"].items() if answers.get(name) != each}
     assert not differences, f"these answers differ from {sample / EXPECTED}: {differences}"
 

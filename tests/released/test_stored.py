@@ -10,7 +10,17 @@ import pytest
 
 from tests.released import record
 from tests.released.checkout import Checkout
-from tests.released.stored import DURABLE, HISTORY_FILE, QUEUES, SAMPLES, STANDALONE, VOTER, check_sample, write_sample
+from tests.released.stored import (
+    DELAYS,
+    DURABLE,
+    HISTORY_FILE,
+    QUEUES,
+    SAMPLES,
+    STANDALONE,
+    VOTER,
+    check_sample,
+    write_sample,
+)
 from tests.support.releases import ROOT, commits_of
 from wampha.ledger.disk.journal_file import HEADS
 from wampha.ledger.disk.voter_files import VoterRecord
@@ -31,7 +41,9 @@ def test_cookies_events_and_decoys_of_a_release_survive_an_upgrade(sample: str, 
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(("kind", "file"), [(STANDALONE, "decoy.key"), (DURABLE, "voter.json"), (QUEUES, "journal")])
+@pytest.mark.parametrize(
+    ("kind", "file"), [(STANDALONE, "decoy.key"), (DURABLE, "voter.json"), (QUEUES, "journal"), (DELAYS, "journal")]
+)
 def test_todays_files_survive_a_rollback(kind: str, file: str, last_release: Checkout, tmp_path: Path) -> None:
     write_sample(kind, Checkout(), tmp_path / "today", tmp_path / "sample", quick=True)
     assert (tmp_path / "sample" / file).exists()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 from pathlib import Path
 from typing import Final
@@ -20,6 +21,7 @@ COMMITS: Final = {
     "0.8.0": "f6db3b3d",
     "0.9.0": "5351f02e",
     "0.10.0": "d10ae96d",
+    "0.11.0": "f1497095",
 }
 FIRST: Final = COMMITS["0.1.0"]  # docs/development/decisions.md, 30
 V0_2: Final = COMMITS["0.2.0"]  # the last one whose `wampha certs` made one CA for clients and nodes
@@ -27,12 +29,13 @@ V0_4: Final = COMMITS["0.4.0"]  # the first one with journals in a cluster; they
 V0_5: Final = COMMITS["0.5.0"]  # the last one that reads only command version 2
 V0_7: Final = COMMITS["0.7.0"]  # it links with all releases from 0.1.0 to 0.10.0
 V0_8: Final = COMMITS["0.8.0"]  # the last one whose links today's code refuses
+V0_10: Final = COMMITS["0.10.0"]  # it links with 0.7.0 and with today's code
 LAST: Final = list(COMMITS.values())[-1]
 ROOT: Final = Path(__file__).parents[2]
 
 
-def unpacked(commit: str, folder: Path, version: str = "") -> Path:
-    """Unpack a commit's packages into `folder`, with `version` or else the commit as their version.
+def unpacked(commit: str, folder: Path) -> Path:
+    """Unpack a commit's packages into `folder`.
 
     Skips the test if the clone does not contain the commit.
     """
@@ -42,9 +45,13 @@ def unpacked(commit: str, folder: Path, version: str = "") -> Path:
     archive = _git("archive", commit, "--", "wampha", "twisted")
     folder.mkdir()
     subprocess.run(["tar", "-x", "-C", str(folder)], input=archive.stdout, check=True)
-    (folder / "wampha" / "__init__.py").write_text(f'"""Of a release."""\n\n__version__ = "{version or commit}"\n')
     _share_bytecode(commit, folder)
     return folder
+
+
+def reported_version(commit: str) -> str:
+    """Return the version that a commit's code reports. Some releases got another number later."""
+    return re.findall(rb'__version__ = "(.*)"', file_at(commit, "wampha/__init__.py"))[0].decode()
 
 
 def _share_bytecode(commit: str, folder: Path) -> None:

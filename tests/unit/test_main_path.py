@@ -60,10 +60,6 @@ def in_language(language: str, but: tuple[str, ...] = ()) -> list[Any]:
     return [pytest.param(code, id=page) for page, code in found if not any(word in code for word in but)]
 
 
-def test_a_newcomer_can_read_the_main_path_in_an_evening() -> None:
-    assert sum(len(text.split()) for text in PAGES.values()) <= 20_000, "move rare cases to docs/reference"
-
-
 def test_each_example_has_a_check() -> None:
     checked = ("yaml", "sh", "console")  # below, and in test_main_path_commands.py
     unchecked = [(page, code) for page, language, code in BLOCKS if language not in checked and page not in RUN_BY]

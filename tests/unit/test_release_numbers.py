@@ -1,36 +1,39 @@
-"""All files agree on the version, and only the changelog and the upgrade pages name commits and earlier releases."""
+"""All files agree on the version, and only the changelog and the upgrade pages name commits and early releases."""
 
 from __future__ import annotations
 
 import re
-from itertools import pairwise
+import shutil
+from itertools import pairwise, takewhile
+from pathlib import Path
 from typing import Final
 
 import pytest
 
 from tests.released import record
 from tests.support.releases import COMMITS, ROOT
+from tools.release.version import CHANGELOG, PLACES, UPGRADING, set_version, versions_in
 from wampha import __version__
 
-UPGRADING: Final = "docs/operate/upgrading.md"
 OLDER_UPGRADES: Final = "docs/reference/older-upgrades.md"
 PATTERNS: Final = ("*.md", ".github/*.md", "docs/*.md", "docs/*/*.md", "*/README.md", "[cehptw]*/*/*.md")
 PAGES: Final = sorted({str(path.relative_to(ROOT)) for pattern in PATTERNS for path in ROOT.glob(pattern)})
 ABOUT_OTHER_PROJECTS: Final = ("docs/reference/clients.md", "docs/development/client-tests.md")  # with versions
-EARLIER: Final = [number for number in COMMITS if number != __version__]
+# Pages may name later releases where compatibility depends on them. So a new version needs no rewritten page.
+EARLY: Final = list(takewhile(lambda number: number != "0.10.0", COMMITS))
 COMMIT: Final = r"(?<![\w-])(?!ed25519)(?=\d*[a-f])(?=[a-f]*\d)[0-9a-f]{7,10}(?![\w-])"
 
 
 def history_in(text: str, *, of_others: bool = False) -> list[str]:
-    """Return the commits and earlier releases that a page names outside its code blocks."""
+    """Return the commits and early releases that a page names outside its code blocks."""
     patterns = [*COMMITS.values(), r"\b(?:first|second|third|first two) releases?\b"]
-    numbers = "|".join(map(re.escape, EARLIER))
+    numbers = "|".join(map(re.escape, EARLY))
     patterns += [rf"wampha (?:{numbers})"] if of_others else [COMMIT, rf"(?<![\d.])(?:{numbers})(?!\.?\d)"]
     return re.findall("|".join(patterns), re.sub(r"^```.*?^```", "", text, flags=re.M | re.S), flags=re.I)
 
 
 @pytest.mark.parametrize("page", [page for page in PAGES if page not in ("CHANGELOG.md", UPGRADING, OLDER_UPGRADES)])
-def test_a_page_names_no_commit_and_no_earlier_release(page: str) -> None:
+def test_a_page_names_no_commit_and_no_early_release(page: str) -> None:
     found = history_in((ROOT / page).read_text(), of_others=page in ABOUT_OTHER_PROJECTS)
     assert found == [], f"describe the current release, and move upgrade steps to {UPGRADING}"
 
@@ -40,23 +43,41 @@ def test_the_search_finds_commits_and_releases() -> None:
     assert history_in(text) == ["69970a52", "0.2.0", "first release"]
 
 
-@pytest.mark.parametrize("file", ["Dockerfile", "docker-compose.yml", "helm/wampha/README.md"])
-def test_image_tags_and_labels_have_the_version(file: str) -> None:
-    found = re.findall(r"(?:wampha:|VERSION=|VERSION:-)(\d+\.\d+\.\d+)", (ROOT / file).read_text())
-    assert set(found) == {__version__}
+@pytest.mark.parametrize("file", PLACES)
+def test_each_file_has_the_version(file: str) -> None:
+    assert versions_in(ROOT, file) == {__version__}
+
+
+def test_the_code_has_no_recorded_releases_version() -> None:
+    assert __version__ not in COMMITS, "set the next version with: python -m tools.release.version NEXT"
+
+
+def test_one_command_sets_the_version_and_changes_no_other_number(tmp_path: Path) -> None:
+    for file in (*PLACES, CHANGELOG, UPGRADING):
+        (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(ROOT / file, tmp_path / file)
+    set_version(tmp_path, "98.76.54")
+    set_version(tmp_path, "98.76.54")
+    for file in PLACES:
+        assert versions_in(tmp_path, file) == {"98.76.54"}
+        assert (tmp_path / file).read_text().replace("98.76.54", __version__) == (ROOT / file).read_text()
+    for page, heading in ((CHANGELOG, "## 98.76.54\n\n"), (UPGRADING, f"## From {__version__} to 98.76.54\n\n")):
+        above, below = (tmp_path / page).read_text().split(heading)
+        assert above + below == (ROOT / page).read_text()
+        assert __version__ in below.splitlines()[0]
 
 
 def test_the_changelog_has_a_dated_heading_for_each_release() -> None:
     headings = re.findall(r"^## (.*)", (ROOT / "CHANGELOG.md").read_text(), flags=re.M)
-    newest, *earlier = (heading for heading in headings if heading != "Unreleased")
+    newest, *earlier = headings
     assert newest.split()[0] == __version__
     assert [re.sub(r" \(\d{4}-\d\d-\d\d\)$", " (DATE)", each) for each in earlier] == [
-        f"{number} (DATE)" for number in reversed(EARLIER)
+        f"{number} (DATE)" for number in reversed(COMMITS)
     ]
 
 
 def test_the_upgrade_page_has_steps_for_each_release_and_the_commits_of_the_unnumbered_ones() -> None:
-    page, numbers = (ROOT / UPGRADING).read_text() + (ROOT / OLDER_UPGRADES).read_text(), [*EARLIER, __version__]
+    page, numbers = (ROOT / UPGRADING).read_text() + (ROOT / OLDER_UPGRADES).read_text(), [*COMMITS, __version__]
     steps = re.findall(r"^## From (\S+) to (\S+)$", page, flags=re.M)
     assert steps[::-1] == list(pairwise(numbers))
     listed = re.findall(r"^\| (\d\S+) \| (\w+) \|", page, flags=re.M)

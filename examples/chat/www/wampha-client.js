@@ -1,4 +1,4 @@
-/*! @wampha/client 0.10.0
+/*! @wampha/client 0.12.0
 
 MIT License
 

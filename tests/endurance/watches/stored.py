@@ -10,7 +10,7 @@ from tests.endurance.feature import Feature
 from tests.endurance.traffic import Flow, Traffic
 from tests.endurance.trial import Phase, Stage, Trial, Watching
 from tests.support.nodes import HISTORY
-from tests.support.releases import unpacked
+from tests.support.releases import reported_version, unpacked
 
 BESIDE_VOTERS: Final = Flow("voters", 0.01, ["history.voters"], {"acknowledge": True, "exclude_me": False}, calls=True)
 # A burst has a history event, a retained one, both at once, and a plain one.
@@ -42,6 +42,7 @@ class Upgrades(Feature):
 
     def prepare(self, cluster: FeatureCluster) -> None:
         self._code = str(unpacked(self._commit, cluster.folder / "release"))
+        self._version = reported_version(self._commit)
         for node in cluster:
             node.environment["PYTHONPATH"] = self._code
             node.settings["realms"][0]["history"] = [HISTORY]
@@ -53,6 +54,6 @@ class Upgrades(Feature):
         with Traffic(nodes, BESIDE_UPGRADES, receivers=trial.survivors, stopping=[node]) as traffic:
             yield Phase.HEALED
         with node.session() as session:
-            assert session.welcome["agent"].endswith(self._commit) == is_rollback, f"{node.name} runs other code"
+            assert session.welcome["agent"].endswith(self._version) == is_rollback, f"{node.name} runs other code"
         trial.broken(*traffic.violations)
         trial.total("acknowledged events", len(traffic.acknowledged()))

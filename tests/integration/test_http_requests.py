@@ -92,9 +92,18 @@ def node(server: Server, tmp_path_factory: pytest.TempPathFactory) -> Iterator[N
             **joins,
         },
     ]
+    trusting = {
+        "baggage": True,
+        "subscriptions": [{"topic": "trusted.traced", "url": f"{server.url}/traced"}],
+        "procedure": "trusted.ask",
+        "baseurl": f"{server.url}/",
+    }
+    settings["components"] += [
+        each | {"name": f"{each['name']}2", "extra": trusting} for each in settings["components"]
+    ]
     node = NodeProcess(tmp_path_factory.mktemp("http"), "single", port, settings)
     with node.serving():
-        for name in ("forwarder", "callee"):
+        for name in ("forwarder", "callee", "forwarder2", "callee2"):
             node.wait_for_log(f"{name}: joined", WITHIN_S)
         yield node
 
@@ -144,17 +153,22 @@ def test_calls_are_answered_by_the_server(session: Session) -> None:
     assert ask(session, method="GET", url="moved")["content"].startswith("GET /here")
 
 
-def test_a_request_has_the_trace_context_of_its_event_or_call(server: Server, session: Session) -> None:
-    ask(session)
-    eventually(lambda: session.call("wamp.subscription.match", ["app.traced"])[0][0], WITHIN_S, "a subscription")
+@pytest.mark.parametrize(("prefix", "baggage"), [("app", None), ("trusted", ["b=2"])])
+def test_a_request_has_the_trace_context_of_its_event_or_call(
+    server: Server, session: Session, prefix: str, baggage: list[str] | None
+) -> None:
+    topic = f"{prefix}.traced"
+    procedure = f"{prefix}.ask"
+    eventually(lambda: session.call("wamp.registration.match", [procedure])[0][0], WITHIN_S, "a registration")
+    eventually(lambda: session.call("wamp.subscription.match", [topic])[0][0], WITHIN_S, "a subscription")
     parent, nothing = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01", [None, None, None]
     context = {"_traceparent": parent, "_tracestate": "a=1", "_baggage": "b=2"}
     broken = {"_traceparent": f"{parent}\r\nX-Word: x", "_tracestate": "a=1", "_baggage": ["b=2"]}
-    for options, expected in ((context, [[parent], ["a=1"], ["b=2"]]), ({}, nothing), (broken, nothing)):
-        session.start(PUBLISH, options, "app.traced")
-        session.answer(session.start(CALL, options, "app.ask", [], {"url": "traced"}), WITHIN_S)
+    for options, expected in ((context, [[parent], ["a=1"], baggage]), ({}, nothing), (broken, nothing)):
+        session.start(PUBLISH, options, topic)
+        session.answer(session.start(CALL, options, procedure, [], {"url": "traced"}), WITHIN_S)
         assert [server.contexts.get(timeout=WITHIN_S) for _ in range(2)] == [expected, expected]
-    session.start(CALL, context, "app.ask", [], {"url": "traced", "headers": {"Baggage": "own=1"}})
+    session.start(CALL, context, procedure, [], {"url": "traced", "headers": {"Baggage": "own=1"}})
     assert server.contexts.get(timeout=WITHIN_S) == [None, None, ["own=1"]]
 
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 from autobahn.twisted.wamp import ApplicationSession
 from autobahn.wamp.message import Event, Invocation
 
-from wampha.messages.trace_context import fields_of
+from wampha.messages.trace_context import fields_of, http_fields
 
 _DETAILS_AT: Final = 3  # in both EVENT and INVOCATION
 
@@ -40,7 +40,7 @@ class _Parser:
 class TracedSession(ApplicationSession):
     """A session that has the HTTP headers of the current message's trace context in `trace_headers`.
 
-    A handler must read them before its first `await`.
+    A handler must read them before its first `await`. They include baggage only if `extra.baggage` is true.
     """
 
     trace_headers: Mapping[str, str] = {}
@@ -54,5 +54,9 @@ class TracedSession(ApplicationSession):
 
     def onMessage(self, msg: Any) -> None:  # noqa: N802 - Autobahn's name
         is_traced = isinstance(msg, _Traced)
-        self.trace_headers = msg.fields if is_traced else {}
+        self.trace_headers = self._allowed(msg.fields) if is_traced else {}
         super().onMessage(msg.message if is_traced else msg)
+
+    def _allowed(self, fields: Mapping[str, str]) -> dict[str, str]:
+        names = http_fields(baggage=self.config.extra.get("baggage") is True)
+        return {name: value for name, value in fields.items() if name in names}

@@ -265,6 +265,9 @@ class BridgePath(PathSettings):
         description="IP allowlist: addresses and networks from which requests are accepted; default: all",
     )
     only_tls: bool = Field(False, description="reject requests without TLS")
+    baggage: bool = Field(
+        False, description="pass a request's `baggage` header on as the option `_baggage`, which all receivers can read"
+    )
     body_bytes_max: int = Field(
         16 * MIB - 1,
         ge=64,

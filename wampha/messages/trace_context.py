@@ -35,6 +35,11 @@ _VALUE: Final = r" *+[!#-+\--:<-\[\]-~]*+ *+"
 _BAGGAGE_MEMBER: Final = re.compile(rf"{_KEY}={_VALUE}(?:;{_KEY}(?:={_VALUE})?)*+", re.ASCII)
 
 
+def http_fields(*, baggage: bool) -> tuple[str, ...]:
+    """Return the fields that may pass to or from HTTP. Instrumented programs put personal data into baggage."""
+    return FIELDS if baggage else ("traceparent", "tracestate")
+
+
 def options_of(fields: Iterable[tuple[str, str]], room: int) -> dict[str, str]:
     """Return the WAMP options for a message's headers or user properties. They take at most `room` bytes.
 

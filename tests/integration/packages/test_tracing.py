@@ -135,7 +135,7 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
         node.settings["realms"] = [{"name": REALM, "roles": [ALL_RIGHTS], "queues": [queue], "history": [history]}]
         node.settings["listeners"][0]["paths"] = [
             {"path": "/", "type": "static", "directory": "www"},
-            {"path": "/call", "type": "caller", "realm": REALM, "role": ALL_RIGHTS["name"]},
+            {"path": "/call", "type": "caller", "realm": REALM, "role": ALL_RIGHTS["name"], "baggage": True},
         ]
     with ExitStack() as stack:
         stack.callback(cluster.tear_down)

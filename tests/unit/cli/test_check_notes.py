@@ -1,4 +1,4 @@
-"""The notes of `wampha check` about stored data."""
+"""The notes of `wampha check` about stored data and baggage."""
 
 from __future__ import annotations
 
@@ -44,3 +44,17 @@ def test_check_notes_data_at_risk(tmp_path: Path, realm: Any, listener: Any, sec
     notes = [line for line in result.output.splitlines() if "node.data_dir" in line or "extended_queues" in line]
     assert result.exit_code == 0, result.output
     assert [str(expected) in note for note in notes] == [True] * bool(expected), notes
+
+
+@pytest.mark.parametrize("given", [{}, {"baggage": True}, {"baggage": False}], ids=str)
+def test_check_names_what_drops_baggage_until_the_file_decides(tmp_path: Path, given: dict[str, bool]) -> None:
+    settings = client_settings(8080)
+    joins = {"realm": "realm1", "role": settings["realms"][0]["roles"][0]["name"]}
+    settings["listeners"][0]["paths"] = [{"path": "/publish", "type": "publisher", **joins, **given}]
+    settings["components"] = [{"name": "news", "class": "wampha.components.to_http.Forwarder", "extra": given, **joins}]
+    file = tmp_path / "a.yaml"
+    file.write_text(json.dumps(settings))
+    result = CliRunner().invoke(check, [str(file)])
+    assert result.exit_code == 0, result.output
+    assert ("baggage does not pass" in result.output) == (not given)
+    assert ("path /publish, component news" in result.output) == (not given)

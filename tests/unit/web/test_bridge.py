@@ -512,22 +512,26 @@ TRACED = {**JSON, "TraceParent": PARENT, "tracestate": "a=1", "Tracestate": "b=2
 CONTEXT = {"_traceparent": PARENT, "_tracestate": "a=1,b=2", "_baggage": "tenant=acme"}
 
 
-def test_each_kind_of_path_passes_the_trace_context_on() -> None:
-    web, subscriber = hook()
+@pytest.mark.parametrize("settings", [{}, {"baggage": False}, {"baggage": True}], ids=str)
+def test_each_kind_of_path_passes_the_trace_context_on_and_baggage_only_if_allowed(settings: dict[str, Any]) -> None:
+    expected = dict(CONTEXT)
+    if not settings.get("baggage"):
+        del expected["_baggage"]
+    web, subscriber = hook(**settings)
     assert web.ask("/hook", b"{}", TRACED).status == 202
-    assert subscriber.one().details == CONTEXT
-    web = Web()
+    assert subscriber.one().details == expected
+    web = Web(**settings)
     peer = callee(web)
     peer.subscribed("com.topic")
     web.ask("/publish", {"topic": "com.topic"}, TRACED)
     web.send("/call", b'{"procedure": "com.add"}', TRACED)
     web.ask("/publish", {"topic": "com.topic"})
-    assert [each.details for each in peer.take()] == [CONTEXT, CONTEXT, {}]
+    assert [each.details for each in peer.take()] == [expected, expected, {}]
 
 
 @pytest.mark.parametrize("value", ["", "é", "x" * 5000, f"{PARENT}\r\n more", '","caller_authid":"root'], ids=len)
 def test_a_malformed_trace_context_is_omitted(value: str) -> None:
-    web = Web()
+    web = Web(baggage=True)
     subscriber = web.node.join()
     subscriber.subscribed("com.topic")
     headers = {**JSON, **dict.fromkeys(("traceparent", "tracestate", "baggage"), value)}
@@ -537,7 +541,7 @@ def test_a_malformed_trace_context_is_omitted(value: str) -> None:
 
 def test_a_trace_context_takes_no_request_over_a_limit() -> None:
     headers = {**TRACED, "baggage": "b=" + 4000 * "x"}
-    web = Web(node={"histories": (ExtendedHistorySpec("prefix", "com.", 100, 10**6, ordered=True),)})
+    web = Web(baggage=True, node={"histories": (ExtendedHistorySpec("prefix", "com.", 100, 10**6, ordered=True),)})
     subscriber = web.node.join()
     subscriber.subscribed("com.topic")
     for size in (1000, 62_000, 65_000):

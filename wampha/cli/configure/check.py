@@ -19,6 +19,7 @@ from wampha.config.crossbar.load import examine as examine_crossbar
 from wampha.config.json_schema import json_schema
 from wampha.config.load import examine
 from wampha.config.mqtt import MqttSettings
+from wampha.config.paths import BridgePath
 from wampha.config.schema import Settings
 from wampha.errors import ConfigError
 from wampha.ledger.disk.journal_file import FILE, HEADS
@@ -32,6 +33,7 @@ _COMMON_NAMES = (
     'note: auth.tls joins several common names of a certificate, as in "Users,ann". Use that authid in permissions '
     "and principals; a principal with only one of the names refuses the certificate, unless it has its fingerprint"
 )
+_TO_HTTP = ("wampha.components.to_http.Forwarder", "wampha.components.to_http.Callee")
 
 
 @click.command()
@@ -74,6 +76,7 @@ def check(path: Path | None, cbdir: str | None) -> None:
         *_growth_advice(loaded.settings),
         *_persistence_advice(loaded.settings),
         *_mqtt_advice(loaded.settings),
+        *_baggage_advice(loaded.settings),
         *(f"note: {each.message}" for each in store_notes(loaded.settings)),
         *{_COMMON_NAMES for _, auth in auths if auth.tls and (auth.tls.role or auth.tls.type != "static")},
         *host_notes,
@@ -120,6 +123,22 @@ def _mqtt_advice(settings: Settings) -> list[str]:
             "others out; to prevent that, set mqtt.extended_queues: true"
         )
     return notes
+
+
+def _baggage_advice(settings: Settings) -> list[str]:
+    """Return a note that names the paths and components that drop baggage, unless the file says that they should."""
+    bridges = [path for listener in settings.listeners for path in listener.paths if isinstance(path, BridgePath)]
+    components = [each for each in settings.components if each.class_ in _TO_HTTP]
+    places = [f"path {each.path}" for each in bridges if "baggage" not in each.model_fields_set]
+    places += [f"component {each.name}" for each in components if not isinstance(each.extra.get("baggage"), bool)]
+    if not places:
+        return []
+    note = (
+        f"note: for security, a trace's baggage does not pass {', '.join(dict.fromkeys(places))}, as it did in 0.11.0. "
+        "If all receivers may read it, set `baggage: true` on the path or in the component's `extra`; "
+        "`baggage: false` removes this note"
+    )
+    return [note]
 
 
 def _host_advice(settings: Settings) -> tuple[list[str], str]:

@@ -208,6 +208,7 @@ def _bridge(part: Part, _: Relocation) -> dict[str, Any] | None:
         "timestamp_tolerance_s": options.take("timestamp_delta_limit", (int, float)),
         "networks": _networks(options) or None,
         "only_tls": options.take("require_tls", bool) or None,
+        "baggage": options.take("baggage", bool),  # not an option of Crossbar.io
         "body_bytes_max": options.take("post_body_limit", int) or None,
     }
     for key in ("topic", "github_secret", "success_response", "error_response"):  # only for webhooks

@@ -129,7 +129,7 @@ class Bridge(JsonPost):
         limits = self.service.limits
         fields = [
             (name, value.decode("latin-1"))
-            for name in trace_context.FIELDS
+            for name in trace_context.http_fields(baggage=self.settings.baggage)
             for value in headers.getRawHeaders(name.encode(), ())
         ]
         if not fields:

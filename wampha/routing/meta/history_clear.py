@@ -19,22 +19,20 @@ from wampha.state.commands import BELOW
 
 CLEAR: Final = "wampha.history.clear"
 DELETE: Final = "wampha.history.delete"
-# An option with one of these words in its name would select events, or make a trial run. Plurals count too.
-_NARROWING_WORDS: Final = """
-    after age before date day end expired expires expiry from hour maxage minute new newer newest old older
-    olderthan oldest sec second since start time timestamp ttl until
-    count cursor first last latest limit max maximum min minimum offset pos position range seq sequence threshold
-    authid author authrole event hash history key pub publication publisher role sender session
-    subtopic topic uri user username
-    except exclude filter keep only pattern prefix retain retained where
-    check dry dryrun noop preview simulate test validate
-    beforetime endtime eventid fromdate keeplast maxcount pubid starttime todate userid
+# An option whose name has one of these parts may select events, or ask for a trial run. A wrong refusal loses no data,
+# so never remove a part. Add the name to `_HARMLESS` instead.
+_NARROWING_PARTS: Final = r"""
+    after (?<!mess)age before date day end expir from hour new old sec since start time(?!out) to\b ttl until
+    count cursor first last limit max min offset pos range seq
+    auth event hash history ids?\b key pub role session topic uri user
+    exc filter \bif keep only pattern prefix retain where
+    check dry noop preview simul test
 """
-_NARROWING: Final = frozenset(_NARROWING_WORDS.split())
-_NARROWING_ENDS: Final = ("id", "ids", "to")  # of a whole name, as in `publicationid` or `upto`
-_REQUEST_WORDS: Final = frozenset(("request", "trace", "correlation"))  # the id of such a thing selects no event
-_TIMEOUT: Final = re.compile("timeout", re.IGNORECASE)  # one word, also in `timeOut`
-_WORD: Final = re.compile(r"[A-Z]+s?(?![a-z])|[A-Z]?[a-z]+")  # in snake_case, camelCase or capitals
+_NARROWING: Final = re.compile("|".join(_NARROWING_PARTS.split()), re.IGNORECASE)
+# Whole names that describe the request, and select no event.
+_HARMLESS: Final = re.compile(
+    r"_?((x|client)[_-]?)?(request|trace|correlation)[_-]?(uu)?id|admin|purpose", re.IGNORECASE
+)
 
 
 def add_procedures(realm: Realm, erasures: Erasures, audit: Audit) -> None:
@@ -88,14 +86,7 @@ def deletion_options(call: MetaCall, audit: Audit) -> dict[str, Any]:
 
 def _is_narrowing(name: str) -> bool:
     """Return True if an option's name suggests a smaller deletion."""
-    words = [word.lower() for word in _WORD.findall(_TIMEOUT.sub("_", name))]
-    if any(word in _NARROWING or word.removesuffix("s") in _NARROWING for word in words):
-        return True
-    if _REQUEST_WORDS.intersection(words):
-        return False
-    whole = name.lower().removesuffix("[]")
-    is_condition = whole.startswith("if")
-    return is_condition or whole.endswith(_NARROWING_ENDS)
+    return bool(_NARROWING.search(name)) and not _HARMLESS.fullmatch(name)
 
 
 def _is_id(value: Any) -> bool:

@@ -199,6 +199,8 @@ def test_only_deleting_by_id_or_prefix_needs_all_nodes_upgraded() -> None:
         *("minutes", "seconds", "timestamp"),
         *("position", "sequence", "expires_at", "exclude", "subtopics", "validate", "admin_only", "retained"),
         *("messageIDs", "UUIDs", "URIs"),
+        *("byuser", "published", "published_at", "published_by", "excluding", "keeplatest", "maxlen", "expire"),
+        *("expiration", "updated_at", "datetime", "simulation", "by_admin", "request_ids", "if_request_id"),
     ],
 )
 def test_clearing_refuses_a_name_that_selects_events(option: str) -> None:

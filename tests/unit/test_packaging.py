@@ -82,7 +82,9 @@ def test_all_requirements_of_setup_cfg_are_locked(python: str) -> None:
     lock = locked(LOCKS[0], python)
     assert len(requirements) == 18
     assert {name for name, versions in requirements.items() if lock[name] not in SpecifierSet(versions)} == set()
-    assert {name for name, versions in requirements.items() if "==" in versions} == {"autobahn", "twisted", "pysyncobj"}
+    pinned = {name for name, versions in requirements.items() if re.search("[=<]=", versions)}
+    assert pinned == {"autobahn", "twisted", "pysyncobj"}
+    assert "26.11.2" in SpecifierSet(requirements["autobahn"]), "the requirements of users of 0.10.0 name it"
 
 
 def test_the_workflow_tests_the_oldest_and_the_newest_python_of_the_classifiers() -> None:

@@ -1,7 +1,7 @@
 import type { Attachment } from "./attachment.js";
 import { Replies } from "./commands.js";
 import { Feed } from "./feed.js";
-import { combine } from "./hooks.js";
+import { combine, type Place, placed } from "./hooks.js";
 import type { Host, Source } from "./host.js";
 import { Link, type LinkOptions, Patience } from "./link.js";
 import { Login } from "./login.js";
@@ -175,7 +175,7 @@ export class Client<A extends types.Api = types.Untyped> {
     options: types.SubscribeOptions = {},
   ): types.EventSubscription<types.EventArgs<A, T>> {
     const handler = checked(onEvent);
-    const { aroundHandler } = this.#host;
+    const { aroundHandler } = this.#hostFor(topic);
     const feed = new Feed(this.#host, topic, aroundHandler ? (event) => aroundHandler(event, () => handler(event)) : handler, options);
     return { ready: () => feed.ready(), earlier: (count) => feed.earlier(count) as Promise<any>, unsubscribe: this.#add(feed) };
   }
@@ -201,7 +201,7 @@ export class Client<A extends types.Api = types.Untyped> {
     if ([...this.#attachments].some((each) => each instanceof Procedure && each.uri === procedure && !each.error)) {
       throw new TypeError(`This client has already registered ${procedure}. Unregister it first.`);
     }
-    const registered = new Procedure(this.#host, procedure, checked(handler), options);
+    const registered = new Procedure(this.#hostFor(procedure), procedure, checked(handler), options);
     return { ready: () => registered.ready(), unregister: this.#add(registered) };
   }
 
@@ -267,8 +267,9 @@ export class Client<A extends types.Api = types.Untyped> {
         return false;
       }
     };
+    const takesOrigin = onError.length !== 1; // as in `report(error, isFatal = false)`, a default may mean something else
     const report = (error: unknown, source?: Source) =>
-      attempt(() => (source ? onError(error, { ...source, realm }) : onError(error)), console.error);
+      attempt(() => (source && takesOrigin ? onError(error, { ...source, realm }) : onError(error)), console.error);
     const timedOut = (what: string) =>
       failure(TIMEOUT, `${what} took too long.${this.#error ? ` The client is not connected: ${this.#error.message}` : ""}`);
     const warned = new Set<string>();
@@ -286,10 +287,19 @@ export class Client<A extends types.Api = types.Untyped> {
       warn,
       timedOut,
       notify: (handler, source) => attempt(handler, (error) => report(error, source)),
-      aroundRequest: combine(hooks, "aroundRequest"),
+      aroundRequest: placed(combine(hooks, "aroundRequest"), () => this.#place()),
       aroundHandler: combine(hooks, "aroundHandler"),
       isolate: (action) => this.runIsolated(action),
     };
+  }
+
+  /** Return the services for the handler of this URI. */
+  #hostFor(pattern: string): Host {
+    return { ...this.#host, aroundHandler: placed(this.#host.aroundHandler, () => this.#place(pattern)) };
+  }
+
+  #place(pattern?: string): Place {
+    return { url: this.#session?.url ?? this.#urls[0], authid: this.#session?.authid, pattern };
   }
 
   /** Keep the attachment in every session. Return a function that removes it. */

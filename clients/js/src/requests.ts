@@ -41,7 +41,7 @@ const DECLINED = [
 ];
 
 const randomKey = () => crypto.getRandomValues(new Uint32Array(4)).join("-");
-const canceled = () => new WampError(CANCELED, ["The request was canceled."]);
+const canceled = (kwargs?: Kwargs) => new WampError(CANCELED, ["The request was canceled."], kwargs);
 
 interface Request {
   readonly uri: string;
@@ -114,7 +114,7 @@ export class Requests {
         }
       }
     } finally {
-      if (running) this.#abandon(running, canceled());
+      if (running) this.#abandon(running, canceled({ outcome: "left" })); // only hooks see this error
     }
     const final = await answer;
     if (final !== undefined) yield final;

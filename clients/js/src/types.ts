@@ -47,8 +47,11 @@ export interface ClientOptions {
   authid?: string;
   /** Methods to offer first, for which the connection itself has the credentials. */
   authmethods?: readonly ("cookie" | "tls")[];
-  /** Gets errors that belong to no request, such as a refused login or a handler's exception. Default: console.error. */
-  onError?: (error: unknown, origin?: Origin) => unknown;
+  /**
+   * Gets errors that belong to no request, such as a refused login or a handler's exception. Default: console.error.
+   * A second parameter without a default value gets the `Origin`. With this type, it may also have another purpose.
+   */
+  onError?: (error: unknown, origin?: any) => unknown;
   /** Run around each request and handler. The first is the outermost. */
   hooks?: readonly Hooks[];
   /** Gets each object and BigInt that the client sends, before its `toJSON`. Returns a replacement, or undefined to keep it. */

@@ -1,5 +1,5 @@
 // The compiler must accept this file, and so refuse each marked line. It never runs.
-import { type Call, Client, type Event, Result } from "../../../clients/js/dist/index.js";
+import { type Call, Client, type ClientOptions, type Event, type Origin, Result } from "../../../clients/js/dist/index.js";
 
 interface Shop {
   topics: { "shop.sold": [item: string, price: number]; "shop.closed": []; [topic: `room.${string}`]: [text: string] };
@@ -69,3 +69,17 @@ class Logged extends Client {
     return super.call<T>(procedure, args);
   }
 }
+
+declare function captureException(exception: unknown, hint?: { level?: string }): string;
+export const reporters: ClientOptions["onError"][] = [
+  captureException,
+  console.error,
+  (error) => error,
+  (error: unknown, isFatal = false) => isFatal && error,
+  (error, isFatal = false) => isFatal && error,
+  (error: unknown, label?: string) => [error, label],
+  (error, origin) => [error, origin?.procedure],
+  (error: unknown, origin?: Origin) => [error, origin],
+  (...reported) => reported[1]?.realm,
+];
+reporters[0]?.(new Error(), { realm: "shop" });

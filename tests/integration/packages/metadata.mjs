@@ -83,6 +83,17 @@ const checks = {
     );
   },
 
+  async onErrorGetsTheOriginOnlyInAParameterWithoutDefault() {
+    const seconds = [];
+    const callbacks = { old: (_, isFatal = false) => seconds.push(isFatal), new: (_, origin) => seconds.push(origin.procedure) };
+    for (const [name, onError] of Object.entries(callbacks)) {
+      const client = create({ onError });
+      client.register(name, () => JSON.parse("no JSON"));
+      await assert.rejects(client.call(name), { uri: "wamp.error.runtime_error" });
+    }
+    assert.deepEqual(seconds, [false, "new"]);
+  },
+
   async eachHandlerHasItsOwnContext() {
     const [tenant, seen] = [new AsyncLocalStorage(), []];
     const client = tenant.run("at the start", create);

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import copy
+import json
 import os
+import pickle
 import subprocess
 import sys
 from collections.abc import Iterator
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Final
 
@@ -16,7 +20,7 @@ from tests.support.nodes import REALM, START_S, NodeProcess
 from tests.support.ports import free_ports
 from tests.support.releases import ROOT
 from wampha.mqtt.topics import Naming
-from wampha_client import mqtt_component
+from wampha_client import Call, Event, mqtt_component
 
 HERE: Final = Path(__file__).parent
 ALLOW: Final = dict.fromkeys(("call", "register", "publish", "subscribe"), True)
@@ -57,3 +61,14 @@ def test_a_package_carries_metadata_and_commands(node: NodeProcess, library: str
 @pytest.mark.parametrize("name", ["aa:bb:cc", "1.5", "50%", "%2E", "Living room", "a\u00a0b", "ü@~*", ""])
 def test_a_level_is_spelled_as_the_router_spells_it(name: str) -> None:
     assert f"a.{mqtt_component(name)}.b" == Naming(dots_separate=False).uri_of(f"a/{name}/b")
+
+
+@pytest.mark.parametrize("kind", [Event, Call])
+def test_binary_metadata_stays_out_of_json_and_survives_copies(kind: type[Event | Call]) -> None:
+    meta = {"_mqtt": {"correlation_data": b"\xff"}}
+    message = kind("news", [1], {}, meta=meta)
+    plain = kind("news", [1], {})
+    assert json.dumps(asdict(message)) == json.dumps(vars(message)) == json.dumps(asdict(plain))
+    copies = [replace(message, args=[1]), copy.deepcopy(message), pickle.loads(pickle.dumps(message))]
+    assert [(vars(each), each.meta) for each in copies] == [(vars(plain), meta)] * 3
+    assert plain.meta == {}

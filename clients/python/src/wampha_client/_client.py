@@ -115,6 +115,7 @@ class BaseClient:
             encoder,
             request_hooks=[each.around_request for each in hooks if each.around_request],
             handler_hooks=[each.around_handler for each in hooks if each.around_handler],
+            url=self._urls[0],
         )
         secrets = {"ticket": ticket, "secret": secret, "password": password, "private_key": private_key}
         self._credentials: Final = Credentials(self._host, authid, authmethods, token=token, **secrets)
@@ -556,6 +557,8 @@ class BaseClient:
         self._refusals.clear()
         self._route.worked(link.tunnel)
         self._session = link.joined.value
+        self._host.url = link.url
+        self._host.authid = link.joined.value.authid
         self._host.problem = None
         self._is_attached = True
         _attach_all(list(self._attachments), link)

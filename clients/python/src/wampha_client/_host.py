@@ -5,9 +5,9 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, ExitStack
-from contextvars import Context, copy_context
+from contextvars import Context, ContextVar, copy_context
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from wampha_client._scope import Interrupted, Loop, Outcome, T, run
 from wampha_client._values import TIMEOUT, Call, Encoder, Event, Outgoing, WampError, failure
@@ -16,6 +16,17 @@ LOG: Final = logging.getLogger("wampha_client")
 _NOTE: Final = "Wampha client: "
 
 Hook = Callable[[T], AbstractContextManager[object]]
+
+
+class Place(NamedTuple):
+    """The facts that a span needs beyond its request, call or event."""
+
+    url: str = ""  # of the latest connection
+    authid: str = ""
+    pattern: str = ""  # the URI with which the handler was registered or subscribed
+
+
+PLACE: Final[ContextVar[Place]] = ContextVar("wampha_client.place")  # set while hooks run
 
 
 def log_error(error: BaseException) -> None:
@@ -56,6 +67,8 @@ class Host:
     request_hooks: Sequence[Hook[Outgoing]]
     handler_hooks: Sequence[Hook[Call | Event]]
     context: Context = field(default_factory=copy_context)  # that of `start`; each handler gets a copy
+    url: str = ""  # of the latest connection
+    authid: str = ""  # of the latest session
     is_started: bool = False
     problem: BaseException | None = None  # the reason why the client is not connected
     running: set[Outcome[Any]] = field(default_factory=set)  # the handlers of calls, also from earlier sessions
@@ -63,6 +76,11 @@ class Host:
     def attempt(self, function: Callable[..., object], *args: Any) -> Outcome[Any]:
         """Run a function of the application with its own context variables."""
         return self.context.copy().run(self.loop.attempt, function, *args)
+
+    def enter(self, hooks: Sequence[Hook[T]], subject: T, pattern: str = "") -> ExitStack[bool | None]:
+        """Enter the hooks. Call it only in the subject's own copy of the context variables."""
+        PLACE.set(Place(self.url, self.authid, pattern))
+        return entered(hooks, subject)
 
     def report(self, error: BaseException) -> None:
         self.attempt(self.on_error, error).when_failed(_unless_interrupted(log_error))
@@ -84,18 +102,18 @@ class Host:
         outcome.when_failed(_unless_interrupted(self.report))
         return outcome
 
-    def deliver(self, handler: Callable[[Event], object], event: Event) -> Outcome[Any]:
+    def deliver(self, handler: Callable[[Event], object], event: Event, pattern: str) -> Outcome[Any]:
         """Run an event's handler inside the hooks, and report its exception."""
         if self.handler_hooks:
-            outcome = run(self._deliver_in_hooks(handler, event), self.context.copy())
+            outcome = run(self._deliver_in_hooks(handler, event, pattern), self.context.copy())
         else:
             outcome = self.attempt(handler, event)
         outcome.when_failed(_unless_interrupted(lambda error: self.report_about(event, error)))
         return outcome
 
-    async def _deliver_in_hooks(self, handler: Callable[[Event], object], event: Event) -> None:
+    async def _deliver_in_hooks(self, handler: Callable[[Event], object], event: Event, pattern: str) -> None:
         """Use no task, so that a plain handler still runs before the next message."""
-        with entered(self.handler_hooks, event):
+        with self.enter(self.handler_hooks, event, pattern):
             await self.loop.attempt(handler, event)
 
     def timed_out(self, what: str) -> WampError:

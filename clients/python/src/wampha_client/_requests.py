@@ -10,11 +10,11 @@ from dataclasses import dataclass, field
 from typing import Any, Final, Literal
 
 from wampha_client._commands import Command, Replies
-from wampha_client._host import Host, entered
+from wampha_client._host import Host
 from wampha_client._link import Link, Sent, Undelivered
 from wampha_client._meta import options_of
 from wampha_client._scope import Outcome, Undo, run
-from wampha_client._values import CANCELED, UNAVAILABLE, Outgoing, WampError, failure
+from wampha_client._values import CANCELED, LEFT, UNAVAILABLE, Outgoing, WampError, failure
 
 _REQUESTS_MAX: Final = 10_000
 _BYTES_MAX: Final = 64 << 20
@@ -173,6 +173,9 @@ class Requests:
                     yield value
                 else:
                     await self._host.loop.future(arrived := Outcome())
+        except GeneratorExit:
+            request.abandon(WampError(CANCELED, "The request was canceled.", kwargs={"outcome": LEFT}))
+            raise
         finally:
             outcome.cancel()
         if (final := await self._host.loop.future(outcome)) is not None:
@@ -198,7 +201,7 @@ class Requests:
     async def _admit_in_hooks(self, request: Request, timeout_s: float | None) -> Any:
         """Use no task, so that the request keeps its place among the others."""
         outgoing = Outgoing(request.kind, request.uri, dict(request.meta or {}))
-        with entered(self._host.request_hooks, outgoing):
+        with self._host.enter(self._host.request_hooks, outgoing):
             request.meta = outgoing.meta
             self._admit(request, timeout_s)
             return await request.outcome

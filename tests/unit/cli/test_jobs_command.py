@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 from click.testing import CliRunner
 
@@ -70,3 +72,13 @@ def test_a_deletion_in_portions_says_how_it_has_ended(
     result = CliRunner().invoke(jobs.jobs, ["mail", "--delete", "all"])
     assert (result.exit_code, result.stdout) == (exit_code, deleted)
     assert ("are left" in result.stderr) is names_a_rest
+
+
+def test_deleting_one_job_prints_its_state(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(jobs, "fetch_list", lambda *_: UPGRADED)
+    monkeypatch.setattr(jobs, "admin_request", lambda *_: '{"jobs": 1, "left": 0, "state": "delayed"}')
+    result = CliRunner().invoke(jobs.jobs, ["mail", "--delete", "7"])
+    assert result.stdout == "Deleted 1 job(s).\n"
+    assert "state was: delayed" in result.stderr
+    result = CliRunner().invoke(jobs.jobs, ["mail", "--delete", "7", "--json"])
+    assert json.loads(result.stdout) == {"jobs": 1, "state": "delayed"}

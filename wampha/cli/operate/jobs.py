@@ -26,6 +26,7 @@ _Options = Mapping[str, str | None]
 class _Changed(NamedTuple):
     jobs: int
     left: int
+    state: str | None = None  # of a job that was deleted by its id; nodes before 0.12.0 do not say it
 
 
 @click.command()
@@ -70,9 +71,12 @@ def jobs(*, queue: str, where: str | Path, login: OperatorLogin, as_json: bool, 
         if whose and "largest" not in found:  # both came with the same release
             raise CommandFailed(Exit.FAILED, "that node's release cannot select a publisher; use an upgraded node")
         query = _query(realm=realm, queue=queue, jobs=options[action], **whose)
-        count, left = _change(where, f"/jobs/{action}?{query}", login)
+        count, left, state = _change(where, f"/jobs/{action}?{query}", login)
     done = "Repeated" if action == "repeat" else "Deleted"
-    Printer().line(to_json({"jobs": count}) if as_json else f"{done} {count} job(s).")
+    result = {"jobs": count, "state": state} if state else {"jobs": count}
+    Printer().line(to_json(result) if as_json else f"{done} {count} job(s).")
+    if state and not as_json:
+        print_note(f"The job's state was: {state}.")
     if left:
         print_note("Some jobs are left, because new ones arrive or fail as fast. See `wampha jobs`.")
 
@@ -134,5 +138,5 @@ def _change(where: str | Path, request: str, login: OperatorLogin) -> _Changed:
         count += int(result["jobs"])
         is_shrinking = result["left"] < left
         if not result["left"] or not is_shrinking:
-            return _Changed(count, result["left"])
+            return _Changed(count, result["left"], result.get("state"))
         left = result["left"]

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from typing import Any, Final, Protocol
 
+from wampha.extension import Host
 from wampha.jobs.job import FINISHED, Ending, Job, QueueId, ending_of, timeout_after
 from wampha.messages.model import Error
 from wampha.routing.access.internal_session import InternalSession, is_progress
-from wampha.routing.ports import Clock
-from wampha.routing.rpc.calls import Calls
 from wampha.routing.sessions.call_timeouts import Timeouts
 from wampha.routing.sessions.session import PendingCall
+
+_LATE_MAX: Final = 1000  # calls that await a late result beyond their second timeout
 
 
 class Follower(Protocol):
@@ -22,28 +23,64 @@ class Follower(Protocol):
     def progressed(self, attempt: Attempt) -> None: ...
 
     def answered_late(self, attempt: Attempt, *, is_result: bool) -> None:
-        """Handle the end of the call of an attempt that has timed out. The worker's slot is free now."""
+        """Handle the end of the call of an attempt that has timed out."""
 
 
 class Attempts:
     """The timer for the attempts that this node follows."""
 
-    def __init__(self, clock: Clock, calls: Calls) -> None:
-        self.timeouts: Final[Timeouts[Attempt]] = Timeouts(clock=clock, expired=self._time_out)
-        self._calls: Final = calls
+    def __init__(self, host: Host) -> None:
+        self._late: Final[set[Attempt]] = set()  # the open ones that have timed out twice
+        self.timeouts: Final[Timeouts[Attempt]] = Timeouts(clock=host.clock, expired=self._time_out)
+        self._ledger: Final = host.ledger
+        self._calls: Final = host.router.internal_sessions.calls
 
     def _time_out(self, attempt: Attempt) -> None:
+        """Fail an attempt at its first timeout, and free its slot at the second. The timer repeats until it ends."""
+        if attempt.is_overdue:
+            self._keep_or_abandon(attempt)
+        else:
+            self._fail(attempt)
+        if attempt.call.ended:
+            self.end(attempt)
+        else:
+            attempt.timeout = self.timeouts.start(attempt, attempt.timeout.seconds)
+
+    def _fail(self, attempt: Attempt) -> None:
         attempt.is_overdue = True
+        attempt.job.overdue_call = attempt.call
         attempt.follower.ended(attempt, timeout_after(attempt.timeout.seconds))
         if not attempt.call.ended:  # a node that is declared dead ends its calls silently
             self._calls.time_out_job(attempt.call)
+
+    def _keep_or_abandon(self, attempt: Attempt) -> None:
+        """Keep an overdue call, without its slot, while its result could still finish the job."""
+        if attempt.call.ended:
+            return
+        self._late.add(attempt)
+        if len(self._late) > _LATE_MAX or attempt.queue.job_at(self._ledger.tables, attempt.job.order) is None:
+            self._calls.abandon_job(attempt.call)
+        elif attempt.job.overdue_call is attempt.call:
+            self.free_slot(attempt.job)
+
+    def free_slot(self, job: Job) -> None:
+        """Free the slot that the job's overdue call takes."""
+        call = job.overdue_call
+        job.overdue_call = None
+        if call is not None and not call.ended:
+            self._calls.free_job_slot(call)
+
+    def end(self, attempt: Attempt) -> None:
+        """Forget an overdue attempt whose call has ended."""
+        self.timeouts.end(attempt.timeout)
+        self._late.discard(attempt)
 
 
 class Attempt:
     """A single call of a worker for a job. Its creator passes `answered` to the session, and then sets `call`."""
 
     __slots__ = (
-        "_timeouts",
+        "_attempts",
         "call",
         "can_join",
         "follower",
@@ -61,7 +98,7 @@ class Attempt:
     can_join: bool  # the worker can join this run from another session
 
     def __init__(self, attempts: Attempts, follower: Follower, queue: QueueId, job: Job, timeout_s: float) -> None:
-        self._timeouts: Final = attempts.timeouts
+        self._attempts: Final = attempts
         self.follower = follower
         self.queue: Final = queue
         self.job: Final = job
@@ -71,16 +108,17 @@ class Attempt:
 
     def answered(self, answer: Any) -> None:
         if is_progress(answer):
-            self._timeouts.restart(self.timeout)
+            self._attempts.timeouts.restart(self.timeout)
             self.follower.progressed(self)
         elif self.is_overdue:
+            self._attempts.end(self)
             self.follower.answered_late(self, is_result=type(answer) is not Error)
         else:
-            self._timeouts.end(self.timeout)
+            self._attempts.timeouts.end(self.timeout)
             self.follower.ended(self, ending_of(answer) if type(answer) is Error else FINISHED)
 
     def forget(self) -> None:
         """Stop following the attempt, and leave its worker undisturbed."""
-        self._timeouts.end(self.timeout)
+        self._attempts.timeouts.end(self.timeout)
         if not self.call.ended:
             self.session.forget_job(self.call)

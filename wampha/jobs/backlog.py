@@ -14,7 +14,7 @@ from wampha.limits import JOB_DELAY_MAX_S
 from wampha.routing.pubsub.retention import details_of
 from wampha.state.apply_jobs import ERROR, job_at
 from wampha.state.history import History
-from wampha.state.job_notes import DELAY, JobNote, delay_in, note_in
+from wampha.state.job_notes import DELAY, JobNote, delay_in, note_in, routers_error
 from wampha.state.stored_event import FIRST, LAST, Order, StoredEvent
 
 _SCANNED_MAX: Final = 1000  # jobs per event-loop iteration, also of those that become due or turn out to be deleted
@@ -102,8 +102,8 @@ class Backlog:
     def plan_of(self, stored: StoredEvent) -> tuple[JobNote, int]:
         """Return a stored job's note, and the cluster's time at which it is due."""
         details = details_of(stored.event) if _has_schedule(stored) else {}
-        if ERROR in details:  # it has started before, or an operator has repeated it
-            note = note_in(details[ERROR])
+        if (error := routers_error(details)) is not None:  # it has started before, or an operator has repeated it
+            note = note_in(error)
             return note, note.next_ms or self._now_ms()
         delay_s = delay_in(details)
         if delay_s is None:
@@ -208,7 +208,8 @@ class Backlog:
         """
         job = self.started.get(stored.order)
         if job is None:
-            job = self.started[stored.order] = Job(stored.order, stored.event, self.plan_of(stored)[1])
+            note, due_ms = self.plan_of(stored)
+            job = self.started[stored.order] = Job(stored.order, stored.event, due_ms, note.attempts, note.losses)
             return job
         return None if job.is_called else self.paused.pop(stored.order, None)
 

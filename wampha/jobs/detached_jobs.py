@@ -10,6 +10,7 @@ from wampha.jobs.attempts import Attempt
 from wampha.jobs.backlog import Backlog
 from wampha.jobs.job import UNDELIVERED, Ending, Job
 from wampha.jobs.queue import Queue
+from wampha.jobs.replaced_runs import StopRun, ask_to_stop
 from wampha.jobs.survey import KeptRun, NamedRun, Survey
 from wampha.state.apply_jobs import job_at
 from wampha.state.history import History
@@ -69,6 +70,8 @@ class DetachedJobs:
 
     def review(self, jobs: History, running: Mapping[Order, Attempt]) -> list[Job]:
         """Remove and return the lost jobs that nobody has claimed in time. Call this after the backlog's scan."""
+        if self._named:
+            self._stop_replaced(running)
         self._reserve_slots(running)
         expired = list(self._expire(jobs))
         if self.kept or self.lost or self._named:
@@ -95,6 +98,7 @@ class DetachedJobs:
             return
         job.attempts = max(job.attempts, run.attempts)
         job.run = run.run
+        job.worker = run.worker
         if job.run:
             self.lose(job, UNDELIVERED)
         else:
@@ -113,8 +117,6 @@ class DetachedJobs:
             may_have_run = stored.index <= self._survey.takeover_index and self._backlog.plan_of(stored)[1] <= now_ms
             job = self._backlog.take(stored) if may_have_run else None
             if job is not None:
-                job.attempts = ticket.attempts
-                job.losses = ticket.losses
                 job.run = ticket.run
                 self.lose(job, UNDELIVERED)
             elif (attempt := running.get(ticket.order)) and _is_foreign(ticket.run, attempt.job):
@@ -125,6 +127,20 @@ class DetachedJobs:
             self._reported.intersection_update(self._survey.joining)
             self._reported.add(session)
             self._queue.audit("job_claim_ignored", job, session=session)
+
+    def _stop_replaced(self, running: Mapping[Order, Attempt]) -> None:
+        """Stop each named run whose job runs at another worker. If the job waits, its next call decides."""
+        current = {each.job.event.publication: StopRun(each.worker, each.job.run) for each in running.values()}
+        for job, run in self.kept.values():
+            if run.worker:
+                current[job.event.publication] = StopRun(run.worker, run.run)
+        for session, ticket in self._named.values():
+            named = StopRun(session, ticket.run)
+            if other := current.get(ticket.publication):  # not by place, which a note changes
+                if other.session != session and other.run != ticket.run:
+                    ask_to_stop(self._queue.parts.host, named)
+            elif ticket.order in self._backlog.started:
+                self._backlog.started[ticket.order].named_run = named
 
     def _reserve_slots(self, running: Mapping[Order, Attempt]) -> None:
         """Reserve a slot for each claimed job. A worker can be back before the cluster notices that it was gone."""
@@ -151,9 +167,18 @@ class DetachedJobs:
                 yield self.lost.pop(job.order)
 
     def joinable(self) -> list[tuple[Job, int]]:
-        """Return each lost job with the session that may run it. Only the link to its last worker may have failed."""
+        """Return each lost job with the session that may run it. Only the link to its last worker may have failed.
+
+        A worker that names one job of its former session gets the others too, because its list has a limited size.
+        """
         named = self._named
-        return [(job, named[job.run].session if job.run in named else job.worker) for job in self.lost.values()]
+        successors = {job.worker: named[job.run].session for job in self.lost.values() if job.run in named}
+        for job in self.lost.values():
+            if job.run in named:
+                job.worker = named[job.run].session
+            elif job.worker:
+                job.worker = successors.get(job.worker, job.worker)
+        return [(job, job.worker) for job in self.lost.values()]
 
 
 def _is_foreign(run: str, job: Job) -> bool:

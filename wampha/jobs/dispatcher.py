@@ -11,19 +11,22 @@ from wampha.jobs.failed_jobs import FailedJobs
 from wampha.jobs.job import RUN_BITS, UNDELIVERED, End, Ending, Job, error_line
 from wampha.jobs.marks import mark_of
 from wampha.jobs.queue import Queue
+from wampha.jobs.replaced_runs import ask_to_stop
 from wampha.jobs.survey import Procedure, Survey
 from wampha.jobs.workers import Worker, Workers
 from wampha.messages.payload import Untranscodable
 from wampha.routing.access.internal_session import InternalSession
 from wampha.routing.pubsub.retention import details_of, payload_of
-from wampha.state.apply_jobs import ERROR, job_at
+from wampha.state.apply_jobs import job_at
 from wampha.state.commands import JOB_KEYS, JOBS
 from wampha.state.history import History
+from wampha.state.job_notes import routers_error
 from wampha.state.stored_event import EXPIRY_MARK, Order, expiry_ms
 from wampha.state.tables import Registration
 
 _STARTS_MAX: Final = 200  # per event-loop iteration
 _RUNNING_MAX: Final = 1000
+_LOOK_S: Final = 1.0  # between two looks for new workers while no job is due
 _JOINS_MAX: Final = 100  # of one run; then the job itself may be what ends its worker's sessions
 
 
@@ -40,7 +43,7 @@ class Dispatcher:
 
     def __init__(self, queue: Queue, survey: Survey) -> None:
         self.running: Final[dict[Order, Attempt]] = {}
-        self._worker_of: Final[dict[Attempt, Worker]] = {}  # also of overdue attempts
+        self._worker_of: Final[dict[Attempt, Worker]] = {}
         self.queue: Final = queue
         self.backlog: Final = Backlog(queue)
         self.detached: Final = DetachedJobs(queue, self.backlog, survey)
@@ -50,10 +53,12 @@ class Dispatcher:
         self._host: Final = queue.parts.host
         self._prefers_new = False
         self._is_closed = False
+        self._look_at = self._host.clock.now() + _LOOK_S
         self.started_at = 0.0  # when it last started a job
         self.served_at = self._host.clock.now()  # when the queue last had a worker, or no due job
         self.finished_at = self.served_at  # when a job last finished or progressed, or the queue had only delayed ones
         self.postponements = 0  # since then
+        self.has_timed_out = False  # some attempt, since then
 
     @property
     def is_idle(self) -> bool:
@@ -82,6 +87,7 @@ class Dispatcher:
             self._note_progress()
         if not (self.backlog.has_due_jobs or self.detached.lost):
             self.served_at = self._host.clock.now()
+            self._look_for_returned_workers()
         elif (route := self._find_workers()) is not None:
             self.served_at = self._host.clock.now()
             if is_reviewed:
@@ -122,6 +128,12 @@ class Dispatcher:
             return None
         return _Route(session, row, ledger.time.now_ms())
 
+    def _look_for_returned_workers(self) -> None:
+        """Let the survey learn of new workers now and then. One may have a run that another worker has replaced."""
+        if self.served_at >= self._look_at and self.backlog.started:
+            self._look_at = self.served_at + _LOOK_S
+            self._find_workers()
+
     def _join(self, route: _Route, jobs: History) -> None:
         """Call the workers that still run lost jobs."""
         for job, session in self.detached.joinable():
@@ -138,7 +150,7 @@ class Dispatcher:
                 return
             if not self.backlog.paused:
                 has_started = self._start_new(route, jobs, worker)
-            elif self._prefers_new:
+            elif self._prefers_new or worker.is_failing:
                 has_started = self._start_new(route, jobs, worker) or self._repeat(route, jobs)
             else:
                 has_started = self._repeat(route, jobs) or self._start_new(route, jobs, worker)
@@ -190,6 +202,16 @@ class Dispatcher:
         self._workers.begin(worker, job, len(payload.data))
         self.started_at = self.served_at
         route.session.dealer.send_job(attempt.call, route.row, worker.callee)
+        if job.overdue_call or job.named_run:
+            self._replace_former_runs(job)
+
+    def _replace_former_runs(self, job: Job) -> None:
+        """Let the job take only the slot of its new call."""
+        self.queue.parts.attempts.free_slot(job)
+        if job.named_run is not None and job.named_run.session != job.worker:
+            ask_to_stop(self._host, job.named_run)
+        job.named_run = None
+        self.queue.wake()
 
     # ---- the end of an attempt
 
@@ -197,21 +219,17 @@ class Dispatcher:
         if self._is_closed:
             return
         job = attempt.job
-        worker = self._worker_of[attempt]
+        worker = self._worker_of.pop(attempt)
         del self.running[job.order]
         if attempt.is_overdue:
-            worker.overdue += 1
-        else:
-            del self._worker_of[attempt]
-        is_probe = self._workers.end(worker, job)
+            self.has_timed_out = True
+        is_probe = self._workers.end(worker, attempt, ending)
         self.queue.wake()
         if job.is_done:  # an earlier attempt has given a late result
             return
         if ending.kind is End.FINISHED:
-            worker.rests_until = 0.0
             self._finish(job)
         elif ending.kind is End.UNDELIVERED:
-            self._workers.rest(worker)
             self._not_delivered(job)
         elif ending.kind in (End.LOST, End.CUT_OFF):
             self._lost(job, ending, can_join=attempt.can_join)
@@ -229,11 +247,11 @@ class Dispatcher:
     def _note_progress(self) -> None:
         self.finished_at = self._host.clock.now()
         self.postponements = 0
+        self.has_timed_out = False
 
     def answered_late(self, attempt: Attempt, *, is_result: bool) -> None:
         if self._is_closed:
             return
-        self._worker_of.pop(attempt).overdue -= 1
         self.queue.wake()
         if is_result and not attempt.job.is_done:
             self._finish(attempt.job)
@@ -284,4 +302,4 @@ class Dispatcher:
 
 def _has_expired(job: Job, now_ms: int) -> bool:
     """Return True if an MQTT message has expired before its first attempt (MQTT 5.0, section 3.3.2.3.3)."""
-    return expiry_ms(job.event) <= now_ms and ERROR not in details_of(job.event)
+    return expiry_ms(job.event) <= now_ms and routers_error(details_of(job.event)) is None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from itertools import combinations, islice
 from random import Random
 from typing import Any, ClassVar, Final
@@ -21,6 +22,7 @@ from wampha.jobs.keeper import AdoptJobs, Keeper
 from wampha.jobs.outcomes import OutcomeKey, Outcomes
 from wampha.jobs.queue import JobParts, Queue
 from wampha.jobs.queue_locks import MAIN_LOCK, QueueLocks
+from wampha.jobs.replaced_runs import StopRun, stop_run
 from wampha.jobs.reports import DispatcherReports
 from wampha.jobs.stopping import Stopping
 from wampha.jobs.survey import JobsAtNode, NodeReport, Reporter, Survey
@@ -57,8 +59,7 @@ class JobsExtension(Extension):
         self._woken: Final[dict[str, None]] = {}  # the realms to advance, in turn
         self._blocked: Final[set[QueueId]] = set()  # the queues with jobs that another node's lock keeps from this one
         self._outcomes: Final = Outcomes(host, self._written)
-        attempts = Attempts(host.clock, host.router.internal_sessions.calls)
-        self._parts: Final = JobParts(host, attempts, self._outcomes, Random(), self._wake)
+        self._parts: Final = JobParts(host, Attempts(host), self._outcomes, Random(), self._wake)
         self._keeper: Final = Keeper(self._parts, lambda queue: self._configured(queue.realm).get(queue.name))
         self._reporter: Final = Reporter(host, self._keeper, self._outcomes)
         self._survey: Final = Survey(host, lambda: self._wake(self._dispatchers))
@@ -101,6 +102,7 @@ class JobsExtension(Extension):
         self.host.counters.problems.watch(self._problems)
         router.cluster_queries.answer(JobsAtNode, self._reporter.report, answers=NodeReport)
         router.cluster_queries.answer(AdoptJobs, self._adopt, answers=list[int])
+        router.cluster_queries.answer(StopRun, partial(stop_run, self.host), answers=bool)
         router.internal_sessions.calls.keep_job_calls = self._keeper.inherit
 
     # ---- for operators

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import re
 from random import Random
 from typing import Any, Final, NamedTuple
 
@@ -10,6 +11,7 @@ import attrs
 
 from wampha.config.jobs import QueueSettings
 from wampha.errors import Canceled, TimedOut, Unavailable
+from wampha.jobs.replaced_runs import StopRun
 from wampha.limits import JOB_DELAY_MAX_S
 from wampha.messages.model import Error
 from wampha.messages.payload import Payload, Untranscodable
@@ -17,10 +19,11 @@ from wampha.routing.access.internal_session import error_text
 from wampha.routing.pubsub.retention import details_of
 from wampha.routing.replies import BY_ROUTER
 from wampha.routing.rpc.job_calls import WorkerCutOff
+from wampha.routing.sessions.session import PendingCall
 from wampha.state.apply_jobs import ERROR, job_at
 from wampha.state.commands import JOBS, KeptEvent
 from wampha.state.history import History
-from wampha.state.job_notes import JobNote
+from wampha.state.job_notes import PUBLISHERS_ERROR, JobNote
 from wampha.state.stored_event import Order, StoredEvent
 from wampha.state.tables import Tables
 
@@ -92,15 +95,22 @@ def _postponement(payload: Payload, error: str) -> Ending:
     except Untranscodable:
         args = []
         kwargs = {}
-    delay_s = kwargs.get("delay_s")
-    if delay_s is None and args and type(args[0]) in (int, float):
-        delay_s = args[0]
+    delay_s = _parsed(kwargs.get("delay_s"))
+    first = _parsed(args[0]) if args else None
+    if delay_s is None and type(first) in (int, float):  # any other argument is a reason
+        delay_s = first
     if delay_s is None:
         return Ending(End.LATER, error)
     if type(delay_s) in (int, float) and delay_s <= JOB_DELAY_MAX_S:
         return Ending(End.LATER, error, max(delay_s, _PAUSE_MIN_S))
     advice = f"The delay must be a number of seconds up to {JOB_DELAY_MAX_S}, so this counts as a failed attempt."
     return Ending(End.ERROR, error_line(LATER, advice))
+
+
+def _parsed(value: Any) -> Any:
+    """Return the number in a string such as that of HTTP's `Retry-After`. Return any other value as it is."""
+    is_number = type(value) is str and re.fullmatch(r"[0-9]+(\.[0-9]+)?", value.strip())
+    return float(value.strip()) if is_number else value
 
 
 def timeout_after(seconds: float) -> Ending:
@@ -128,26 +138,25 @@ class Job:
     run: str = ""  # the random name of the current attempt
     loss: Ending | None = None  # set once that attempt has lost its call; it applies if no call can join the run
     joins: int = 0  # calls that have joined that run
+    overdue_call: PendingCall | None = None  # of the last attempt, while it may take a slot beyond its timeout
+    named_run: StopRun | None = None  # a run that a worker still has; it must stop if another worker gets the job
     is_called: bool = False  # this node has called a worker for it
     is_hopeless: bool = False  # it must fail without a further attempt
     is_done: bool = False  # its outcome is on the way to the log
 
     @staticmethod
     def noted(stored: StoredEvent, note: JobNote, now: float, now_ms: int) -> Job:
-        """Restore a job from its note. `now` and `now_ms` are the same moment on this node and in the cluster.
-
-        A publisher can give its own job a note, so the values get the limits of real ones.
-        """
+        """Restore a job from its note. `now` and `now_ms` are the same moment on this node and in the cluster."""
         return Job(
             stored.order,
             stored.event,
-            max(note.due_ms or now_ms, stored.event.time_ms),
+            note.due_ms or now_ms,
             attempts=note.attempts,
             losses=note.losses,
-            error=error_line(note.error, None),
+            error=note.error,
             worker=note.worker,
-            next_at=now + min((note.next_ms - now_ms) / 1000, JOB_DELAY_MAX_S),
-            run=note.run[: RUN_BITS // 4] if note.run.isascii() else "",
+            next_at=now + (note.next_ms - now_ms) / 1000,
+            run=note.run,
             is_hopeless=note.is_hopeless,
         )
 
@@ -176,7 +185,9 @@ class Job:
     def describe(self, attempt: int) -> dict[str, Any]:
         """Return the first argument of the job's call, or of the event that reports its failure."""
         details = details_of(self.event)
-        details.pop(ERROR, None)
+        if ERROR in details:
+            del details[ERROR]
+            details.pop(PUBLISHERS_ERROR, None)
         return {"id": self.event.publication, "topic": self.event.topic, "attempt": attempt, "details": details}
 
     def end_run(self) -> None:
@@ -189,7 +200,7 @@ class Job:
         self.attempts += 1
         self.error = ending.error
         self.is_hopeless = ending.kind is End.NEVER
-        pause_s = min(settings.retry_s * 2.0 ** (min(self.attempts, 1000) - 1), _PAUSE_MAX_S)
+        pause_s = min(settings.retry_s * 2.0 ** (min(self.attempts, settings.attempts) - 1), _PAUSE_MAX_S)
         self.next_at = now + pause_s * (1 + _JITTER * rng.random())
 
     def postpone(self, ending: Ending, settings: QueueSettings, now: float, now_ms: int) -> None:

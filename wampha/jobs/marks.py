@@ -6,17 +6,15 @@ any node continue the job. Later releases may append fields to it.
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from wampha.jobs.job import Job
 from wampha.routing.rpc.job_calls import Mark
 from wampha.state.stored_event import Order
 
-_COUNT_MAX: Final = 1000  # a queue's highest `attempts`
-
 
 class Ticket(NamedTuple):
-    """The contents of a mark."""
+    """The contents of a mark. Never trust the counts in one that a worker has sent."""
 
     queue: str
     publication: int
@@ -44,4 +42,4 @@ def ticket_in(mark: Mark) -> Ticket | None:
         found = Ticket(queue, int(publication), run, (index, place), attempts, losses, called_ms)
     except ValueError:
         return None
-    return found if run and 0 <= attempts <= _COUNT_MAX and 0 <= losses <= 2 * _COUNT_MAX else None
+    return found if run else None

@@ -16,7 +16,6 @@ from wampha.state.stored_event import Order
 
 _MOVED_MAX: Final = 500  # per log entry
 _GATHER_S: Final = 0.02  # outcomes wait this long, so that they share a log entry
-_NO_LEASE_S: Final = 0.2  # between two looks for the lease
 
 
 class OutcomeKey(NamedTuple):
@@ -56,7 +55,7 @@ class Outcomes:
         job.is_done = True
         self._unwritten.setdefault(queue, {}).setdefault(target, {})[job.order] = job
         if queue not in self._timers:
-            self._write_later(queue, _GATHER_S)
+            self._write_later(queue)
 
     def clear(self) -> None:
         """Drop all outcomes. The dispatching node repeats their jobs."""
@@ -64,15 +63,15 @@ class Outcomes:
         while self._timers:
             self._timers.popitem()[1].cancel()
 
-    def _write_later(self, queue: QueueId, delay_s: float) -> None:
-        self._timers[queue] = self._host.clock.call_later(delay_s, self._write, queue)
+    def _write_later(self, queue: QueueId) -> None:
+        self._timers[queue] = self._host.clock.call_later(_GATHER_S, self._write, queue)
 
     def _write(self, queue: QueueId) -> None:
         """Propose the oldest outcomes. Repeating them does no harm, so they stay until the log confirms them."""
         ledger = self._host.ledger
         targets = self._unwritten[queue]
         if not ledger.serving():
-            self._write_later(queue, _NO_LEASE_S)
+            self._write_later(queue)
             return
         target = next(iter(targets))
         targets[target] = targets.pop(target)  # the targets take turns
@@ -97,7 +96,7 @@ class Outcomes:
             if not targets[target]:
                 del targets[target]
         if targets:
-            self._write_later(queue, _GATHER_S)
+            self._write_later(queue)
         else:
             del self._unwritten[queue]
         if outcome is Outcome.OK:

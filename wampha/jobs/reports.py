@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from itertools import islice
 from typing import Final, Protocol
@@ -20,10 +20,6 @@ _SEEN_S: Final = 2.0  # a dispatcher sees its workers more often than this
 _ROUNDS: Final = 2  # of failed or postponed attempts, which a deployment or a rate limit can explain
 _NO_WORKER: Final = "jobs_without_worker"
 _STALLED: Final = "job_queue_stalled"
-_MESSAGES: Final = {
-    _NO_WORKER: "has jobs in {queue}, but no worker; start one that registers {call}",
-    _STALLED: "has due jobs in {queue}, but its workers finish none; `wampha jobs {name}` shows their errors",
-}
 
 
 class Dispatchers(Protocol):
@@ -99,14 +95,24 @@ class DispatcherReports:
 
     def problems(self) -> Iterator[Problem]:
         """Yield one problem for all realms of a template, since the status must not name them."""
-        realms = Counter[tuple[str, str, str, str]]()  # (kind, realm or template, queue, procedure) -> their number
+        troubled: dict[tuple[str, str, str], list[QueueView]] = defaultdict(list)  # by kind, realm or template, queue
         for view in self._dispatchers.views():
             if kind := self._problem(view):
-                realms[kind, self._host.router.stores.public_name(view.realm), view.name, view.settings.call] += 1
-        for (kind, section, name, call), count in sorted(realms.items()):
+                troubled[kind, self._host.router.stores.public_name(view.realm), view.name].append(view)
+        for (kind, section, name), views in sorted(troubled.items()):
             subject = f"the queue {name} of {section}"
-            message = _MESSAGES[kind].format(queue=subject + in_realms(count), name=name, call=call)
-            yield Problem(kind, message, subject)
+            yield Problem(kind, _message(kind, subject + in_realms(len(views)), views[0]), subject)
+
+
+def _message(kind: str, queue: str, view: QueueView) -> str:
+    if kind == _NO_WORKER:
+        return f"has jobs in {queue}, but no worker; start one that registers {view.settings.call}"
+    cause = ""
+    if view.has_timed_out:
+        cause = f": handlers hang, or need more than its timeout_s of {view.settings.timeout_s:g} s"
+    elif view.postponements:
+        cause = ": they answer wampha.job.later"
+    return f"has due jobs in {queue}, but its workers finish none{cause}; `wampha jobs {view.name}` shows their errors"
 
 
 def _has_long_jobs(view: QueueView) -> bool:

@@ -13,8 +13,7 @@ from wampha.jobs.queue import JobParts
 from wampha.state.commands import JOB_RUNS_SINCE
 
 _POLL_S: Final = 0.02
-_NOTES_S: Final = 1.0  # the locks wait this long for the log; the successor skips the jobs whose notes come later
-_NO_LEASE_S: Final = 1.0  # a node that cannot write for this long stops without its last outcomes
+_LOG_S: Final = 1.0  # the locks wait this long for the notes, and the last outcomes this long for a lease
 
 
 class Stopping:
@@ -38,10 +37,11 @@ class Stopping:
         self.has_handed_over = True
         for dispatcher in dispatchers:
             self._keeper.take(dispatcher.hand_over())
-        until = self._host.clock.now() + _NOTES_S
+        until = self._host.clock.now() + _LOG_S
         self._keeper.pass_on(lambda: self._release_when_written(until))
 
     def _release_when_written(self, until: float) -> None:
+        """Release the locks in time. The successor skips the jobs whose notes come later."""
         if self._outcomes.is_written or self._host.clock.now() >= until or self.is_over:
             self.release()
         else:
@@ -63,7 +63,7 @@ class Stopping:
         if self.has_handed_over:
             self._keeper.close()
         is_complete = self._outcomes.is_written and not self._has_locks
-        if is_complete or now >= served_at + _NO_LEASE_S or self.is_over:
+        if is_complete or now >= served_at + _LOG_S or self.is_over:
             written.callback(None)
         else:
             served_at = now if self._host.ledger.serving() else served_at

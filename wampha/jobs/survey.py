@@ -25,7 +25,6 @@ from wampha.state.tables import Callee
 
 _ROUND_S: Final = 0.05  # the least time between two rounds
 _POLL_S: Final = 0.15  # the same, if they only watch known jobs
-_LAG_S: Final = 0.02  # between two looks at whether this node's tables have caught up with a report
 _NAMED_S: Final = 60.0  # the runs that a REGISTER has named are reported for this long
 _RETURN_S: Final = 2.0  # after a crash, the workers of the dead node get this long to claim their jobs
 
@@ -283,7 +282,7 @@ class Survey:
         if asked.takeover != self._takeover:
             return
         if any(report.applied > self._host.ledger.applied for report in result.answers.values()):
-            self._host.clock.call_later(_LAG_S, self._answered, asked, result)
+            self._host.clock.call_later(_ROUND_S, self._answered, asked, result)
             return
         was_held_up = 0 < len(result.answers) < len(asked.nodes)
         if was_held_up and not (self._is_complete or asked.is_repeated):

@@ -49,6 +49,7 @@ class QueueView:
         self.delayed: Final = len(backlog.delayed)
         self.finished_at: Final = max(dispatcher.finished_at, detached.ended_at)
         self.postponements: Final = dispatcher.postponements
+        self.has_timed_out: Final = dispatcher.has_timed_out
         self.served_at: Final = dispatcher.served_at
 
     @property

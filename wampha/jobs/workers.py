@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Mapping, Sequence
 from operator import attrgetter
@@ -9,7 +10,8 @@ from typing import Final
 
 import attrs
 
-from wampha.jobs.job import Job
+from wampha.jobs.attempts import Attempt
+from wampha.jobs.job import End, Ending, Job
 from wampha.jobs.queue import Queue
 from wampha.jobs.survey import Survey
 from wampha.limits import KIB
@@ -21,8 +23,8 @@ from wampha.state.tables import Callee, Registration
 _SLOTS: Final = 16  # of a worker without `concurrency`
 _SENT_BYTES_MAX: Final = 256 * KIB  # per worker and event-loop iteration; only then a full connection shows
 _REFUSED_S: Final = 0.1  # a worker that has not taken a job gets none for this long, or until its next result
-_PROBE_S: Final = 1.0  # between the end of a failing worker's job and its next one
-_PREFERENCE_S: Final = 10.0  # a repetition waits this long for another worker than its last one
+_PROBE_S: Final = 1.0  # a failing worker gets no job for this long after a failure
+_PREFERENCE_S: Final = 10.0  # another worker leaves its own failed jobs to a better one for this long
 
 
 @attrs.define(eq=False, repr=False)
@@ -31,11 +33,11 @@ class Worker:
 
     callee: Callee
     running: int = 0  # attempts within their timeout
-    overdue: int = 0  # attempts that have timed out, and still take a slot
+    timeouts: int = 0  # attempts that have timed out since its last result
     suspect: Job | None = None  # the running job that may kill its workers
     probe: Job | None = None  # the running job that it got although it is failing
     rests_until: float = 0.0
-    probe_at: float = 0.0  # the earliest time for the next `probe`
+    failed_at: float = -math.inf  # the end of its last attempt without a result
     # `Workers.look` sets the rest anew:
     free: int = 0  # slots
     promised: int = 0  # free slots that are reserved for the jobs that it has claimed
@@ -46,7 +48,7 @@ class Worker:
 
     @property
     def is_healthy(self) -> bool:
-        hangs = 0 < self.callee.concurrency <= self.overdue
+        hangs = not self.running and 0 < self.callee.concurrency <= self.timeouts
         return self.failures < 1 and not hangs
 
 
@@ -115,13 +117,13 @@ class Workers:
         workers = [self._usable[each.session] for each in callees if each.session in self._usable]
         has_healthy = self._takes_turns and any(each.is_healthy for each in workers)
         for worker in workers:
-            worker.is_failing = has_healthy and not worker.is_healthy
+            worker.is_failing = has_healthy and worker.failures >= 1
         if self._takes_turns:
             workers.sort(key=attrgetter("running", "sent_at"))
         self._turns = deque(filter(self._has_room, workers))
 
     def _has_room(self, worker: Worker) -> bool:
-        if worker.is_failing and (worker.probe is not None or self._now < worker.probe_at):
+        if worker.is_failing and (worker.probe is not None or self._now < worker.failed_at + _PROBE_S):
             return False
         return worker.free > worker.promised and self._may_send(worker)
 
@@ -145,17 +147,17 @@ class Workers:
         free = [each for each in self._turns if self._suits(each, job) and self._has_room(each)]
         if not free or not self._takes_turns:
             return next(iter(free), None)
-        best = min(free, key=lambda each: (each.callee.session == job.worker, each.failures))
+        best = min(free, key=lambda each: (each.is_failing, each.callee.session == job.worker, each.failures))
         is_last = best.callee.session == job.worker
-        if is_last and best.failures and self._now < job.next_at + _PREFERENCE_S:
+        if is_last and not best.is_failing and self._now < best.failed_at + _PREFERENCE_S:
             others = (each for each in self._usable.values() if each is not best)
             return None if any(each.is_healthy and each.failures < best.failures for each in others) else best
         return best
 
     @staticmethod
     def _suits(worker: Worker, job: Job) -> bool:
-        """Return True unless the worker is failing, or two suspects would meet, which could then fail together."""
-        return not worker.is_failing and not (job.is_suspect and worker.suspect is not None)
+        """Return True unless two suspects would meet, which could then fail together."""
+        return not (job.is_suspect and worker.suspect is not None)
 
     def for_join(self, session: int) -> Worker | None:
         """Return the worker with this session id, if it can take the call for a job that it already runs."""
@@ -177,19 +179,24 @@ class Workers:
         if self._takes_turns and self._turns and self._turns[0] is worker:
             self._turns.rotate(-1)
 
-    def end(self, worker: Worker, job: Job) -> bool:
+    def end(self, worker: Worker, attempt: Attempt, ending: Ending) -> bool:
         """Free a worker's slot. Return True if the job was a probe, whose failure says nothing about the job."""
         worker.running -= 1
-        if worker.suspect is job:
+        if ending.kind is End.FINISHED:
+            worker.rests_until = 0.0
+            worker.timeouts = 0
+        elif ending.kind is End.UNDELIVERED:
+            worker.rests_until = self._host.clock.now() + _REFUSED_S
+        else:
+            worker.failed_at = self._host.clock.now()
+            if attempt.is_overdue:
+                worker.timeouts += 1
+        if worker.suspect is attempt.job:
             worker.suspect = None
-        if worker.probe is not job:
+        if worker.probe is not attempt.job:
             return False
         worker.probe = None
-        worker.probe_at = self._host.clock.now() + _PROBE_S
         return True
-
-    def rest(self, worker: Worker) -> None:
-        worker.rests_until = self._host.clock.now() + _REFUSED_S
 
 
 def _without_spares(callees: Sequence[Callee]) -> Sequence[Callee]:

@@ -14,7 +14,7 @@ from tests.simulation.nodes.wire import ClientProtocol
 from tests.support import wampclient as wamp
 
 HEALTHY, CRASHING, HANGING = "healthy", "crashing", "hanging"
-_ROLES = {"callee": {"features": {"call_canceling": True, "progressive_call_results": True}}}
+_ROLES = {"callee": {"features": {"call_canceling": True, "progressive_call_results": True, "x_job_run": True}}}
 _ERRORS = {
     ERROR: ("work.error", ["the disk is full"]),
     NEVER: ("wampha.job.never", ["no such address"]),
@@ -40,6 +40,7 @@ class _Handler:
     ticket: list[str] | None  # the newest `x_job`
     requests: list[int] = field(default_factory=list)  # its unanswered invocations in this session
     run: Run | None = None
+    is_overdue: bool = False  # it takes no slot, and no call joins it
 
 
 class FailingOver(WampVisitor):
@@ -90,6 +91,9 @@ class Worker(FailingOver):
                 handler.run.lost_session = True
         super().reconnect(after_s)
 
+    def _current(self) -> list[_Handler]:
+        return [each for each in self._active if not each.is_overdue]
+
     # ---- messages
 
     def _opened(self, protocol: ClientProtocol) -> None:
@@ -101,7 +105,7 @@ class Worker(FailingOver):
         if self._traits.concurrency:
             options["concurrency"] = self._traits.concurrency
         if self._traits.can_join:
-            handlers = (*self._active, *self._ended.values())
+            handlers = (*self._current(), *self._ended.values())
             options["_job_runs"] = [each.ticket for each in handlers if each.ticket]
         self.ask(wamp.REGISTER, options, self._queue.procedure)
 
@@ -111,7 +115,7 @@ class Worker(FailingOver):
 
     def _received(self, protocol: ClientProtocol, message: list[Any]) -> None:
         if protocol is self._connection and message[0] == wamp.INTERRUPT:
-            self._on_interrupt(message[1], message[2]["mode"])
+            self._on_interrupt(message[1], message[2])
         else:
             super()._received(protocol, message)
 
@@ -120,7 +124,7 @@ class Worker(FailingOver):
         job = self._oracle.jobs[number]
         self._oracle.on_called(job, about["attempt"], self.name)
         ticket = details.get("x_job") if self._traits.can_join else None
-        running = next((each for each in self._active if each.job is job), None)
+        running = next((each for each in self._current() if each.job is job), None)
         if ticket and running:
             self.world.counts["joins"] += 1
             running.ticket = ticket
@@ -142,20 +146,37 @@ class Worker(FailingOver):
         return handler.run.answer if handler.run.answer == SUCCESS or is_same_attempt else None
 
     def _check_concurrency(self) -> None:
-        called = [each for each in self._active if each.requests]
+        called = [each for each in self._current() if each.requests]
         if len(called) > (self._traits.concurrency or math.inf):
             self.world.violated("concurrency", f"{self.name} has unanswered calls for {len(called)} handlers")
 
-    def _on_interrupt(self, request: int, mode: str) -> None:
+    def _on_interrupt(self, request: int, options: dict[str, str]) -> None:
+        if "x_job_run" in options:
+            self._stop_replaced(options["x_job_run"])
         handler = next((each for each in self._active if request in each.requests), None)
         if handler is None:
             return
-        self.world.note(f"{self.name} gets {mode} for {handler.job}")
-        if mode == "killnowait":  # the call is over, and needs no answer
+        self.world.note(f"{self.name} gets {options['mode']} for {handler.job}")
+        if options["mode"] == "killnowait":  # the call is over, and needs no answer
             handler.requests.remove(request)
+        if options["reason"] == "wamp.error.timeout":
+            handler.is_overdue = True
         if handler.run is None:
             handler.job.unstarted_timeouts += 1
-        elif self._traits.cancels:
+            self._active.remove(handler)
+            for each in handler.requests:
+                self._answer(each, CANCELED)
+        self._cancel(handler)
+        self._start_handlers()
+
+    def _stop_replaced(self, run: str) -> None:
+        for handler in self._current():
+            if handler.ticket and handler.ticket[1] == run and not handler.requests:
+                self.world.counts["replaced runs"] += 1
+                self._cancel(handler)
+
+    def _cancel(self, handler: _Handler) -> None:
+        if handler.run is not None and self._traits.cancels:
             handler.run.answer = CANCELED
             self._end(handler)
 
@@ -170,7 +191,7 @@ class Worker(FailingOver):
     def _start_handlers(self) -> None:
         """Start the waiting handlers. Only the packages count those of former sessions against `concurrency`."""
         slots = self._traits.concurrency if self._traits.can_join else None
-        for handler in self._active[:slots]:
+        for handler in self._current()[:slots]:
             if handler.run is None:
                 self._start(handler)
 

@@ -7,6 +7,7 @@ import math
 import pytest
 from pydantic import ValidationError
 
+from tests.support.job_routes import request
 from tests.support.jobs import QUEUE, World, attempt_of, calls, fill, finish, realm_with
 from tests.support.presence import settings_of
 from wampha.jobs import backlog, failed_jobs, view
@@ -15,7 +16,7 @@ from wampha.jobs.view import JobState
 from wampha.messages.model import Event, Published
 from wampha.messages.payload import Payload
 from wampha.state.commands import FAILED_JOBS, JOBS, MoveJobs, Outcome
-from wampha.state.job_notes import RUN_NOW
+from wampha.state.job_notes import JobNote, run_now_note
 
 DAY = 86_400
 CENTURY = 36_525 * DAY
@@ -159,7 +160,7 @@ def test_an_operator_can_end_a_delay():
     world.publish(world.client("a"), 1, _delay_s=DAY)
     world.run(0.3)
     assert [each.state for each in world.view().jobs(JobState.DELAYED)] == [JobState.DELAYED]
-    move(world, stored(world), JOBS, RUN_NOW)
+    move(world, stored(world), JOBS, run_now_note({}))
     assert finish(world, world.worker("a")) == [1]
 
 
@@ -294,3 +295,57 @@ def test_failed_jobs_are_published_in_slices(monkeypatch):
 def test_a_wrong_setting_is_refused_with_the_cause(changes, message):
     with pytest.raises(ValidationError, match=message):
         settings_of(realm_with(QUEUE | changes))
+
+
+FORGED = ["mailbox full", 7, JobNote().text(), JobNote(attempts=9, is_hopeless=True).text()]
+
+
+@pytest.mark.parametrize("error", FORGED)
+def test_the_error_of_a_publisher_reaches_subscribers_but_is_no_state_of_its_job(error):
+    world = World("a")
+    worker, subscriber = world.worker("a"), world.subscriber("a", "bob", "jobs.mail.new")
+    job = world.publish(world.client("a"), 1, _delay_s=DAY, _error=error, x_error_crc=0).publication
+    assert (finish(world, worker), world.view().delayed) == ([], 1)
+    assert subscriber.take()[-1].details["_error"] == error
+    request(world, "/jobs/repeat", node="a", realm="app", queue="mail", jobs=job)
+    world.run(0.5)
+    (call,) = calls(worker)
+    assert (attempt_of(call), call.payload.args()[0]["details"]) == (1, {"_delay_s": DAY})
+
+
+def test_a_job_with_the_error_of_a_publisher_keeps_the_routers_note():
+    world = World("a", "b")
+    worker = world.worker("b")
+    world.publish(world.client("a"), 1, _error="mailbox full")
+    world.run(0.5)
+    worker.error(calls(worker)[0].request, "app.broken")
+    world.run(0.1)
+    world.stop("a")
+    world.run(2)
+    assert list(map(attempt_of, calls(worker))) == [2]
+
+
+@pytest.mark.parametrize(
+    ("args", "kwargs", "wait_s"), [(["5"], {}, 5), ([], {"delay_s": " 2.5"}, 2.5), (["too many requests"], {}, 1)]
+)
+def test_later_reads_seconds_in_a_string_and_takes_another_string_as_the_reason(args, kwargs, wait_s):
+    world = World("a")
+    worker = world.worker("a")
+    fill(world, world.client("a"), 1)
+    world.run(0.5)
+    worker.error(calls(worker)[0].request, "wampha.job.later", Payload.of(args, kwargs))
+    world.run(wait_s - 0.1)
+    assert calls(worker) == []
+    world.run(0.4)
+    assert list(map(attempt_of, calls(worker))) == [1]
+
+
+def test_the_status_names_a_worker_that_always_says_later():
+    world = World("a")
+    worker = world.worker("a")
+    fill(world, world.client("a"), 1)
+    for _ in range(32):
+        world.run(1, 0.2)
+        for call in calls(worker):
+            worker.error(call.request, "wampha.job.later", Payload.of(["soon"]))
+    assert "they answer wampha.job.later" in world.problems()["job_queue_stalled"]

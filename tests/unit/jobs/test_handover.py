@@ -6,7 +6,6 @@ import pytest
 
 from tests.support.jobs import QUEUE, World, attempt_of, calls, fill, finish, number_of, realm_with
 from wampha.jobs import backlog, dispatcher, marks, survey
-from wampha.jobs.view import JobState
 from wampha.messages.model import Interrupt, Registered
 from wampha.messages.payload import Payload
 from wampha.routing.rpc import calls as call_table
@@ -280,7 +279,7 @@ def test_a_returning_worker_keeps_its_slots_although_the_notes_of_its_jobs_are_r
     assert runs(calls(back)) == runs(running)
 
 
-def test_an_overdue_job_keeps_its_slot_when_the_dispatcher_dies():
+def test_an_overdue_job_frees_its_slot_when_the_dispatcher_dies():
     world = World("a", "b", "c", timeout_s=1)
     worker = world.client("c", "worker", features={"callee": ["call_canceling"]})
     worker.register("mail.send", concurrency=1)
@@ -289,8 +288,8 @@ def test_an_overdue_job_keeps_its_slot_when_the_dispatcher_dies():
     assert len(calls(worker)) == 1
     world.run(1)
     kill(world, "a")
-    world.run(3)
-    assert [each.options["mode"] for each in worker.take()] == ["kill"]
+    world.run(0.8)
+    assert len(calls(worker)) == 1
 
 
 def test_a_job_goes_to_another_worker_each_time_the_link_to_its_worker_breaks():
@@ -409,12 +408,11 @@ def test_a_malformed_list_of_runs_is_ignored(option):
     assert finish(world, worker) == [0]
 
 
-@pytest.mark.limit("MARKS_MAX", "_MARK_LISTS_MAX", "_MARK_CHARACTERS_MAX", "_COUNT_MAX")
+@pytest.mark.limit("MARKS_MAX", "_MARK_LISTS_MAX", "_MARK_CHARACTERS_MAX")
 def test_the_runs_that_a_worker_names_are_limited(monkeypatch):
     monkeypatch.setattr(registrations, "_MARK_LISTS_MAX", 2)
     mark = ["mail 1 1", "run", "1 0 0 0 1"]
     assert job_calls.marks_in([["x" * 500, "run", "ticket"], mark]) == [mark]
-    assert marks.ticket_in(mark) is not None and marks.ticket_in([*mark[:2], "1 0 1001 0 1"]) is None
     world = World("a")
     worker = world.client("a", "worker")
     for procedure in "xyz":
@@ -451,14 +449,51 @@ def test_a_queue_that_a_reload_removes_keeps_the_attempts_of_its_jobs():
     assert list(map(attempt_of, calls(worker))) == [2]
 
 
-def test_a_note_from_a_publisher_gets_the_limits_of_a_real_one():
-    world = World("a")
-    world.publish(world.client("a"), 1, _error=JobNote(due_ms=1, error="x" * 20_000, run="y" * 20_000).text())
-    worker = world.worker("a")
-    world.run(11)
-    (job,) = world.view().jobs(JobState.RUNNING)
-    assert (len(job.error), len(calls(worker))) == (300, 1)
-    assert world.view().oldest_due_ms > world["a"].ledger.time.now_ms() - 12_000
+def test_a_worker_cannot_forge_the_attempts_of_a_job_that_it_claims():
+    world = World("a", "b", "c")
+    _, (call,) = start(world, "a", 1, _job_runs=[])
+    world.run(2.5)
+    kill(world, "a")
+    name, run, ticket = call.details["x_job"]
+    index, place, _, _, called_ms = ticket.split()
+    back = world.worker("c", _job_runs=[[name, run, f"{index} {place} 9 9 {called_ms}"]])
+    world.run(3)
+    assert runs(calls(back)) == runs([call])
+
+
+def test_a_worker_that_names_one_of_its_jobs_gets_them_all_again_but_not_those_of_another():
+    world = World("a", "b")
+    worker, running = start(world, "b", 3, concurrency=3, _job_runs=[])
+    other, _ = start(world, "b", 1, _job_runs=[])
+    worker.client_leaves()
+    other.client_leaves()
+    back = rejoin(world, "a", running[:1])
+    world.run(1)
+    assert runs(calls(back)) == runs(running)
+
+
+def return_late(world, call, *features):
+    back = world.client("b", "worker", features={"callee": ["call_canceling", *features]})
+    back.register("mail.send", invoke="first", _job_runs=[call.details["x_job"]])
+    world.run(8)
+    return back.take()[1:]
+
+
+@pytest.mark.parametrize("away_s", [11, 17], ids=["in the pause", "after the next start"])
+@pytest.mark.parametrize(("workers", "feature"), [(2, "x_job_run"), (2, "call_reroute"), (1, "x_job_run")])
+def test_a_run_is_interrupted_only_if_another_worker_has_replaced_it(away_s, workers, feature):
+    world = World("a", "b", retry_s=4)
+    peers = [world.client("a", "worker") for _ in range(workers)]
+    for peer in peers:
+        peer.register("mail.send", invoke="first", _job_runs=[])
+        world.run(0.1)
+    fill(world, world.client("a"), 1)
+    world.run(0.5)
+    (call,) = calls(peers[0])
+    peers[0].client_leaves()
+    world.run(away_s)
+    stopped = [each.options["x_job_run"] for each in return_late(world, call, feature) if isinstance(each, Interrupt)]
+    assert stopped == ([call.details["x_job"][1]] if (workers, feature) == (2, "x_job_run") else [])
 
 
 def test_a_stored_note_stays_readable():
@@ -467,6 +502,6 @@ def test_a_stored_note_stays_readable():
     assert (note.text(), note_in(text), note_in(text.replace("{", '{"future":1,'))) == (text, note, note)
 
 
-@pytest.mark.parametrize("error", [7, "app.broken: text", " {", ' {"attempts": -1}', ' {"next_ms": 1e99}', " []"])
+@pytest.mark.parametrize("error", ["app.broken: text", " {", ' {"attempts": -1}', ' {"next_ms": 1e99}', " []"])
 def test_only_a_well_formed_note_has_an_effect(error):
     assert note_in(error) == JobNote()

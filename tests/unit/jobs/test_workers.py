@@ -1,4 +1,4 @@
-"""A bad worker harms only itself, and a slow job keeps its slot (protocol rules 324, 328)."""
+"""A bad worker harms only itself, and a recovered one gets its share again (protocol rule 328)."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ import pytest
 from tests.support.jobs import QUEUE, World, attempt_of, calls, fill, finish, number_of, realm_with
 from wampha.jobs import workers
 from wampha.jobs.view import JobState
-from wampha.messages.model import Interrupt, Invocation
 from wampha.messages.payload import Payload
 
 CRASH = "wamp.error.runtime_error"
@@ -171,20 +170,36 @@ def test_a_connection_gets_few_bytes_before_the_dispatcher_looks_at_it_again(mon
     assert sizes == [3, 3, 3]
 
 
-@pytest.mark.parametrize("node", "ab")
-@pytest.mark.parametrize("cancels", [False, True])
-def test_an_overdue_job_keeps_its_slot_and_its_late_result_counts(node, cancels):
-    world = World("a", "b", timeout_s=2)
-    worker = world.client(node, "worker", features={"callee": ["call_canceling"] * cancels})
-    worker.register("mail.send", concurrency=1)
-    fill(world, world.client("a"), 1)
-    world.run(10)
-    messages = worker.take()
-    (call,) = [each for each in messages if isinstance(each, Invocation)]
-    modes = [each.options["mode"] for each in messages if isinstance(each, Interrupt)]
-    assert modes == ["kill"] * cancels
-    worker.result(call.request)
-    assert (finish(world, worker), world.counts()) == ([], {"mail": (0, 0)})
+def test_all_workers_share_the_repetitions_after_an_outage():
+    world = World("a", retry_s=6)
+    all_workers = [world.worker("a", concurrency=1) for _ in range(4)]
+    fill(world, world.client("a"), 80)
+    shares = [0] * 4
+    for _ in range(80):
+        for place, worker in enumerate(all_workers):
+            for call in calls(worker):
+                if attempt_of(call) == 1:
+                    worker.error(call.request, CRASH)
+                else:
+                    worker.result(call.request)
+                    shares[place] += 1
+        world.run(0.2)
+    assert sum(shares) == 80 and min(shares) >= 15
+
+
+def test_a_repetition_probes_a_failing_worker_and_uses_no_attempt():
+    world = World("a", attempts=2, retry_s=2)
+    bad, _busy = world.worker("a", concurrency=5), world.worker("a", concurrency=1)
+    fill(world, world.client("a"), 6)
+    world.run(0.3)
+    for call in calls(bad):
+        bad.error(call.request, CRASH)
+    world.run(2)
+    for _ in range(8):
+        world.run(1.3)
+        (probe,) = calls(bad)
+        bad.error(probe.request, CRASH)
+    assert len(finish(world, bad, seconds=2)) == 5
 
 
 def test_a_progressive_result_extends_the_time_of_a_job():

@@ -99,7 +99,7 @@ def test_beside_an_older_dispatcher_the_states_are_unknown_and_no_job_is_repeate
     show_list(found, None)
     assert "because a did not answer, or runs an older release" in capsys.readouterr().err
     assert change(busy.world, "repeat", busy.ids["running"])[0] == 409
-    assert change(busy.world, "delete", busy.ids["waiting"]) == (200, {"jobs": 1, "left": 0})
+    assert change(busy.world, "delete", busy.ids["waiting"]) == (200, {"jobs": 1, "left": 0, "state": "unknown"})
 
 
 def test_the_command_reads_the_list_of_an_older_node(capsys):
@@ -158,7 +158,7 @@ def test_an_operator_inspects_a_job_in_each_state():
 def test_an_operator_deletes_one_job(state):
     busy = Busy()
     job = busy.ids.pop(state)
-    assert change(busy.world, "delete", job) == (200, {"jobs": 1, "left": 0})
+    assert change(busy.world, "delete", job) == (200, {"jobs": 1, "left": 0, "state": state})
     busy.world.run(0.5)
     assert busy.states() == busy.ids
     assert change(busy.world, "delete", job)[0] == 404
@@ -173,6 +173,7 @@ def test_a_job_that_fails_during_its_deletion_is_deleted():
     ledger.propose = lambda *proposal: delayed.append(proposal)
     action = JobChanges(ledger, world["b"].router).routes()["/jobs/delete"]["POST"]
     action(HttpRequest({"realm": "app", "queue": "mail", "jobs": str(job)}, ""), responses.append)
+    world.cluster.settle()
     ledger.propose = propose
     fail(worker, *calls(worker))
     world.run(0.3)

@@ -39,6 +39,8 @@ def show_list(found: _Json, state: str | None) -> None:
     failed = found["failed"] if state in (None, "failed") else []
     Printer().line("\n".join(_lines(found, unfinished, failed)))
     _note_omissions(found, state, len(unfinished))
+    if any(queue.get(each) for queue in found["jobs"] for each in ("running", "repeating", "delayed")):
+        print_note("WAITING counts all unfinished jobs, also the running, repeating and delayed ones.")
     if any(job.get("error_hidden") for job in (*unfinished, *failed)):
         print_note(_HIDDEN)
 

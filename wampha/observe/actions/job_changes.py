@@ -20,11 +20,12 @@ from wampha.observe.http.server import HttpRequest, Respond, Routes, json, text
 from wampha.observe.job_search import FoundJob, find_job, jobs_in, no_such_job
 from wampha.routing.job_reports import DELAYED, REPEATING, JobOf, JobReport, QueueKey
 from wampha.routing.ports import Ledger
+from wampha.routing.pubsub.retention import details_of
 from wampha.routing.pubsub.store_users import Publisher
 from wampha.routing.router import Router
 from wampha.state.commands import FAILED_JOBS, JOB_KEYS, JOBS, KeptEvent, MoveJobs, Outcome
 from wampha.state.history import DROPS_MAX
-from wampha.state.job_notes import RUN_NOW
+from wampha.state.job_notes import run_now_note
 from wampha.state.stored_event import FIRST, LAST, Order, StoredEvent
 
 _DELETED: Final = ""  # the target of a deletion
@@ -168,7 +169,7 @@ class _Change:
         if job is None:
             self._respond(no_such_job(self._queue, self._which))
         elif self._target == _DELETED:
-            self._delete(job.kind, [job.stored], partial(self._respond, _ONE))
+            self._ask_state(job, partial(self._delete_one, job))
         elif job.kind == FAILED_JOBS:
             self._move(FAILED_JOBS, [job.stored], partial(self._respond, _ONE))
         else:
@@ -196,11 +197,21 @@ class _Change:
                 return
         then()
 
+    def _ask_state(self, job: FoundJob, done: Callable[[str], None]) -> None:
+        if job.kind == FAILED_JOBS:
+            done("failed")
+            return
+        question = JobOf(self._queue, job.stored.order)
+        self._router.job_reports.ask_for_job(question, lambda report: done(report.state if report else "unknown"))
+
+    def _delete_one(self, job: FoundJob, state: str) -> None:
+        self._delete(job.kind, [job.stored], partial(self._respond, json({"jobs": 1, "left": 0, "state": state})))
+
     def _run_now(self, stored: StoredEvent, report: JobReport | None) -> None:
         if report is None:
             self._respond(_STATE_UNKNOWN)
         elif report.state in (DELAYED, REPEATING):
-            self._move(JOBS, [stored], partial(self._respond, _ONE), note=RUN_NOW)
+            self._move(JOBS, [stored], partial(self._respond, _ONE), note=run_now_note(details_of(stored.event)))
         else:
             message = f"Nothing was changed, because this job is already {report.state}."
             self._respond(text(message, HTTPStatus.CONFLICT))

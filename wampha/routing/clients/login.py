@@ -91,7 +91,11 @@ class Login:
             self._authentication.check_expiry(grant)
         session, details = session_manager.join(hello, self._request, grant, connection)
         if type(handle) is str:
-            details = {**details, "x_handle": session_manager.former_sessions.handle(session)}
+            details = {
+                **details,
+                "x_handle": session_manager.former_sessions.handle(session),
+                "x_register_bytes_max": session_manager.register_bytes_max,
+            }
         connection.welcome(session, details)
         session_manager.welcomed(session, self._request)
         self._authentication.granted(self._request, grant, session)

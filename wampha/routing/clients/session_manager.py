@@ -169,6 +169,11 @@ class SessionManager(Part):
         self._newcomers.pop(connection, None)
         self._newcomers[connection] = self._run_s + self._limits.hello_timeout_s
 
+    @property
+    def register_bytes_max(self) -> int:
+        """The size of a REGISTER that this node accepts, even if its options take nearly all of it (rule 327)."""
+        return min(self._limits.options_bytes_max, self._limits.message_bytes_max)
+
     def login_left_s(self, connection: Connection) -> float:
         return self._newcomers.get(connection, self._run_s + self._limits.hello_timeout_s) - self._run_s
 

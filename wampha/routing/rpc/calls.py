@@ -24,7 +24,7 @@ from wampha.metrics import MEASURES
 from wampha.routing.ports import Client, Ports
 from wampha.routing.replies import BY_ROUTER, CALL, error_payload, refusal
 from wampha.routing.rpc.held_calls import HeldCalls
-from wampha.routing.rpc.job_calls import JOB, Mark
+from wampha.routing.rpc.job_calls import JOB, Mark, free_overdue_slot
 from wampha.routing.rpc.outcomes import CallOutcomes, CallWatcher
 from wampha.routing.runtime.empty import NO_ITEMS
 from wampha.routing.sessions.call_attempts import NotTaken
@@ -303,7 +303,7 @@ class Calls:
             self._end_canceled(pending, None if is_silent else canceled_by_caller())
 
     def time_out_job(self, pending: PendingCall) -> None:
-        """Interrupt a job's overdue call. A worker with `concurrency` keeps the call and its slot until it answers."""
+        """Interrupt a job's overdue call. A worker with `concurrency` keeps the call and its slot."""
         self._counters.add("calls_timed_out")
         if pending.running is not None:
             pending.running.record.end(pending.running, None, pending.caller.authid, self._clock.now())
@@ -315,8 +315,21 @@ class Calls:
         if is_kept:
             self._kill(pending, TimedOut.uri)
         else:
-            self.abandon(pending, KILLNOWAIT, TimedOut.uri)
-            self.refuse(pending, TimedOut("The job gave no result within its queue's `timeout_s`.", _UNKNOWN))
+            self.abandon_job(pending)
+
+    def free_job_slot(self, pending: PendingCall) -> None:
+        """Free the slot of an overdue job, but still accept its result (protocol rule 324)."""
+        if pending.callee is not None:
+            free_overdue_slot(pending)
+        elif pending.target is not None:
+            self._unload(pending)
+            pending.target = replace(pending.target, concurrency=0)  # so its end does not lower the load again
+            self._outbox.forward(pending.target.owner, CancelInvoke(pending.number, TimedOut.uri, KILL))
+
+    def abandon_job(self, pending: PendingCall) -> None:
+        """End a job's overdue call with ERROR."""
+        self.abandon(pending, KILLNOWAIT, TimedOut.uri)
+        self.refuse(pending, TimedOut("The job gave no result within its queue's `timeout_s`.", _UNKNOWN))
 
     def forget_job(self, pending: PendingCall) -> None:
         """End a job's call without an answer or an INTERRUPT, because its worker's node has taken it over."""
@@ -438,6 +451,8 @@ class Calls:
                 self.reply_error(source, cancel.call, canceled_by_caller())
             return
         if cancel.mode == KILL and served.queued_in is None:
+            if served.interrupted and JOB in served.invocation_details:  # from `free_job_slot`
+                free_overdue_slot(served)
             if self._interrupt(served, KILL, cancel.reason):
                 return
             if JOB in served.invocation_details:  # a job's late result still counts
@@ -465,7 +480,9 @@ class Calls:
     def _drop(self, work: BaseCall, mode: str, reason: str) -> None:
         callee = work.callee
         assert callee is not None, "only a call that has a callee can be dropped"
-        is_overdue_job = work.interrupted and JOB in work.invocation_details  # its worker still owes an answer
+        is_overdue_job = work.interrupted and JOB in work.invocation_details  # it needs no second INTERRUPT
+        if is_overdue_job:
+            free_overdue_slot(work)
         interrupted = mode != SKIP and not is_overdue_job and self._interrupt(work, KILLNOWAIT, reason)
         del callee.invocations[work.invocation]
         work.callee = None

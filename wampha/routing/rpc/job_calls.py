@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from wampha.errors import Canceled, Unavailable, WampError
 from wampha.routing.sessions.call_attempts import NotTaken
+from wampha.routing.sessions.session import BaseCall, Session
 
 JOB: Final = "x_job"  # in INVOCATION.Details; the router forwards no such option of a client's CALL
 JOB_RUNS: Final = "_job_runs"  # in REGISTER.Options: the values of `JOB` that the worker still knows
@@ -32,6 +33,26 @@ def job_call_error(reason: NotTaken, *, is_repeatable: bool = False) -> WampErro
     if is_repeatable:
         return WorkerCutOff("The worker's session ended while it ran the job.")
     return Canceled("The worker's session ended while it ran the job.", {"outcome": "unknown"})
+
+
+def free_overdue_slot(work: BaseCall) -> None:
+    """Free the slot of a job's interrupted call, unless its worker could not use it.
+
+    A worker without `call_canceling` does not know of the timeout. A package of release 0.11.0 keeps one slot for the
+    job until its handler ends, so another job would wait there, and use up its attempts.
+    """
+    worker = work.callee
+    if worker is None or not worker.features.callee_cancels:
+        return
+    keeps_one_slot = worker.joins_runs and not worker.features.callee_stops_runs
+    if not keeps_one_slot or _slots_of(worker, work.invocation_details[JOB]) > 1:
+        worker.release_slot(work.invocation)
+
+
+def _slots_of(worker: Session, mark: Mark) -> int:
+    """Count the worker's slots that the calls of one job take."""
+    details = (work.invocation_details for work in worker.invocations.values() if work.invocation in worker.slots)
+    return sum(1 for each in details if JOB in each and each[JOB][0] == mark[0])
 
 
 def marks_in(option: Any) -> list[Mark]:

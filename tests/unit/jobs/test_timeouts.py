@@ -1,0 +1,80 @@
+"""A hung job costs one slot for a limited time, and a slow job's result still counts (protocol rule 324)."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.jobs import World, attempt_of, calls, fill, finish, number_of
+from wampha.jobs import attempts
+from wampha.messages.model import Interrupt
+
+pytestmark = pytest.mark.parametrize("node", "ab")
+
+
+def start(world, node, jobs, features=("call_canceling",), **options):
+    """Return a new worker, and its first calls."""
+    worker = world.client(node, "worker", features={"callee": list(features)})
+    worker.register("mail.send", **options)
+    fill(world, world.client("a"), jobs)
+    world.run(0.5)
+    return worker, calls(worker)
+
+
+def open_calls(world, node):
+    return sum(len(each.invocations) for each in world[node].router.session_manager.sessions.values())
+
+
+@pytest.mark.parametrize("package", [{}, {"features": ("call_canceling", "x_job_run"), "_job_runs": []}])
+@pytest.mark.parametrize("tries", [1, 3])
+def test_a_hung_job_keeps_its_slot_until_its_second_timeout(node, tries, package):
+    world = World("a", "b", timeout_s=2, retry_s=60, attempts=tries)
+    worker, _ = start(world, node, 3, concurrency=1, **package)
+    world.run(3)
+    assert [(type(each), each.options["mode"]) for each in worker.take()] == [(Interrupt, "kill")]
+    assert finish(world, worker, seconds=1.5) == [1, 2]
+
+
+@pytest.mark.parametrize("options", [{}, {"_job_runs": []}], ids=["any library", "package of 0.11.0"])
+def test_a_job_that_always_hangs_takes_one_slot(node, options):
+    world = World("a", "b", timeout_s=4, retry_s=0.1, attempts=10)
+    worker, _ = start(world, node, 1, concurrency=3, **options)
+    world.run(14)
+    assert list(map(attempt_of, calls(worker))) == [2, 3, 4]
+    fill(world, world.client("a"), 5)
+    world.run(0.5)
+    assert len(calls(worker)) == 2
+
+
+def test_the_result_of_an_attempt_counts_after_its_slot_is_free(node):
+    world = World("a", "b", timeout_s=1, retry_s=60)
+    worker, (call,) = start(world, node, 1, concurrency=1)
+    world.run(10)
+    worker.result(call.request)
+    world.run(0.5)
+    assert world.counts() == {"mail": (0, 0)}
+    fill(world, world.client("a"), 2)
+    world.run(0.5)
+    assert list(map(number_of, calls(worker))) == [0], "the slot is free only once"
+
+
+@pytest.mark.parametrize("options", [{"features": ()}, {"_job_runs": []}], ids=["no canceling", "package of 0.11.0"])
+def test_a_worker_that_could_not_use_the_slot_keeps_it_until_it_answers(node, options):
+    world = World("a", "b", timeout_s=1, attempts=2)
+    worker, (call,) = start(world, node, 2, concurrency=1, **options)
+    world.run(10)
+    assert calls(worker) == []
+    worker.result(call.request)
+    assert (finish(world, worker), world.counts()) == ([1], {"mail": (0, 0)})
+
+
+@pytest.mark.limit("_LATE_MAX")
+def test_jobs_that_all_hang_fail_visibly_and_leave_no_call(node, monkeypatch):
+    monkeypatch.setattr(attempts, "_LATE_MAX", 3)
+    world = World("a", "b", timeout_s=1, retry_s=30, attempts=2)
+    start(world, node, 20, concurrency=4)
+    world.run(20, 0.2)
+    assert open_calls(world, node) == 3
+    world.run(12, 0.2)
+    assert "handlers hang, or need more than its timeout_s of 1 s" in world.problems()["job_queue_stalled"]
+    world.run(25, 0.2)
+    assert (world.counts(), open_calls(world, node)) == ({"mail": (0, 20)}, 0)

@@ -1,12 +1,15 @@
 // The jobs of one procedure. A job's handler outlasts its session, and a later call for that job joins it.
-import type { Invocation, JobName, Task } from "./link.js";
+import { encodePayload } from "./json.js";
+import type { Invocation, JobName, Link, Task } from "./link.js";
 import { metaOf } from "./meta.js";
 import { ignore, Scope } from "./scope.js";
 import { CANCELED } from "./values.js";
 
 const KEPT_S = 60; // an answer, or a handler without a call, waits this long for the job's next call
 const CLAIMS_MAX = 2000; // the router reads no more
+const ABANDONED_MAX = 10_000; // handlers that may hang; each keeps its job's arguments in memory
 const ERROR_CHARACTERS_MAX = 4096; // an error that is too large for the node would end each session that joins the job
+const HANGING = `The worker starts no job, because ${ABANDONED_MAX} of its handlers hang. Restart it.`;
 
 /** One start of a job's handler. */
 interface Run {
@@ -26,10 +29,15 @@ interface Answer {
 const isAwaited = ({ link, call }: Invocation) => link.isOpen && !call.signal.aborted;
 const isFresh = (answer: Answer) => answer.expiresAt > performance.now();
 
-/** The runs of one procedure. At most `concurrency` handlers run, including those of earlier sessions. */
+/** Return the bytes that a value takes in a list, with its comma. */
+export const sizeOf = (value: unknown) => new TextEncoder().encode(JSON.stringify(value)).length + 1;
+
+/** The runs of one procedure. At most `concurrency` handlers run, apart from the abandoned ones. */
 export class Jobs {
-  readonly #runs = new Map<string, Run>(); // the unfinished ones, by job
+  readonly #runs = new Map<string, Run>(); // the unfinished run that a job's next call joins, by job
   readonly #waiting = new Set<Run>(); // those that have not started, oldest first
+  readonly #running = new Set<Run>(); // those that take a slot, also from earlier sessions
+  readonly #abandoned = new Set<Run>(); // handlers that have timed out, or have long had no call
   readonly #answers = new Map<string, Answer>(); // by job, oldest first
   readonly #procedure: Scope;
   readonly #concurrency: number;
@@ -41,11 +49,25 @@ export class Jobs {
     this.#start = start;
   }
 
-  /** Return the jobs whose next call should come here, the most important ones first. */
-  claims(): JobName[] {
-    const running = [...this.#runs.values()].map((run) => run.newest.job!);
+  /** Return the room that the claims of the jobs with a slot need. */
+  runningBytes(): number {
+    return [...this.#running].reduce((sum, run) => sum + sizeOf(run.newest.job), 0);
+  }
+
+  /** Return the most important jobs whose next call should come here. The link may then interrupt their runs. */
+  claim(link: Link, roomBytes: number): JobName[] {
+    for (const run of this.#running) {
+      if (!isAwaited(run.newest)) link.claimedRuns.set(run.newest.job![1], run.controller);
+    }
+    const unfinished = [...new Set([...this.#running, ...this.#runs.values()])].map((run) => run.newest.job!);
     const ended = [...this.#answers.values()].filter(isFresh).map((answer) => answer.name);
-    return running.concat(ended.reverse()).slice(0, CLAIMS_MAX);
+    const claims = [];
+    for (const name of unfinished.concat(ended.reverse())) {
+      roomBytes -= sizeOf(name);
+      if (roomBytes < 0 || claims.length === CLAIMS_MAX) break;
+      claims.push(name);
+    }
+    return claims;
   }
 
   /** Answer a job's call from memory, or attach it to the job's run. An error ends only its own attempt. */
@@ -56,7 +78,13 @@ export class Jobs {
     if (isAnswered) return invocation.finish(answer.payload, answer.error);
     this.#answers.delete(job);
     const run = this.#runs.get(job) ?? { controller: new AbortController(), invocations: [], newest: invocation };
-    if (!this.#runs.has(job)) this.#waiting.add(run);
+    if (!this.#runs.has(job)) {
+      if (this.#abandoned.size >= ABANDONED_MAX) return invocation.finish(encodePayload([HANGING]), "wampha.job.later");
+      this.#waiting.add(run);
+    } else if (this.#abandoned.delete(run)) {
+      this.#running.add(run);
+    }
+    invocation.link.claimedRuns.delete(run.newest.job![1]);
     this.#runs.set(job, run);
     run.newest = invocation;
     run.invocations = [...run.invocations.filter(({ link }) => !link.error), invocation];
@@ -66,9 +94,10 @@ export class Jobs {
 
   #startWaiting(): void {
     for (const run of this.#waiting) {
-      if (this.#runs.size - this.#waiting.size >= this.#concurrency) return;
+      if (this.#running.size >= this.#concurrency) return;
       if (!isAwaited(run.newest)) continue;
       this.#waiting.delete(run);
+      this.#running.add(run);
       this.#start(this.#taskOf(run));
     }
   }
@@ -84,24 +113,58 @@ export class Jobs {
     };
   }
 
-  /** Give up a run, unless it ends, or a later call joins it in time. */
+  /** Give up a run at its timeout. If it has lost its call otherwise, wait for another one. */
   async #onInterrupted(run: Run, invocation: Invocation): Promise<void> {
-    if (invocation.link.error) await this.#procedure.sleep(KEPT_S).catch(ignore);
-    if (this.#runs.get(invocation.job![0]) !== run || run.newest !== invocation) return;
+    const { link, call, job } = invocation;
+    const isNewest = () => this.#runs.get(job![0]) === run && run.newest === invocation;
+    if (!isNewest()) return;
+    if (link.timedOut.has(call.signal)) {
+      this.#runs.delete(job![0]); // so the next attempt starts anew
+      return this.#abandon(run);
+    }
+    if (!link.error) this.#interrupt(run);
+    await this.#procedure.sleep(KEPT_S).catch(ignore);
+    if (isNewest()) this.#abandon(run);
+  }
+
+  /** Interrupt a run, and free its slot although its handler may go on. */
+  #abandon(run: Run): void {
+    this.#running.delete(run);
+    this.#abandoned.add(run);
+    this.#interrupt(run);
+    this.#startWaiting();
+  }
+
+  #interrupt(run: Run): void {
     run.controller.abort();
     if (this.#waiting.has(run)) this.#end(run, "", CANCELED);
+  }
+
+  /** Answer a later attempt with a late result, which the router takes only from a worker with `concurrency`. */
+  #finishRetry(job: string): void {
+    const retry = this.#runs.get(job);
+    if (!retry) return;
+    this.#runs.delete(job);
+    for (const invocation of retry.invocations.splice(0)) invocation.finish("");
+    this.#abandon(retry);
   }
 
   #end(run: Run, given: string, error?: string): void {
     const name = run.newest.job!;
     const payload = given.length > ERROR_CHARACTERS_MAX ? '["The values of this error are too large."]' : given;
     const wasStopped = error === CANCELED && run.controller.signal.aborted;
-    this.#runs.delete(name[0]);
+    const isCurrent = this.#runs.get(name[0]) === run;
+    if (isCurrent) this.#runs.delete(name[0]);
     this.#waiting.delete(run);
-    if (!wasStopped) this.#answers.set(name[0], { name, payload, error, expiresAt: performance.now() + KEPT_S * 1000 });
+    this.#running.delete(run);
+    this.#abandoned.delete(run);
+    if (!error || (isCurrent && !wasStopped)) {
+      this.#answers.set(name[0], { name, payload, error, expiresAt: performance.now() + KEPT_S * 1000 });
+    }
     if (this.#answers.size > CLAIMS_MAX) this.#answers.delete(this.#answers.keys().next().value!);
+    if (!error && this.#concurrency === Infinity) this.#finishRetry(name[0]);
     for (const invocation of run.invocations) {
-      if (wasStopped && isAwaited(invocation)) this.accept(invocation); // it has joined a handler that was stopping
+      if (wasStopped && isCurrent && isAwaited(invocation)) this.accept(invocation); // it has joined a handler that was stopping
       else invocation.finish(payload, error);
     }
     this.#startWaiting();

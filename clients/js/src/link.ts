@@ -13,7 +13,7 @@ const [INVOCATION, INTERRUPT, YIELD] = [68, 69, 70];
 const role = (features: string) => ({ features: Object.fromEntries(features.split(" ").map((name) => [name, true])) });
 const ROLES = {
   caller: role("call_canceling progressive_call_results"),
-  callee: role("call_canceling progressive_call_results caller_identification pattern_based_registration shared_registration registration_revocation"),
+  callee: role("call_canceling progressive_call_results caller_identification pattern_based_registration shared_registration registration_revocation x_job_run"),
   publisher: role("publisher_exclusion subscriber_blackwhite_listing"),
   subscriber: role("publisher_identification pattern_based_subscription subscription_revocation x_gap_notices x_resubscribes"),
 };
@@ -106,6 +106,12 @@ export class Link extends Scope {
   largest = { bytes: 0, uri: "", request: 0 };
   /** The node knows delayed jobs. */
   canDelay = false;
+  /** A node before 0.12.0 does not announce it. */
+  registerBytesMax?: number;
+  /** The runs of jobs that have no call in this session, by name. */
+  readonly claimedRuns = new Map<string, AbortController>();
+  /** The signals of the calls that the node has interrupted for their timeout. */
+  readonly timedOut = new WeakSet<AbortSignal>();
   /** True after a publication or a call of the application. */
   hasSent = false;
   /** The node has refused the login because its authenticator crashed. */
@@ -369,7 +375,7 @@ export class Link extends Scope {
       }
     },
     [INVOCATION]: (request, registration, details, args, kwargs) => this.#invoke(request, registration, details, args, kwargs),
-    [INTERRUPT]: (request) => this.#invocations.get(request)?.abort(),
+    [INTERRUPT]: (request, options) => this.#interrupt(request, options),
   };
 
   #revoke(subscription: number): void {
@@ -404,6 +410,7 @@ export class Link extends Scope {
     }
     const { authid, authrole, authmethod = "anonymous", authextra, x_handle = "" } = details;
     this.#handle = x_handle;
+    this.registerBytesMax = details.x_register_bytes_max;
     this.canDelay = Boolean(details.roles?.broker?.features?.x_job_delay);
     this.session = { id, authid, authrole, url: this.url, node: authextra?.x_cb_node };
     if (authmethod !== "anonymous") this.identity = JSON.stringify([authid, authrole, authmethod]);
@@ -415,6 +422,13 @@ export class Link extends Scope {
     this.#farewell = failure(reason, details.message ?? "");
     this.mayRetry = details.x_may_retry === true;
     this.#socket.close(1000);
+  }
+
+  #interrupt(request: number, options: Kwargs): void {
+    const controller = this.#invocations.get(request) ?? this.claimedRuns.get(options.x_job_run);
+    if (!controller) return;
+    if (options.reason === "wamp.error.timeout") this.timedOut.add(controller.signal);
+    controller.abort();
   }
 
   readonly #flush = () => this.ping().catch(ignore);

@@ -1,6 +1,6 @@
 import { Attachment } from "./attachment.js";
 import type { Host } from "./host.js";
-import { Jobs } from "./jobs.js";
+import { Jobs, sizeOf } from "./jobs.js";
 import { encodePayload } from "./json.js";
 import { type Invocation, type Link, Lost, type Task } from "./link.js";
 import { readOptions } from "./options.js";
@@ -10,14 +10,30 @@ import { CANCELED, Result, WampError } from "./values.js";
 
 const WINDOW = 256 << 10; // characters of progressive results; the handler then waits until the node has them
 const PART_CHARACTERS = 1024; // added for each, so that small ones also let the event loop run
+const USUAL_BYTES = 16 << 10; // a REGISTER of this size fits the limits of the production checklist
+const SAFE_BYTES = 512; // and this one fits any limits
+const ENVELOPE_BYTES = 40; // of a REGISTER: its type, its request id, and the name of the option with the claims
 const OPTIONS = { match: "string", invoke: "string", replace: "boolean", concurrency: "number", discloseCaller: "boolean" } as const;
+
+/** A handler's mistake. The message has no data of the job, so the router may get it. */
+class UnstartedWork extends TypeError {}
+
+const isGenerator = (value: any) => ["Generator", "AsyncGenerator"].includes(value?.[Symbol.toStringTag]);
+
+/** Throw if a job's result, or an item of it, would run only if it were iterated. */
+function checkStarted(result: unknown): void {
+  const values = result instanceof Result ? result.args : result;
+  if ([values].flat().some(isGenerator)) {
+    throw new UnstartedWork("The job's handler gave a generator that never ran. Iterate over it, or use `async function*`.");
+  }
+}
 
 /** A registered procedure. */
 export class Procedure extends Attachment {
   readonly #handler: (call: IncomingCall) => unknown;
   readonly #options: Kwargs;
   readonly #jobs: Jobs;
-  #mayClaim = true; // false if the node has found the last list of jobs too long
+  #wasTooLong = false; // the node has refused the last REGISTER for its size
 
   constructor(host: Host, procedure: string, handler: (call: IncomingCall) => unknown, options: RegisterOptions) {
     super(host, procedure);
@@ -42,16 +58,24 @@ export class Procedure extends Attachment {
 
   protected async setUp(link: Link): Promise<void> {
     const accept = (invocation: Invocation) => (invocation.job ? this.#jobs.accept(invocation) : this.#start(invocation));
-    const options = { ...this.#options, _job_runs: this.#mayClaim ? this.#jobs.claims() : [] };
+    const options = { ...this.#options, _job_runs: this.#jobs.claim(link, this.#roomForClaims(link)) };
     const [registered, undo] = link.register(this.uri, options, accept, () => this.revoked());
     this.undo = undo;
-    this.#mayClaim = true;
+    this.#wasTooLong = false;
     try {
       await registered;
     } catch (error) {
-      if (error instanceof Lost) this.#mayClaim = !link.wasTooLarge && (await link.ended).uri !== "wamp.error.protocol_violation";
+      if (error instanceof Lost) this.#wasTooLong = link.wasTooLarge || (await link.ended).uri === "wamp.error.protocol_violation";
       throw error;
     }
+  }
+
+  /** Return the bytes that a REGISTER has left. A listener's limit can be lower than the announced one. */
+  #roomForClaims({ registerBytesMax }: Link): number {
+    const used = ENVELOPE_BYTES + sizeOf([this.#options, this.uri]);
+    if (this.#wasTooLong) return SAFE_BYTES - used;
+    if (registerBytesMax === undefined) return Math.max(USUAL_BYTES - used, this.#jobs.runningBytes());
+    return registerBytesMax - used;
   }
 
   #start(task: Task): void {
@@ -72,7 +96,9 @@ export class Procedure extends Attachment {
 
   async #handle(task: Task): Promise<unknown> {
     const result: any = await this.#handler(task.call);
-    return result?.[Symbol.asyncIterator] ? this.#stream(task, result) : result;
+    const final = result?.[Symbol.asyncIterator] ? await this.#stream(task, result) : result;
+    if (task.call.isJob) checkStarted(final);
+    return final;
   }
 
   #fail(task: Task, error: unknown): void {
@@ -90,7 +116,8 @@ export class Procedure extends Attachment {
     this.host.report(error, { procedure, caller });
     // The details may be secret. A job's error goes to the operator, who gets the exception's type.
     const cause = isJob && typeof name === "string" ? ` with ${name}` : "";
-    task.finish(encodePayload([`The procedure failed${cause}.`]), "wamp.error.runtime_error");
+    const text = error instanceof UnstartedWork ? error.message : `The procedure failed${cause}.`;
+    task.finish(encodePayload([text]), "wamp.error.runtime_error");
   }
 
   /** Send each item as a progressive result. Return the generator's own result. */
@@ -101,6 +128,7 @@ export class Procedure extends Attachment {
       final = yield* parts;
     };
     for await (const part of items()) {
+      if (call.isJob) checkStarted(part);
       const payload = this.#encode(call, part);
       sendPart(payload);
       unconfirmed += payload.length + PART_CHARACTERS;

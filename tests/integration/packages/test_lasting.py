@@ -25,7 +25,7 @@ HERE: Final = Path(__file__).parent
 HELLO, WELCOME, ABORT, GOODBYE, ERROR, CALL, RESULT = 1, 2, 3, 6, 8, 48, 50
 REGISTER, REGISTERED, INVOCATION, INTERRUPT, YIELD = 64, 65, 68, 69, 70
 PUBLISH, PUBLISHED, SUBSCRIBE, SUBSCRIBED, EVENT = 16, 17, 32, 33, 36
-WORK, RELEASE, REPLIES = 1, 2, 3
+WORK, RELEASE, REPLIES, UNLIMITED = 1, 2, 3, 4
 CANCELED: Final = ["wamp.error.canceled"]
 
 
@@ -38,20 +38,23 @@ class Router:
         self._ids = itertools.count(1)
         self._answers: list[list[Any]] = []
 
-    def admit(self, *, answers: bool = True) -> list[list[str]]:
+    def admit(self, *, answers: bool = True, **details: int) -> list[list[str]]:
         """Open the worker's next session, and return the jobs that it claims."""
         self.connection = self.connections.get(timeout=START_S)
         assert self._receive()[0] == HELLO
-        self.send(WELCOME, 1, {"authid": "worker", "authrole": "worker", "roles": {}})
-        work, release = self._receive(), self._receive()
+        self.send(WELCOME, 1, {"authid": "worker", "authrole": "worker", "roles": {}, **details})
+        work, release, unlimited = self._receive(), self._receive(), self._receive()
+        self.register_bytes = len(json.dumps(work, separators=(",", ":")))
+        self.unlimited_claims = unlimited[2]["_job_runs"]
         if answers:
             self.send(REGISTERED, work[1], WORK)
             self.send(REGISTERED, release[1], RELEASE)
+            self.send(REGISTERED, unlimited[1], UNLIMITED)
         return work[2]["_job_runs"]
 
-    def reconnect(self) -> list[list[str]]:
+    def reconnect(self, **details: int) -> list[list[str]]:
         self.connection.close()
-        return self.admit()
+        return self.admit(**details)
 
     def send(self, *message: Any) -> None:
         self.connection.send(json.dumps(message))
@@ -68,12 +71,18 @@ class Router:
             self._answers.append(message)
         return message
 
-    def call(self, name: str, kind: str = "", run: str | None = "first") -> int:
+    def call(self, name: str, kind: str = "", run: str | None = "first", to: int = WORK) -> int:
         """Send a job's call, or without `run` one as release 0.10.0 does."""
         details = {"x_job": [name, run, "ticket"], "receive_progress": True} if run else {}
         job = {"details": {"_tenant": "acme", "_delay_s": 1, "publisher": 7}}
-        self.send(INVOCATION, request := next(self._ids), WORK, details, [job, name, kind])
+        self.send(INVOCATION, request := next(self._ids), to, details, [job, name, kind])
         return request
+
+    def time_out(self, request: int) -> None:
+        self.send(INTERRUPT, request, {"mode": "kill", "reason": "wamp.error.timeout"})
+
+    def await_starts(self, name: str, count: int) -> None:
+        eventually(lambda: self.starts().count(name) == count, START_S, f"{count} starts of {name}")
 
     def answer(self, request: int) -> list[Any]:
         """Return the next YIELD for a call from its options on, or its ERROR from the URI on."""
@@ -178,7 +187,7 @@ def test_handlers_of_an_earlier_session_keep_their_slots(router: Router) -> None
     assert router.starts()[-3:] == ["a", "b", "c"]
 
 
-def test_an_interrupted_handler_ends_before_its_job_starts_again(router: Router) -> None:
+def test_a_handler_whose_call_is_canceled_ends_before_its_job_starts_again(router: Router) -> None:
     first = router.call("stuck", "slow to stop")
     router.starts()
     router.send(INTERRUPT, first, {"mode": "kill"})
@@ -188,6 +197,73 @@ def test_an_interrupted_handler_ends_before_its_job_starts_again(router: Router)
     router.starts("stuck")
     assert (router.answer(first), router.answer(second)) == (CANCELED, [{}])
     assert router.starts().count("stuck") == 2
+
+
+def test_after_a_timeout_the_retry_runs_beside_the_hung_handler_which_takes_no_slot(router: Router) -> None:
+    requests = []
+    for attempt in range(1, 5):
+        requests.append(router.call("hung", "slow to stop", run=str(attempt)))
+        router.await_starts("hung", attempt)
+        router.time_out(requests[-1])
+    router.starts("hung")
+    assert [router.answer(each) for each in requests] == [CANCELED] * 4
+
+
+def test_a_hung_handler_without_a_call_frees_its_slot_after_a_minute(router: Router) -> None:
+    router.call("orphan 1", "slow to stop")
+    router.call("orphan 2", "slow to stop")
+    router.await_starts("orphan 2", 1)
+    router.reconnect()
+    waiting = router.call("next")
+    assert "next" not in router.starts("next")
+    router.starts("a minute")
+    assert router.answer(waiting) == [{}]
+    router.starts("orphan 1", "orphan 2")
+
+
+def test_without_concurrency_a_late_result_answers_the_retry(router: Router) -> None:
+    first = router.call("slow", "first run", to=UNLIMITED)
+    router.await_starts("first run", 1)
+    router.time_out(first)
+    retry = router.call("slow", "second run", run="second", to=UNLIMITED)
+    router.await_starts("second run", 1)
+    router.starts("first run")
+    assert router.answer(retry) == [{}]
+    router.starts("second run")
+
+
+def test_only_a_replaced_run_is_canceled(router: Router) -> None:
+    router.call("replaced", run="r1")
+    router.call("rejoined", run="r2")
+    router.await_starts("rejoined", 1)
+    router.reconnect()
+    joined = router.call("rejoined", run="r2")
+    for run in ("r1", "r2", "unknown"):
+        router.send(INTERRUPT, 2**53, {"mode": "killnowait", "x_job_run": run})
+    router.starts("in its slot")
+    assert router.answer(router.call("in its slot")) == [{}]
+    assert router.starts("rejoined").count("rejoined") == 1
+    assert router.answer(joined) == [{}]
+
+
+@pytest.mark.parametrize("kind", ["generator", "forgotten", "list", "yielded"])
+def test_work_that_never_ran_is_an_error(router: Router, kind: str) -> None:
+    uri, (text,) = router.answer(router.call(f"unstarted {kind}", kind))
+    assert (uri, "that never ran" in text) == ("wamp.error.runtime_error", True)
+
+
+@pytest.mark.parametrize(("details", "bytes_max"), [({}, 16384), ({"x_register_bytes_max": 1024}, 1024)])
+def test_claims_fit_the_limit_and_running_jobs_come_first(
+    router: Router, details: dict[str, int], bytes_max: int
+) -> None:
+    names = [f"{bytes_max} {number:0100}" for number in range(200)]
+    router.call(names[0])
+    router.starts(*names[1:])
+    for name in names[1:]:
+        router.answer(router.call(name))
+    assert [name for name, _, _ in router.reconnect(**details)[:2]] == [names[0], names[-1]]
+    assert bytes_max - 200 < router.register_bytes <= bytes_max
+    router.starts(names[0])
 
 
 def test_progress_goes_to_the_newest_call(router: Router) -> None:
@@ -227,7 +303,8 @@ def test_a_list_that_is_too_long_for_the_node_ends_only_one_session(router: Rout
     router.connection.close()
     assert router.admit(answers=False), "a crash says nothing about the list"
     router.send(ABORT, {}, "wamp.error.protocol_violation")
-    assert router.admit() == []
+    assert router.admit()[0][0] == "listed"
+    assert router.register_bytes <= 512
     assert router.starts()
     assert router.reconnect()
 
@@ -256,3 +333,20 @@ def test_only_an_expired_command_times_out(router: Router) -> None:
     assert router.answer(confirmed)[0] == "wamp.error.timeout"
     assert time.monotonic() > expires_at - 0.01  # timers round
     assert router.answer(unconfirmed)[::2] == [*CANCELED, {"outcome": "unknown"}]
+
+
+def test_a_worker_limits_its_claims_and_its_hung_handlers(router: Router) -> None:
+    for number in range(2001):
+        router.call(f"running {number}", "running", to=UNLIMITED)
+    router.await_starts("running", 2001)
+    router.reconnect()
+    assert len(router.unlimited_claims) == 2000
+    router.starts("a minute")
+    requests = [router.call(f"hanging {number}", "hanging", to=UNLIMITED) for number in range(7999)]
+    router.await_starts("hanging", 7999)
+    for request in requests:
+        router.time_out(request)
+    uri, (text,) = router.answer(router.call("refused", "running", to=UNLIMITED))
+    assert (uri, "10000 of its handlers hang" in text) == ("wampha.job.later", True)
+    router.starts("running")
+    eventually(lambda: router.answer(router.call("refused", "running", to=UNLIMITED)) == [{}], START_S, "a start")

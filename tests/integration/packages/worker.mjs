@@ -19,7 +19,29 @@ async function* extend(name) {
   yield;
 }
 
+const waiters = {}; // name -> the functions that end its handlers of `unlimited`
+
+async function unlimited({ args: [, , name] }) {
+  starts.push(name);
+  if (!released.has(name)) await new Promise((resolve) => (waiters[name] ??= []).push(resolve));
+}
+
+const UNSTARTED = {
+  *generator() {
+    yield;
+  },
+  async *forgotten() {
+    yield* [];
+    return extend("");
+  },
+  list: () => [extend("")],
+  async *yielded() {
+    yield extend("");
+  },
+};
+
 async function work({ args: [, name, kind], signal, meta, isJob }) {
+  if (kind in UNSTARTED) return UNSTARTED[kind]();
   if (kind === "request") return client.request("pump", [], { timeoutS: Number(name) });
   if (kind === "delay") await client.publish("jobs.mail", [], { delayS: 60 }).catch((error) => Promise.reject(new WampError(error.uri, [error.mayHaveRun])));
   starts.push(name);
@@ -40,7 +62,9 @@ const client = new Client({ urls: [process.argv[2]], realm: "realm1", onError() 
 client.register("work", work, { concurrency: 2 });
 client.register("release", ({ args }) => {
   for (const name of args) released.add(name);
+  for (const end of args.flatMap((name) => waiters[name] ?? [])) end();
   if (args.includes("a minute")) for (const action of minutes.splice(0)) action();
   return starts;
 });
+client.register("unlimited", unlimited);
 await client.serve();

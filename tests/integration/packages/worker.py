@@ -11,6 +11,7 @@ from wampha_client import WampError
 NAME, URL = sys.argv[1:]
 client = import_module(f"wampha_client.{NAME}").Client([URL], realm="realm1", on_error=lambda _: None)
 starts, released, minutes = [], set(), set()
+waiters = {}  # name -> the functions that end its handlers of `unlimited`
 real_later = client._loop.later
 
 
@@ -24,6 +25,9 @@ def later(seconds, action):
 
 def release(call):
     released.update(call.args)
+    for name in call.args:
+        for end in waiters.pop(name, ()):
+            end(None)
     while "a minute" in call.args and minutes:
         minutes.pop()()
     return starts
@@ -44,8 +48,30 @@ async def extend(name):
     yield
 
 
+async def unlimited(call):
+    starts.append(name := call.args[2])
+    if name not in released:
+        waiter = defer.Deferred() if NAME == "twisted" else asyncio.Future()
+        waiters.setdefault(name, []).append(waiter.callback if NAME == "twisted" else waiter.set_result)
+        await waiter
+
+
+async def yield_coroutine():
+    yield until_released("")
+
+
+UNSTARTED = {
+    "generator": lambda: (each for each in starts),
+    "forgotten": lambda: until_released(""),
+    "list": lambda: [until_released("")],
+    "yielded": yield_coroutine,
+}
+
+
 async def work(call):
     _, name, kind = call.args
+    if kind in UNSTARTED:
+        return UNSTARTED[kind]()
     if kind == "request":
         return await client.request("pump", timeout_s=float(name))
     if kind == "delay":
@@ -76,11 +102,12 @@ async def main():
     client._loop.later = later
     client.register("work", work, concurrency=2, cancelable=True)
     client.register("release", release)
+    client.register("unlimited", unlimited)
     await client.serve()
 
 
 if NAME == "twisted":
-    from twisted.internet import reactor, task
+    from twisted.internet import defer, reactor, task
 
     task.react(lambda _: main())
 else:

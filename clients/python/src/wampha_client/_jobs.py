@@ -7,14 +7,17 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from wampha_client._link import Invocation, JobName
+from wampha_client._json import encode, encode_payload
+from wampha_client._link import Invocation, JobName, Link
 from wampha_client._meta import meta_of
 from wampha_client._scope import Outcome, Scope
 from wampha_client._values import CANCELED
 
 _KEPT_S: Final = 60.0  # an answer, or a handler without a call, waits this long for the job's next call
 _CLAIMS_MAX: Final = 2000  # the router reads no more
+_ABANDONED_MAX: Final = 10_000  # handlers that may hang; each keeps its job's arguments in memory
 _ERROR_BYTES_MAX: Final = 4096  # an error that is too large for the node would end each session that joins the job
+_HANGING: Final = f"The worker starts no job, because {_ABANDONED_MAX} of its handlers hang. Restart it."
 
 
 class _Answer(NamedTuple):
@@ -35,6 +38,7 @@ class Run:
         self.takes_parts: Final = True
         self.interrupted: Final[Outcome[None]] = Outcome()
         self.name = name  # from the newest invocation
+        self._loop: Final = first.link.loop
         self._on_end: Final = on_end
 
     @property
@@ -48,32 +52,45 @@ class Run:
             self.invocations[-1].send_part("")
 
     def flush(self) -> Outcome[None]:
-        newest = self.invocations[-1]
-        if newest.is_open:
-            return newest.flush()
-        return Scope(newest.link.loop).sleep(0)  # the event loop must run, or the client cannot reconnect
+        if self.is_open:
+            return self.invocations[-1].flush()
+        return Scope(self._loop).sleep(0)  # the event loop must run, or the client cannot reconnect
 
     def finish(self, payload: str, error: str | None = None) -> None:
         self._on_end(self, payload, error)
 
 
 class Jobs:
-    """The runs of one procedure. At most `concurrency` handlers run, including those of earlier sessions."""
+    """The runs of one procedure. At most `concurrency` handlers run, apart from the abandoned ones."""
 
     def __init__(self, procedure: Scope, concurrency: int | None, start: Callable[[Run], None]) -> None:
-        self._runs: Final[dict[str, Run]] = {}  # job -> its unfinished run
+        self._runs: Final[dict[str, Run]] = {}  # job -> the unfinished run that its next call joins
         self._waiting: Final[dict[Run, None]] = {}  # those that have not started, oldest first
+        self._running: Final[set[Run]] = set()  # those that take a slot, also from earlier sessions
+        self._abandoned: Final[set[Run]] = set()  # handlers that have timed out, or have long had no call
         self._answers: Final[dict[str, _Answer]] = {}  # job -> its last answer, oldest first
         self._procedure: Final = procedure
         self._concurrency: Final = concurrency
         self._start: Final = start
         self._is_starting = False
 
-    def claims(self) -> list[JobName]:
-        """Return the jobs whose next call should come here, the most important ones first."""
+    def running_bytes(self) -> int:
+        """Return the room that the claims of the jobs with a slot need."""
+        return sum(_size_of(run.name) for run in self._running)
+
+    def claim(self, link: Link, room_bytes: int) -> list[JobName]:
+        """Return the most important jobs whose next call should come here. The link may then interrupt their runs."""
         now = time.monotonic()
+        runs = sorted(self._runs.values(), key=lambda run: run not in self._running)
+        link.claimed_runs.update((run.name.run, run.interrupted) for run in self._running if not run.is_open)
         ended = [each.name for each in reversed(self._answers.values()) if each.expires_at > now]
-        return ([run.name for run in self._runs.values()] + ended)[:_CLAIMS_MAX]
+        claims: list[JobName] = []
+        for name in [run.name for run in runs] + ended:
+            room_bytes -= _size_of(name)
+            if room_bytes < 0 or len(claims) == _CLAIMS_MAX:
+                break
+            claims.append(name)
+        return claims
 
     def accept(self, invocation: Invocation, name: JobName) -> None:
         """Answer a job's call from memory, or attach it to the job's run."""
@@ -83,8 +100,15 @@ class Jobs:
             return
         self._answers.pop(name.job, None)
         if (run := self._runs.get(name.job)) is None:
+            if len(self._abandoned) >= _ABANDONED_MAX:
+                invocation.finish(encode_payload([_HANGING], {}), "wampha.job.later")
+                return
             run = self._runs[name.job] = Run(invocation, name, self._end)
             self._waiting[run] = None
+        elif run in self._abandoned:
+            self._abandoned.remove(run)
+            self._running.add(run)
+        invocation.link.claimed_runs.pop(run.name.run, None)
         run.name = name
         run.invocations = [each for each in run.invocations if not each.link.error] + [invocation]
         invocation.interrupted.when_done(lambda: self._on_interrupted(run, invocation))
@@ -96,44 +120,81 @@ class Jobs:
         self._is_starting = True
         while self._has_slot() and (run := next((each for each in self._waiting if each.is_open), None)):
             del self._waiting[run]
+            self._running.add(run)
             self._start(run)
         self._is_starting = False
 
     def _has_slot(self) -> bool:
-        return self._concurrency is None or len(self._runs) - len(self._waiting) < self._concurrency
+        return self._concurrency is None or len(self._running) < self._concurrency
 
     def _on_interrupted(self, run: Run, invocation: Invocation) -> None:
-        if invocation.link.error:
-            self._procedure.sleep(_KEPT_S).when_done(lambda: self._interrupt(run, invocation))
-        else:
-            self._interrupt(run, invocation)
+        """Give up a run at its timeout. If it has lost its call otherwise, wait for another one."""
+        if not self._is_newest(run, invocation):
+            return
+        if invocation.has_timed_out:
+            del self._runs[run.name.job]  # so the next attempt starts anew
+            self._abandon(run)
+            return
+        self._procedure.sleep(_KEPT_S).when_done(lambda: self._abandon_unjoined(run, invocation))
+        if not invocation.link.error:
+            self._interrupt(run)
 
-    def _interrupt(self, run: Run, invocation: Invocation) -> None:
-        """Give up a run, unless it has ended, or a later call has joined it."""
-        if self._runs.get(run.name.job) is run and run.invocations[-1] is invocation:
-            run.interrupted.settle()
-            if run in self._waiting:
-                run.finish("", CANCELED)
+    def _is_newest(self, run: Run, invocation: Invocation) -> bool:
+        """Return True unless the run has ended or timed out, or a later call has joined it."""
+        return self._runs.get(run.name.job) is run and run.invocations[-1] is invocation
+
+    def _abandon_unjoined(self, run: Run, invocation: Invocation) -> None:
+        if self._is_newest(run, invocation):
+            self._abandon(run)
+
+    def _abandon(self, run: Run) -> None:
+        """Interrupt a run, and free its slot although its handler may go on."""
+        self._running.discard(run)
+        self._abandoned.add(run)
+        self._interrupt(run)
+        self._start_waiting()
+
+    def _interrupt(self, run: Run) -> None:
+        run.interrupted.settle()
+        if run in self._waiting:
+            run.finish("", CANCELED)
 
     def _end(self, run: Run, payload: str, error: str | None) -> None:
-        del self._runs[run.name.job]
+        is_current = self._runs.get(run.name.job) is run
+        if is_current:
+            del self._runs[run.name.job]
         self._waiting.pop(run, None)
+        self._running.discard(run)
+        self._abandoned.discard(run)
         if len(payload) > _ERROR_BYTES_MAX:
             payload = '["The values of this error are too large."]'
         was_stopped = error == CANCELED and run.interrupted.is_done
-        if not was_stopped:
+        if error is None or (is_current and not was_stopped):
             self._remember(_Answer(run.name, payload, error, time.monotonic() + _KEPT_S))
+        if error is None and self._concurrency is None:
+            self._finish_retry(run.name.job)
         for invocation in run.invocations:
-            if was_stopped and not invocation.interrupted.is_done:  # it has joined a handler that was stopping
+            if was_stopped and is_current and not invocation.interrupted.is_done:  # it has joined a stopping handler
                 self.accept(invocation, run.name)
             else:
                 invocation.finish(payload, error)
         self._start_waiting()
 
+    def _finish_retry(self, job: str) -> None:
+        """Answer a later attempt with a late result, which the router takes only from a worker with `concurrency`."""
+        if (retry := self._runs.pop(job, None)) is not None:
+            while retry.invocations:
+                retry.invocations.pop().finish("")
+            self._abandon(retry)
+
     def _remember(self, answer: _Answer) -> None:
         self._answers[answer.name.job] = answer
         if len(self._answers) > _CLAIMS_MAX:
             del self._answers[next(iter(self._answers))]
+
+
+def _size_of(name: JobName) -> int:
+    return len(encode(name)) + 1  # with its comma
 
 
 def _applies(answer: _Answer, name: JobName) -> bool:

@@ -43,7 +43,7 @@ _YIELD = 70
 _FEATURES: Final = {
     "caller": "call_canceling progressive_call_results",
     "callee": "call_canceling progressive_call_results caller_identification pattern_based_registration "
-    "shared_registration registration_revocation",
+    "shared_registration registration_revocation x_job_run",
     "publisher": "publisher_exclusion subscriber_blackwhite_listing",
     "subscriber": "publisher_identification pattern_based_subscription subscription_revocation x_gap_notices "
     "x_resubscribes",
@@ -111,6 +111,7 @@ class Invocation:
     takes_parts: bool
     job: JobName | None
     interrupted: Outcome[None] = field(default_factory=Outcome)  # settled if the caller no longer waits
+    has_timed_out: bool = False  # the reason for that
 
     @property
     def is_open(self) -> bool:
@@ -144,6 +145,7 @@ class Link(Scope):
         self._registrations: Final[dict[int, _Offer]] = {}  # by id
         self._removals: Final[dict[str, Outcome[Any]]] = {}  # procedure -> its unfinished UNREGISTER
         self.invocations: Final[dict[int, Invocation]] = {}  # the unanswered ones, by id
+        self.claimed_runs: Final[dict[str, Outcome[None]]] = {}  # name of a run without a call -> its `interrupted`
         self.url: Final = url
         self._heartbeat_s: Final = heartbeat_s
         self._realm: Final = realm
@@ -160,6 +162,7 @@ class Link(Scope):
         self.tunnel: Tunnel | None = None
         self.may_retry = False  # the node has refused the login because its authenticator crashed
         self.can_delay = False  # the node knows delayed jobs
+        self.register_bytes_max: int | None = None  # a node before 0.12.0 does not announce it
         self.has_sent = False  # a publication or a call of the application
         self.joined: Final[Outcome[Session]] = self.guard(Outcome())
         self.identity: object = None  # the publisher for which the router compares keys, if it lasts
@@ -411,6 +414,7 @@ class Link(Scope):
         role = details["authrole"]
         extra = details.get("authextra") or {}
         self._handle = details.get("x_handle", "")
+        self.register_bytes_max = details.get("x_register_bytes_max")
         self.can_delay = "x_job_delay" in details.get("roles", {}).get("broker", {}).get("features", {})
         if details.get("authmethod", "anonymous") != "anonymous":
             self.identity = authid, role, details["authmethod"]
@@ -476,9 +480,12 @@ class Link(Scope):
         self.invocations[request] = Invocation(self, request, call, bool(details.get("receive_progress")), job)
         handler(self.invocations[request])
 
-    def _on_interrupt(self, request: int, *_: Any) -> None:
+    def _on_interrupt(self, request: int, options: dict[str, Any]) -> None:
         if invocation := self.invocations.get(request):
+            invocation.has_timed_out = options.get("reason") == "wamp.error.timeout"
             invocation.interrupted.settle()
+        elif interrupted := self.claimed_runs.pop(options.get("x_job_run", ""), None):
+            interrupted.settle()
 
 
 _HANDLERS: Final[dict[int, Callable[..., None]]] = {

@@ -8,16 +8,21 @@ from contextlib import aclosing
 from typing import Any, Final
 
 from wampha_client._attachment import Attachment
-from wampha_client._host import Host, entered
+from wampha_client._authenticators import is_unknown_user
+from wampha_client._host import Host
 from wampha_client._jobs import Jobs, Run
-from wampha_client._json import encode_payload
+from wampha_client._json import encode, encode_payload
 from wampha_client._link import Invocation, Link, Lost
 from wampha_client._login import VIOLATION
 from wampha_client._scope import Interrupted, Outcome, Undo
+from wampha_client._unstarted import UnstartedWork, check_started
 from wampha_client._values import CANCELED, Call, Result, WampError
 
 _WINDOW_BYTES: Final = 256 << 10  # of progressive results; the handler then waits until the node has them
 _PART_BYTES: Final = 1024  # added for each, so that small ones also let the event loop run
+_USUAL_BYTES: Final = 16 << 10  # a REGISTER of this size fits the limits of the production checklist
+_SAFE_BYTES: Final = 512  # and this one fits any limits
+_ENVELOPE_BYTES: Final = 40  # of a REGISTER: its type, its request id, and the name of the option with the claims
 
 
 class Procedure(Attachment):
@@ -40,7 +45,7 @@ class Procedure(Attachment):
     def renew(self) -> None:
         super().renew()
         self._jobs = Jobs(self, self._options.get("concurrency"), self._start)
-        self._may_claim = True  # False if the node has found the last list of jobs too long
+        self._was_too_long = False  # the node has refused the last REGISTER for its size
 
     @property
     def purpose(self) -> object:
@@ -57,15 +62,24 @@ class Procedure(Attachment):
         return undo or (lambda: None)
 
     async def _set_up(self, link: Link) -> None:
-        claims = self._jobs.claims() if self._may_claim else []
+        claims = self._jobs.claim(link, self._room_for_claims(link))
         options = {**self._options, "_job_runs": claims}
-        self._may_claim = True
+        self._was_too_long = False
         registered, self._undo = link.register(self.uri, options, self._accept, self._revoked)
         try:
             await registered
         except Lost:
-            self._may_claim = not (link.was_too_large or link.reason.uri == VIOLATION)
+            self._was_too_long = link.was_too_large or link.reason.uri == VIOLATION
             raise
+
+    def _room_for_claims(self, link: Link) -> int:
+        """Return the bytes that a REGISTER has left. A listener's limit can be lower than the announced one."""
+        used = _ENVELOPE_BYTES + len(encode([self._options, self.uri]))
+        if self._was_too_long:
+            return _SAFE_BYTES - used
+        if link.register_bytes_max is None:
+            return max(_USUAL_BYTES - used, self._jobs.running_bytes())
+        return link.register_bytes_max - used
 
     def _accept(self, invocation: Invocation) -> None:
         if invocation.job is None:
@@ -88,9 +102,8 @@ class Procedure(Attachment):
             invocation.finish("", CANCELED)
         else:
             self._host.report_about(invocation.call, running.error)
-            # The details may be secret. A job's error goes to the operator, who gets the exception's type.
-            cause = f" with {type(running.error).__name__}" if invocation.call.is_job else ""
-            invocation.finish(encode_payload([f"The procedure failed{cause}."], {}), "wamp.error.runtime_error")
+            text = _public_text(invocation.call, running.error)
+            invocation.finish(encode_payload([text], {}), "wamp.error.runtime_error")
 
     async def _run(self, invocation: Invocation | Run) -> tuple[str, str | None]:
         """Return the answer's payload, and the URI if it is an error."""
@@ -100,7 +113,7 @@ class Procedure(Attachment):
         try:
             if not self._host.handler_hooks:
                 return await self._handle(invocation), None
-            with entered(self._host.handler_hooks, invocation.call):
+            with self._host.enter(self._host.handler_hooks, invocation.call, self.uri):
                 return await self._handle(invocation), None
         except WampError as error:
             # The refusal of a request that the handler made would tell the caller that this procedure did not run.
@@ -137,7 +150,18 @@ class Procedure(Attachment):
 
     def _encode(self, call: Call, result: object) -> str:
         if call.is_job:  # the router drops a job's results, so one that JSON cannot carry must not repeat the job
+            if result is not None:
+                check_started(result)
             return ""
         if isinstance(result, Result):
             return encode_payload(result.args, result.kwargs, self._host.encoder)
         return "" if result is None else encode_payload([result], {}, self._host.encoder)
+
+
+def _public_text(call: Call, error: BaseException) -> str:
+    """Describe an exception, whose details may be secret. A job's error goes to the operator, who gets its type."""
+    if isinstance(error, UnstartedWork):
+        return str(error)
+    if is_unknown_user(call, error):  # the router takes the authid for a denial, and any other text for a fault
+        return str(error.args[0])
+    return f"The procedure failed with {type(error).__name__}." if call.is_job else "The procedure failed."

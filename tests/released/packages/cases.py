@@ -27,6 +27,7 @@ _JS_REQUEST: Final = """
     kwargs: new Map() | kwargs: {toJSON: () => ({a: 1})} | acknowledge: true | repeatable: 1
     retain: null | retain: 0 | key: "" | key: null | key: false | signal: null | signal: {} | exclude_me: false
     signal: new AbortController().signal | excludeMe: false | excludeAuthid: [] | __proto__: {kwargs: {b: 2}}
+    meta: {_tenantId: 1} | meta: {_error: "a"} | meta: {plain: 1} | meta: null | delayS: 0
 """
 JAVASCRIPT: Final = Language(
     values=_each(_COMMON)
@@ -56,7 +57,7 @@ JAVASCRIPT: Final = Language(
             debug: true | urls: [new URL(url)] | urls: [url.replace("ws", "http")] | timeoutS: "20" | heartbeatS: "5"
             urls: [url.replace("//", "//a:b@")] | onError: null | password: "a" | secret: "a" | secret: null
             privateKey: "a" | authmethods: ["ticket"] | binary: 1
-            lazy: true | proxy: false
+            lazy: true | proxy: false | hooks: [{}] | hooks: null | encoder: null | onError: false
         """),
         # A lone `secret` is left out: the first package ignored it, and the next one logs in with it.
         "connect({authid: null, ticket: undefined, @})": _each('debug: true | password: "a" | privateKey: "a"'),
@@ -70,7 +71,7 @@ JAVASCRIPT: Final = Language(
 JAVASCRIPT_BYTES: Final = _each('new Uint8Array([1, 255]) | Buffer.from("a") | new ArrayBuffer(2)')
 _PYTHON_REQUEST: Final = """
     "timeout_s": 20 | "timeout_s": None | "timeout_s": inf | "kwargs": None | "kwargs": {"self": 1} | "kwargs": []
-    "kwargs": UserDict(a=1)
+    "kwargs": UserDict(a=1) | "meta": {"_tenantId": 1} | "meta": {"_error": "a"} | "meta": None
 """
 PYTHON: Final = Language(
     values=_each(_COMMON)
@@ -95,7 +96,7 @@ PYTHON: Final = Language(
         "connect({@})": _each("""
             "urls": {url} | "urls": [f" {url} "] | "urls": [url.replace("ws", "http", 1)] | "urls": [url + "?a=b"]
             "urls": [url.replace("//", "//a@")] | "urls": [url.replace("//", "//a:b@")] | "token": None | "tls": False
-            "authid": "", "ticket": None | "heartbeat_s": 5.5 | "proxy": False
+            "authid": "", "ticket": None | "heartbeat_s": 5.5 | "proxy": False | "hooks": [] | "encoder": str
         """),
     },
 )

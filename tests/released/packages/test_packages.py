@@ -13,7 +13,8 @@ from tests.support.releases import COMMITS
 pytestmark = pytest.mark.integration
 
 
-@pytest.mark.parametrize("commit", sorted({COMMITS["0.8.0"], OLD}))  # the first packages accepted more than the next
+# The packages after 0.8.0 and after 0.10.0 broke programs, so the last release does not stand for these two.
+@pytest.mark.parametrize("commit", sorted({COMMITS["0.8.0"], COMMITS["0.10.0"], OLD}))
 @pytest.mark.parametrize("language", LANGUAGES)
 def test_payloads_and_options_keep_their_outcome(language: str, commit: str, url: str, tmp_path: Path) -> None:
     compare(language, commit, url, tmp_path, seed=0, count=30)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import subprocess
@@ -22,6 +23,7 @@ from tests.support.ports import free_ports
 from tests.support.proxies import BreakingLine
 from tests.support.releases import ROOT
 from tests.support.wampclient import WELCOME
+from wampha_client.asyncio import Client
 
 HERE: Final = Path(__file__).parent
 PROGRAMS: Final = {"javascript": ["node", HERE / "crashes.mjs"], "python": [sys.executable, "-u", HERE / "crashes.py"]}
@@ -131,6 +133,28 @@ def test_a_device_gets_a_refusing_connack_only_for_a_denial(
     restore(users)
     log_in("ann")
     log_in("bob", bad_password)
+
+
+def test_a_packages_key_error_denies_only_if_it_is_about_the_authid(tmp_path: Path) -> None:
+    (port,) = free_ports(1)
+    auth = {"anonymous": {"role": "login"}, "ticket": {"type": "dynamic", "authenticator": "login"}}
+    role = {"name": "login", "permissions": [{"uri": "login", "allow": {"register": True}}]}
+    listener = {"endpoint": f"tcp:{port}:interface=127.0.0.1", "protocols": ["websocket", "mqtt"], "auth": auth}
+    settings = {"listeners": [listener], "realms": [{"name": REALM, "roles": [role]}]}
+    records: dict[str, Any] = {"damaged": {}}
+
+    def expect_denial(name: str) -> None:
+        mqtt.connect(port, "lamp", 4, reason=4, username=name, password="password").close()
+
+    async def log_in(url: str) -> None:
+        async with Client([url], realm=REALM, on_error=lambda _: None) as backend:
+            await backend.register("login", lambda call: records[call.args[1]]["role"]).ready()
+            await asyncio.to_thread(expect_denial, "stranger")
+            with pytest.raises(EOFError):
+                await asyncio.to_thread(expect_denial, "damaged")
+
+    with NodeProcess(tmp_path, "node", port, settings).serving() as node:
+        asyncio.run(log_in(node.url))
 
 
 def test_a_cookie_outlasts_a_crash(node: NodeProcess, users: Path) -> None:

@@ -28,6 +28,7 @@ from tests.support import mqtt
 from tests.support.browser import HOW, Page, browser, program
 from tests.support.mqtt_cluster import wait_until_ready
 from tests.support.nodes import ALL_RIGHTS, REALM, START_S, Cluster, NodeProcess, eventually
+from tests.support.ports import free_ports
 from tests.support.releases import ROOT
 from wampha_client import Call, Event, Outgoing, WampError
 from wampha_client.asyncio import Client
@@ -39,11 +40,11 @@ TRACE, PARENT = "0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331"
 TRACEPARENT: Final = f"00-{TRACE}-{PARENT}-01"
 MALFORMED: Final = ["", "00-zz", f"{TRACEPARENT}\n", f"{TRACEPARENT}\r\nX: y", "0" * 10_000, 7, [TRACEPARENT], {"a": 1}]
 RESERVE: Final = {
-    "PRODUCER publish jobs.ship": {"CONSUMER process jobs.ship": {}},
-    "PRODUCER request device.lift.command": {},
+    "PRODUCER publish": {"CONSUMER process ship": {}},
+    "PRODUCER request": {},
 }
-PLACE: Final = {"SERVER orders.place": {"CLIENT stock.reserve": {"SERVER stock.reserve": RESERVE}}}
-CLICK: Final = {"INTERNAL click": {"CLIENT orders.place": PLACE}}
+PLACE: Final = {"SERVER orders.place": {"CLIENT wamp": {"SERVER stock.reserve": RESERVE}}}
+CLICK: Final = {"INTERNAL click": {"CLIENT wamp": PLACE}}
 
 
 class Shop:
@@ -73,7 +74,7 @@ class Shop:
         for order, spans in eventually(traces, START_S, "all spans", lambda: str(self.spans()[-9:])).items():
             assert (tree_of(spans, parent), len(spans)) == (expected, size_of(expected))
             assert {each["attributes"].get("order", order) for each in spans} == {order}
-            (command,) = (each["context"] for each in spans if each["name"].startswith("request "))
+            (command,) = (each["context"] for each in spans if each["name"] == "request")
             assert sent[order]["traceparent"].startswith(f"00-{command['trace_id'][2:]}-{command['span_id'][2:]}-")
 
 
@@ -174,6 +175,8 @@ def test_a_malformed_context_starts_a_new_trace(shop: Shop) -> None:
     assert failed["attributes"] == {
         "rpc.system.name": "wamp",
         "rpc.method": "stock.reserve",
+        "server.address": "127.0.0.1",
+        "server.port": shop.cluster["a"].port,
         **dict.fromkeys(("rpc.status_code", "error.type"), "stock.error.no_order"),
     }
 
@@ -201,6 +204,64 @@ def test_each_click_makes_one_trace_also_after_a_kill(shop: Shop, tmp_path: Path
         click(shop, page, range(100, 103))
 
 
+@pytest.fixture(scope="module", params=["javascript", "asyncio", "twisted"])
+def fleet(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> dict[str, list[dict[str, Any]]]:
+    """Run `traced_fleet`, and return the spans of each of its steps."""
+    folder = tmp_path_factory.mktemp("fleet")
+    command = [sys.executable, HERE / "traced_fleet.py", request.param]
+    if request.param == "javascript":
+        subprocess.run(["node", "--version"], check=True, capture_output=True)  # skips without Node.js
+        install(folder)
+        command = ["node", folder / "traced_fleet.mjs"]
+    (port,) = free_ports(1)
+    role = {"role": ALL_RIGHTS["name"]}
+    auth = {"anonymous": role, "ticket": {"principals": {"ann": {"ticket": "secret", **role}}}}
+    settings = {
+        "listeners": [{"endpoint": f"tcp:{port}:interface=127.0.0.1", "auth": auth}],
+        "realms": [{"name": REALM, "roles": [ALL_RIGHTS]}],
+    }
+    environment = os.environ | {"PYTHONPATH": str(ROOT / "clients/python/src")}
+    with NodeProcess(folder, "node", port, settings).serving() as node:
+        steps = json.loads(subprocess.check_output([*command, node.url, TRACEPARENT], env=environment, timeout=START_S))
+    attributes = [span["attributes"] for spans in steps.values() for span in spans]
+    assert {(each["server.address"], each["server.port"]) for each in attributes} == {("127.0.0.1", port)}
+    return steps
+
+
+def test_the_names_of_spans_do_not_grow_with_users_or_devices(fleet: dict[str, Any]) -> None:
+    names = {each["name"] for each in fleet["names"]}
+    handlers = {"lamp.*.on", "v2.device.*.reboot", "user.*.ring", "ann.status", "process", "process user.*"}
+    assert names == {"wamp", "publish", *handlers}
+    calls = [each["attributes"] for each in fleet["names"] if "rpc.method" in each["attributes"]]
+    methods = {each["rpc.method"] for each in calls if each.get("rpc.method_original") == "lamp.bob.on"}
+    assert methods == {"_OTHER", "lamp.*.on"}
+
+
+def test_a_later_hook_can_name_a_span(fleet: dict[str, Any]) -> None:
+    assert [each["name"] for each in fleet["renamed"]] == ["publish orders.placed"]
+
+
+def test_a_publishers_own_context_stays_but_one_that_a_handler_passes_on_does_not(fleet: dict[str, Any]) -> None:
+    passed_on = {"PRODUCER publish": {"CONSUMER process": {}}}
+    assert tree_of(fleet["own"], f"0x{PARENT}") == {"CONSUMER process": passed_on}
+    assert tree_of(fleet["own"], None) == {"CLIENT publish": {}}
+
+
+def test_leaving_a_stream_is_no_error_but_a_timeout_is(fleet: dict[str, Any]) -> None:
+    assert {each["attributes"].get("error.type") for each in fleet["left"]} == {None}
+    errors = {each["name"]: each["attributes"].get("error.type") for each in fleet["timeout"]}
+    assert errors == {"wamp": "wamp.error.timeout", "stall": None}
+
+
+def test_the_type_of_an_error_has_its_module() -> None:
+    provider = TracerProvider()
+    exporter = InMemorySpanExporter()
+    provider.add_span_processor(SimpleSpanProcessor(exporter))
+    with suppress(ValueError), tracing(provider).around_handler(Event("news", [], {})):
+        json.loads("no JSON")
+    assert exporter.get_finished_spans()[0].attributes["error.type"] == "json.decoder.JSONDecodeError"
+
+
 def test_pythons_spans_follow_the_conventions_for_messaging() -> None:
     provider, exporter = TracerProvider(), InMemorySpanExporter()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
@@ -213,7 +274,7 @@ def test_pythons_spans_follow_the_conventions_for_messaging() -> None:
     with suppress(WampError), hooks.around_handler(job):
         raise WampError("wampha.job.later", 30)
     sent, failed, postponed = exporter.get_finished_spans()
-    assert (sent.name, sent.kind) == ("publish jobs.mail", SpanKind.PRODUCER)
+    assert (sent.name, sent.kind) == ("publish", SpanKind.PRODUCER)
     assert sent.attributes == {
         "messaging.system": "wamp",
         "messaging.operation.name": "publish",
@@ -221,7 +282,7 @@ def test_pythons_spans_follow_the_conventions_for_messaging() -> None:
         "messaging.destination.name": "jobs.mail",
     }
     for span in (failed, postponed):
-        assert (span.name, span.kind) == ("process jobs.mail", SpanKind.CONSUMER)
+        assert (span.name, span.kind) == ("process", SpanKind.CONSUMER)
         assert span.parent.span_id == span.links[0].context.span_id == sent.context.span_id
     assert (failed.status.status_code, failed.attributes["error.type"]) == (StatusCode.ERROR, "KeyError")
     assert (postponed.status.status_code, postponed.attributes["messaging.message.id"]) == (StatusCode.UNSET, "7")
@@ -237,4 +298,4 @@ def test_a_handler_does_not_join_the_trace_in_which_its_client_started(monkeypat
     with provider.get_tracer("app").start_as_current_span("start"), hooks.around_handler(Event("news", [], {})):
         pass
     handled, _ = exporter.get_finished_spans()
-    assert (handled.name, handled.parent) == ("process news", None)
+    assert (handled.name, handled.parent) == ("process", None)

@@ -45,7 +45,7 @@ def _is_ours(note: object) -> bool:
     return isinstance(note, str) and note.startswith(_NOTE)
 
 
-def entered(hooks: Sequence[Hook[T]], subject: T) -> ExitStack[bool | None]:
+def _entered(hooks: Sequence[Hook[T]], subject: T) -> ExitStack[bool | None]:
     """Enter the context manager of each hook, and return one that leaves them all."""
     with ExitStack() as stack:
         for hook in hooks:
@@ -80,7 +80,7 @@ class Host:
     def enter(self, hooks: Sequence[Hook[T]], subject: T, pattern: str = "") -> ExitStack[bool | None]:
         """Enter the hooks. Call it only in the subject's own copy of the context variables."""
         PLACE.set(Place(self.url, self.authid, pattern))
-        return entered(hooks, subject)
+        return _entered(hooks, subject)
 
     def report(self, error: BaseException) -> None:
         self.attempt(self.on_error, error).when_failed(_unless_interrupted(log_error))

@@ -1,0 +1,73 @@
+// Print the spans of each step for test_tracing.py: `node traced_fleet.mjs URL TRACEPARENT`.
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { trace } from "@opentelemetry/api";
+import { NodeTracerProvider } from "@opentelemetry/sdk-trace-node";
+import { Client } from "@wampha/client";
+import { tracing } from "@wampha/client/opentelemetry";
+
+import { recorder } from "./traced_spans.mjs";
+
+const [url, traceparent] = process.argv.slice(2);
+const spans = [];
+new NodeTracerProvider({ spanProcessors: [recorder((span) => spans.push(span))] }).register();
+
+function aroundRequest({ kind, uri }, proceed) {
+  if (uri.startsWith("orders.")) trace.getActiveSpan().updateName(`${kind} ${uri}`);
+  return proceed();
+}
+
+const client = new Client({ urls: [url], realm: "realm1", authid: "ann", ticket: "secret", hooks: [tracing(), { aroundRequest }] });
+const ignore = () => {};
+
+async function take(count) {
+  while (spans.length < count) await sleep(5);
+  return spans.splice(0);
+}
+
+async function names() {
+  client.register("lamp..on", ignore, { match: "wildcard" });
+  client.subscribe("user.", ignore, { match: "prefix" });
+  for (const name of ["bob", "eve"]) {
+    await client.subscribe(`user.${name}.inbox`, ignore).ready();
+    await client.publish(`user.${name}.inbox`);
+    await client.call(`lamp.${name}.on`);
+  }
+  for (const procedure of ["v2.device.d1.reboot", "v2.device.aa:bb.reboot", "user.ann.ring", "ann.status"]) {
+    await client.register(procedure, ignore).ready();
+    await client.call(procedure);
+  }
+  return take(18);
+}
+
+async function renamed() {
+  await client.publish("orders.placed");
+  return take(1);
+}
+
+async function own() {
+  client.subscribe("outbox", ({ meta }) => client.publish("sent", [], { meta }));
+  await client.subscribe("sent", ignore).ready();
+  await client.publish("outbox", [], { meta: { _traceparent: traceparent } });
+  return take(4);
+}
+
+async function left() {
+  async function* tick() {
+    for (;;) yield sleep(10, 1);
+  }
+  await client.register("tick", tick).ready();
+  for await (const _ of client.stream("tick")) break;
+  return take(2);
+}
+
+async function timeout() {
+  await client.register("stall", ({ signal }) => sleep(60_000, null, { signal })).ready();
+  await client.call("stall", [], { timeoutS: 1 }).catch(ignore);
+  return take(2);
+}
+
+const steps = {};
+for (const step of [names, renamed, own, left, timeout]) steps[step.name] = await step();
+console.log(JSON.stringify(steps));
+await client.close();

@@ -204,7 +204,8 @@ export class Feed extends Attachment {
   #readRetained({ position }: Cursor): void {
     this.#owesRetained = false;
     for (const event of this.#retained.splice(0)) {
-      if (event.details?._publication > position) this.#retained.push(event);
+      const isOrdered = event.details?._publication === event.publication; // a publisher can set the detail
+      if (isOrdered && event.publication! > position) this.#retained.push(event);
       else this.#notify(event);
     }
   }

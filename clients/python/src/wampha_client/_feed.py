@@ -251,7 +251,8 @@ class Feed(Attachment):
         held.retained = []
         self._owes_retained = False
         for event in events:
-            if event["details"].get("_publication", 0) > self.cursor.position:
+            is_ordered = event["details"].get("_publication") == event["publication"]  # a publisher can set the detail
+            if is_ordered and event["publication"] > self.cursor.position:
                 held.retained.append(event)
             else:
                 self._notify(event, None)

@@ -114,6 +114,7 @@ def _new_file(name: str) -> Iterator[IO[bytes]]:
         descriptor, temporary = tempfile.mkstemp(prefix=".wampha-", suffix=".part", dir=target.parent)
         with open(descriptor, "wb") as output:
             yield output
+            output.flush()
             os.fsync(descriptor)
         os.replace(temporary, target)
         _sync_directory(target.parent)

@@ -150,7 +150,7 @@ class DataDirectory:
             with self.open(name, "rb") as source, self.open(second_name, "wb") as copy:
                 shutil.copyfileobj(source, copy)
                 self.sync(copy)
-        except OSError:
+        except BaseException:  # a partial copy must not pass for the kept file
             self.remove(second_name)
             raise
 

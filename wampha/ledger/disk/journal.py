@@ -87,6 +87,10 @@ _UNWRITABLE: Final = (
     "node.data_dir: cannot write {path}: {failure}; the file lacks new retained events, histories and cookies; "
     "free some space or repair the disk; the node keeps serving and retrying"
 )
+_NOT_REWRITTEN: Final = (
+    "node.data_dir: cannot rewrite {path}: {cause}; the node keeps the old file, and tries again; "
+    "check this process's memory, and its log"
+)
 
 
 class _Content(NamedTuple):
@@ -137,6 +141,7 @@ class Journal:
         self._is_marked = False  # the file `restored` exists
         self._switched_at = 0  # the log index at which the file began to follow `tables`
         self._encoder: Encoder | None = None  # encodes the snapshot during a rewrite
+        self._rewrite_error: str | None = None  # the exception that ended the last rewrite
         self._frames_since_snapshot = bytearray()
         self._snapshot_bytes = self._lag_bytes = 0  # of the current rewrite
         self._has_room = True  # the current rewrite is no retry on a disk that is still nearly full
@@ -343,6 +348,13 @@ class Journal:
                 self._add_testaments(index, self.tables)
             return
         self.index = index
+        try:
+            self._append(index, command)
+        except Exception as error:  # both the old and the new file may lack the command
+            self._skip_commands()
+            self._abandon_rewrite(error)
+
+    def _append(self, index: int, command: bytes) -> None:
         content = command if self.generation is None else index.to_bytes(NUMBER_BYTES) + command
         frame = pack(Frame(COMMAND, self._wall_ms(), content))
         if (
@@ -360,6 +372,9 @@ class Journal:
                 self._early_syncs -= 1
                 self._writer.sync((self._restarts, index), is_early=True)
             return
+        self._skip_commands()
+
+    def _skip_commands(self) -> None:
         self._gap = True
         if self.voter:
             self._writer.mark_incomplete()
@@ -427,17 +442,22 @@ class Journal:
         self._refresh_at = now + REFRESH_S if self._encoder else self._refresh_at or now + _FIRST_REFRESH_S
         if self._encoder:
             self._continue_rewrite(self._encoder)
+            if self._rewrite_error:
+                self._retry_at = now + RETRY_S
         hangs = self._hangs(now)
         self.lags = self._encoder is not None and self._lag_bytes > _LAG_BYTES and not hangs
         self.needs_pause = self.lags and self._lag_bytes > 3 * _LAG_BYTES and self._has_room
         if self.busy and not writer.failure:  # an earlier failure ends only when the rewrite has succeeded
             self._report(_HANGS if hangs else None if self.failure == _HANGS else self.failure)
             return
-        failure = writer.failure or (_TOO_SLOW if self._gap else None)
+        failure = writer.failure
+        if self._gap and not failure:
+            failure = self._rewrite_error or _TOO_SLOW
         self._report(failure or (_HANGS if hangs else None))
         if self.tables and not self.failure:
             self.stored_position = (self.generation, self.index)
-        long = writer.length > REWRITE_BYTES + _GROWTH * writer.snapshot_bytes and not self.failure
+        failure = failure or self._rewrite_error
+        long = writer.length > REWRITE_BYTES + _GROWTH * writer.snapshot_bytes and not (failure or self.failure)
         stale = now >= self._refresh_at and writer.length > writer.snapshot_bytes and not writer.survey.is_nearly_full()
         is_due = (failure or stale or self._has_deleted_data) and now >= self._retry_at
         if self.tables and (long or (is_due and writer.queued_bytes < _SNAPSHOT_QUEUE_BYTES)):
@@ -482,6 +502,8 @@ class Journal:
         """Yield the problems for `wampha status`: a failing or nearly full disk, and unused or damaged journals."""
         if self.failure:
             yield Problem("journal_unwritable", _UNWRITABLE.format(path=self.path, failure=self.failure))
+        elif self._rewrite_error:
+            yield Problem("journal_unwritable", _NOT_REWRITTEN.format(path=self.path, cause=self._rewrite_error))
         for problem in self._writer.survey.problems(self.path.parent):
             if self.damage and self.damage.endswith(f"/{problem.subject}"):
                 yield problem._replace(message=f"{self.damage}. Delete that file to clear this report")
@@ -503,6 +525,30 @@ class Journal:
         return pack(Frame(END, self._wall_ms(), self.index.to_bytes(NUMBER_BYTES) + generation))
 
     def _begin_rewrite(self) -> None:
+        try:
+            self._begin_file()
+        except Exception as error:
+            self._abandon_rewrite(error)
+
+    def _continue_rewrite(self, encoder: Encoder) -> None:
+        try:
+            self._fill_file(encoder)
+        except Exception as error:
+            self._abandon_rewrite(error)
+
+    def _abandon_rewrite(self, error: Exception) -> None:
+        """Discard the new file after an exception, such as a MemoryError, because it may lack a piece (rule 62)."""
+        is_first = self._rewrite_error is None
+        self._encoder = None
+        self._frames_since_snapshot = bytearray()
+        self._rewrite_error = type(error).__name__
+        self._writer.abandon()
+        if self._gap:
+            self._skip_commands()
+        if is_first:
+            self._log.failure(_NOT_REWRITTEN, path=self.path, cause=self._rewrite_error)
+
+    def _begin_file(self) -> None:
         """Start a new file with a snapshot of the persistent tables."""
         assert self.tables is not None
         self._encoder = Encoder(persistent_part(self.tables))
@@ -516,7 +562,7 @@ class Journal:
         if self.voter:
             self.pledge(self.generation or 0)  # also names the owner of a new directory
 
-    def _continue_rewrite(self, encoder: Encoder) -> None:
+    def _fill_file(self, encoder: Encoder) -> None:
         """Queue the next snapshot pieces for the new file. After the last, add newer commands and replace the old file.
 
         Abandon the rewrite after a write error, or if it lags by `WAITING_BYTES_MAX`, as when the disk hangs.
@@ -543,6 +589,7 @@ class Journal:
             if not newer:
                 writer.replace(self.generation, self._snapshot_erased, self._snapshot_bytes)
                 self._encoder = None
+                self._rewrite_error = None
                 self._gap = False
                 self._awaited = writer.submitted
                 return

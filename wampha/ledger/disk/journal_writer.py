@@ -91,6 +91,10 @@ class JournalWriter:
         """
         self._queue(partial(self._replace, generation, erased, snapshot_bytes), b"")
 
+    def abandon(self) -> None:
+        """Queue the removal of the unfinished new file. The journal stays in use."""
+        self._queue(self._abandon, b"")
+
     def keep_as_unused(self) -> None:
         """Make the next `replace` keep the old file as `journal.unused-GENERATION` (protocol rule 76)."""
         self._queue(self._set_unused, b"")
@@ -152,14 +156,14 @@ class JournalWriter:
     def _guarded(self, task: Callable[[_Data], None], data: _Data) -> None:
         try:
             task(data)
-        except OSError as error:
-            self.failure = error.strerror or str(error)
+        except Exception as error:  # also a MemoryError: this thread must survive for the next attempt
+            self.failure = getattr(error, "strerror", None) or str(error) or type(error).__name__
             self._close_files()
             if self.marks_failure:
                 self._mark_incomplete(b"")
 
     def _survey(self) -> None:
-        with suppress(OSError):
+        with suppress(OSError, MemoryError):
             self.survey = survey(self._directory)
 
     def _set_unused(self, _: _Data) -> None:
@@ -201,6 +205,12 @@ class JournalWriter:
         self._next = self._directory.open(_NEW, "wb")
         self._next_synced = 0
         self._next.write(data)
+
+    def _abandon(self, _: _Data) -> None:
+        if self._next is not None:
+            self._next.close()
+            self._next = None
+            self._directory.remove(_NEW)
 
     def _fill(self, data: _Data) -> None:
         if self._next is None:

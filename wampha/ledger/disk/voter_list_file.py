@@ -71,11 +71,11 @@ class VoterListFile:
         while content := self._take_pending():
             try:
                 self._replace(content)
-            except OSError as error:
+            except Exception as error:  # this thread must go on, or no later list would be written
                 self._log.warn(
                     "cannot write {path}: {why}; repair that before you change cluster.voters",
                     path=self._path,
-                    why=error.strerror,
+                    why=getattr(error, "strerror", None) or type(error).__name__,
                 )
 
     def _take_pending(self) -> bytes | None:

@@ -11,6 +11,7 @@ import msgspec
 
 from wampha.observe.status.timeline import Timeline
 from wampha.system.logger import Logger
+from wampha.system.supported import sync_data
 from wampha.system.threads import END_S
 
 _NAME: Final = "status-history"
@@ -59,5 +60,8 @@ class HistoryFile:
     def _replace(self, content: bytes) -> None:
         temporary = self._path.with_suffix(".new")
         with suppress(OSError):  # the journal is in the same directory, and it reports a full or read-only disk
-            temporary.write_bytes(content)
+            with temporary.open("wb") as file:
+                file.write(content)
+                file.flush()
+                sync_data(file.fileno())
             temporary.replace(self._path)

@@ -46,6 +46,7 @@ def fetch(url: str, destination: Path, digests: Collection[str]) -> None:
             with build_opener(_Redirects).open(url, timeout=_SOCKET_TIMEOUT_S) as response:
                 _copy(response, file)
             ZipArchive(file.name, digests=digests)
+            os.fsync(file.fileno())
             os.chmod(file.name, 0o644)
             os.replace(file.name, destination)
     except ArchiveError as error:

@@ -63,7 +63,7 @@ MUTANTS["63-first-name"] = lambda: _compared_by(lambda position: 0)
 MUTANTS["64-clock"] = lambda: patch.object(bootstrap, "next_generation", lambda highest, now_ms: highest + 1)
 # An empty disk counts like any other.
 MUTANTS["63-empty-disk"] = lambda: patch.object(DataChoice, "is_confirmed", True)
-MUTANTS["67-waits-forever"] = lambda: patch.object(Bootstrap, "_is_stuck", lambda *_: False)
+MUTANTS["67-waits-forever"] = lambda: patch.object(Bootstrap, "_count_leaderless_time", lambda *_: None)
 # The new log starts at index 1.
 MUTANTS["68-new-log"] = lambda: patch.object(Engine, "start_after", lambda *_: None)
 MUTANTS["69-waits-for-disk"] = lambda: patch.object(Journal, "_hangs", lambda *_: False)

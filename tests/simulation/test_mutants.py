@@ -181,7 +181,9 @@ NOTICED: dict[str, Scene] = {
     "55-superseded": lambda: (
         cluster.TestSuperseded().test_the_observer_is_fenced_and_keeps_nothing_of_the_old_cluster()
     ),
-    "56-lost": lambda: restarts.TestFounding().test_h8_the_founder_dies_after_one_go_was_heard(),
+    "56-lost": lambda: bootstrap.test_rule_56_a_voter_resets_when_its_cluster_can_have_no_quorum(
+        bootstrap.free(1.0), bootstrap.FOREIGN, bootstrap.G + 1, True
+    ),
     "57-safe": lambda: cluster.TestSuperseded().test_the_observer_is_fenced_and_keeps_nothing_of_the_old_cluster(),
     "57-incarnation": lambda: (
         restarts.TestFounding().test_h25_a_founder_keeps_nothing_of_the_cluster_that_it_followed()

@@ -200,7 +200,7 @@ class TestFounding:
         restart(world, *(name for name in world.voters if name != kept.name), fin=fin)
         met = world.run(20.0, lambda: any(h.ledger.serving() and h.cluster != old for h in world.alive))
         assert met
-        assert G < world.clock.time - began < G + 2 * F + 1.0
+        assert F < world.clock.time - began < G
         until_founded_again(world, old)
         world.until_serving()
         assert kept.ledger.life != life

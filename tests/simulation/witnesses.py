@@ -582,6 +582,7 @@ def a_majority_restarts() -> None:
     """Rule 51: a restarted majority waits for a possible leader, and for old leases to expire."""
     world = a_cluster()
     names, old = [host.name for host in world.followers], world.leader.cluster
+    _apart(world, world.leader.name)
     for name in names:
         world.kill(name)
     for name in names:
@@ -594,8 +595,7 @@ def nobody_pledges() -> None:
     """Rule 53: a founder needs the pledges of a majority."""
     world = World(3)
     _lose(world, lambda sender, receiver, frame: isinstance(frame, Found))
-    world.run(2.0)
-    assert all(host.cluster is None for host in world.alive)
+    assert not world.run(2.0, lambda: any(host.cluster for host in world.alive))
 
 
 def the_log_is_sent_again() -> None:

@@ -18,6 +18,7 @@ Seconds = Annotated[float, msgspec.Meta(ge=0)]
 Offset = Annotated[float, msgspec.Meta(gt=-1e12, lt=1e12)]  # seconds between two clocks
 Voters = Annotated[tuple[tuple[str, str], ...], msgspec.Meta(min_length=1, max_length=9)]  # (name, host:port) of each
 Entry = tuple[bytes, Count, Count]  # command including its type byte, index, term
+VoteTime = tuple[Count, float]  # `term` and `stamp` of the `Reply` that restored a vote (rule 48)
 # In place of a pledge: the voter is still reading its journal (rule 75).
 LOADING: Final = 0
 
@@ -201,7 +202,7 @@ class State(Frame, frozen=True, tag=5):
     cluster: Count | None
     uptime: Seconds
     pledge: Count | None  # or `LOADING`
-    position: tuple[Count, Count] | None = None  # of its stored data (rule 61); None without `node.data_dir`
+    position: tuple[Count, Count] | None = None  # of its stored data (rule 61); None without journal and data
     intact: bool = False  # it has stored data, and that is not damaged
     highest_generation: Count = 0  # that it has stored or pledged
     waited: bool = False  # it has had no leader for a minute (rule 63)
@@ -210,10 +211,12 @@ class State(Frame, frozen=True, tag=5):
     origin: tuple[str, Count, Count] | None = None  # its cluster's founder, and the position of that founder's data
     # Of its stored data, or of its cluster once it may vote (rule 73). None without either.
     lineage: Lineage | None = None
-    has_events: bool = False  # its stored data has retained events or a history
+    has_events: bool = False  # its journal has retained events or a history
     emptied: bool = False  # it has had a journal, but that is gone (rule 75)
     restored_ms: Count = 0  # the time of the `wampha restore` whose mark it has (rule 77)
     sealed: LogEnd | None = None  # at its clean stop (rule 261)
+    in_memory: bool = False  # it offers stored data, but has no journal (rule 66)
+    regained: dict[str, VoteTime] = {}  # when each voter of its cluster last regained its vote (rule 48)
 
 
 class Found(Frame, frozen=True, tag=6):

@@ -147,6 +147,7 @@ class RaftMember:
         self.book: LeaseBook | None = None  # while this node leads
         self._lead_proposed = -math.inf
         self.lease_end = -math.inf
+        self.served_until = -math.inf  # the end of the last lease, even if this node gave that up early
         self.outdated: list[str] = []  # the members whose release is too old to serve beside (rule 217)
         self.older_voters: Final = OlderVoters(machine.reads)
         self._leader_at = self._now()  # the last time this node was the leader, or the time it joined
@@ -306,6 +307,7 @@ class RaftMember:
     def _extend_lease(self, end: float) -> None:
         if end > self.lease_end and not self.outdated:
             self.lease_end = end
+            self.served_until = end
 
     def raise_safe(self, index: int) -> bool:
         """Record that all possible lease holders applied `index` (protocol rule 21). Return True for a new maximum."""

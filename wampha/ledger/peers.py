@@ -60,6 +60,8 @@ class Peers:
         self.hung_up.pop(name, None)
         self.connected[name] = life
         self._roster.on_up(name)
+        if self._identity.bootstrap:
+            self._identity.bootstrap.on_link_up(name, self._now())
         member = self._identity.member
         if member:
             if self._last_life.get(name, life) != life:
@@ -151,6 +153,8 @@ class Peers:
         if identity.leaving:
             return
         identity.restore_vote(name, reply, member)
+        if identity.member is not member:
+            return  # another process has regained the vote since that reply (rule 48)
         if reply.dead and reply.incarnation == identity.incarnation.id:
             identity.fence("the cluster declared this node dead")
         elif member.on_reply(reply, identity.incarnation):

@@ -6,13 +6,14 @@ import itertools
 from typing import Final
 
 from tests.chaos.dying_founder import STEPS
+from tests.chaos.proxy import Weather
 from tests.endurance.feature import Feature
 from tests.endurance.scenario import Row, Rows, Setup, Size, Step
 from tests.endurance.watches import power as stops
 from tests.endurance.watches.backups import Backups
 from tests.endurance.watches.job_workers import JobWorkers
 from tests.endurance.watches.power import Outdated, Returning, Writers
-from tests.endurance.watches.stored import Steady, Upgrades
+from tests.endurance.watches.stored import InMemory, Steady, Upgrades
 from tests.endurance.watches.timed_jobs import AUTOBAHN, PACKAGES, BadWorkers, LongJobs
 from tests.support.releases import LAST
 from wampha.ledger.founding.bootstrap import LONG_WAIT_S
@@ -41,6 +42,12 @@ def power(size: Size) -> Rows:
     refilled = _kill("all", Returning("ab"))  # the disks that were full must have all data by now
     steps = [step for names in ("a", "ab") for step in (_kill("all", stops.FullDisks(names)), refilled)]
     yield Row(Setup(), [stops.SmallDisks(), Writers()], steps, whole | majority, "full disks")
+
+
+def slow_links(size: Size) -> Rows:
+    """All links are too slow for an election, for longer than any wait of the voters. No node has a disk."""
+    step = Step("weather", "all", size(LONG_WAIT_S + 20, 600), options={"weather": Weather(delay_s=0.35)})
+    yield Row(Setup(proxied=True), [InMemory()], [step], {"time until all serve, worst": 10.0})
 
 
 def backups(size: Size) -> Rows:
@@ -89,4 +96,4 @@ def bad_workers(size: Size) -> Rows:
         yield Row(Setup(election_timeout_s=2), [workers], [Step("none")], {"that time less": 1.2}, library.name)
 
 
-ALL: Final = (power, backups, voters, stored_upgrade, job_queue, long_jobs, bad_workers)
+ALL: Final = (power, slow_links, backups, voters, stored_upgrade, job_queue, long_jobs, bad_workers)

@@ -31,13 +31,17 @@ def main() -> int:
     parser.add_argument("--sliced", type=int, choices=(0, 1), default=0)
     parser.add_argument("--outdated", type=int, choices=(0, 1), default=0)
     parser.add_argument("--jobs", type=int, choices=(0, 1), default=0)
+    parser.add_argument("--durability", type=int, choices=(0, 1), default=0)
     parser.add_argument("--small", type=int, choices=(0, 1), default=None)
     parser.add_argument("--trace", type=Path, help="write the trace of the last seed there, its history beside it")
     given = vars(parser.parse_args())
     first, count, trace = given.pop("seed"), given.pop("count"), given.pop("trace")
     small, flags = (
         given.pop("small"),
-        {name: bool(given.pop(name)) for name in ("keeps", "shares", "operated", "sliced", "outdated", "jobs")},
+        {
+            name: bool(given.pop(name))
+            for name in ("keeps", "shares", "operated", "sliced", "outdated", "jobs", "durability")
+        },
     )
     setting = Setting(
         **{**given, "kinds": tuple(given["kinds"])},

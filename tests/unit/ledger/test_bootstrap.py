@@ -176,10 +176,11 @@ FELLOW = State(life=4, recovering=False, cluster=CLUSTER, uptime=9.0, pledge=Non
     [
         (free(1.0), FOREIGN, G + 1, True),
         (free(1.0), free(1.0), G - 1, False),
+        (free(1.1), free(1.1), 0.0, True),
         (free(1.0), FELLOW, G + 1, False),
         (free(1.0), None, G + 1, False),
     ],
-    ids=["it can have no quorum", "a leader was heard", "it can", "one may remember and is away"],
+    ids=["it can have no quorum", "a leader was heard", "a majority is free", "it can", "one may remember and is away"],
 )
 def test_rule_56_a_voter_resets_when_its_cluster_can_have_no_quorum(
     a: State, c: State | None, leaderless: float, drops: bool
@@ -202,7 +203,7 @@ def test_rule_42_an_unpledged_voter_asks_to_vote_after_the_embargo() -> None:
 
 def test_rule_44_a_voter_whose_vote_was_restored_does_not_pledge() -> None:
     bench = Bench("b")
-    bench.bootstrap.on_vote_restored()
+    bench.bootstrap.on_vote_restored(7, (1, 0.0), 0.0)
     bench.bootstrap.on_found("a", Found(CLUSTER, 1, lineage=Lineage()), None, 110.0)
     assert bench.bootstrap.pledge is None
     assert not bench.bootstrap.wants_open(110.0)

@@ -6,6 +6,7 @@ offers, and a new cluster starts with the newest one.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Any, Final
@@ -14,7 +15,8 @@ import attrs
 
 from wampha.errors import StartError
 from wampha.ledger.disk.journal import Journal
-from wampha.ledger.disk.lineage import Lineage
+from wampha.ledger.disk.journal_replay import newest_event_index
+from wampha.ledger.disk.lineage import Lineage, Version
 from wampha.ledger.disk.seal import LogEnd, Seal, seal_of
 from wampha.ledger.disk.stored_data import NO_DATA, Position, StoredData, generation_of, has_events, persistent_part
 from wampha.ledger.founding.growth import Growth
@@ -30,8 +32,8 @@ STALLED_S: Final = 10.0  # the other voters don't wait for a journal whose loadi
 class Storage:
     """A voter's journal on disk, and its `offer`: the copy of the stored data that a new cluster could start with.
 
-    Both remain when the voter discards its Raft state. A voter without a journal has no data to offer, accepts any
-    other voter's data, and never waits for a disk.
+    Both remain when the voter discards its Raft state. A voter without a journal keeps its offer in memory until it
+    has a vote again, and never waits for a disk.
     """
 
     _log = Logger(namespace="wampha.ledger")
@@ -47,6 +49,9 @@ class Storage:
         self.loading = journal is not None  # `offer` lacks the journal's tables (rule 75)
         self.stalled = False  # the loading has failed, or makes no progress
         self.storing = journal is None  # the first journal of this run has been written, or the disk has failed
+        self.current_until = -math.inf  # an offer in memory has all changes that were acknowledged before this time
+        self._former: StoredData | None = None  # without a journal: the data of the cluster that this voter has left
+        self._former_changed = 0  # the log index of its last batch of events and clears
         self._is_known = journal is None  # the journal has been read once
         self._load_progress: tuple[int, float] | None = None  # the bytes read, and when that number last changed
         self._take_loaded()
@@ -64,6 +69,11 @@ class Storage:
     def position(self) -> Position | None:
         """The version of this voter's stored data; a greater one is newer. None if it has neither journal nor data."""
         return self.offer.position if self.journal or self.offer.position > NO_DATA else None
+
+    @property
+    def in_memory(self) -> bool:
+        """True if this voter has no journal, and offers the data of the cluster that it has left."""
+        return self._former is not None and self.offer.position > NO_DATA
 
     @property
     def intact(self) -> bool:
@@ -211,13 +221,30 @@ class Storage:
         return self.offer
 
     def on_entered(self) -> None:
-        """Forget that this voter was a standalone node, if it was one. Called when it has entered a cluster.
-
-        Without a journal, also drop the data that it kept for starting a cluster.
-        """
+        """Forget that this voter was a standalone node, if it was one. Called when it has entered a cluster."""
         self.growth = None
-        if self.journal is None:
-            self.offer = StoredData()
+
+    def withdraw_offer(self) -> None:
+        """Stop offering the data in memory, because it may have events that were deleted since (rule 66)."""
+        self.offer = StoredData()
+
+    def end_offer(self, member: RaftMember, lineage: Lineage) -> Tables | None:
+        """Free the offer of a voter without a journal, which now has its vote and the data of a cluster.
+
+        Return its former tables if they have events, and the cluster's data lacks their last change (rule 76).
+        """
+        if self.journal:
+            return None
+        former = self._former or self.offer  # the latter if a standalone node has failed to found a cluster
+        self._former = None
+        self.offer = StoredData()
+        successor = Version(lineage, *_position(member))
+        if successor.contains(former.version.point) or not has_events(former.tables):
+            return None
+        changed = max(self._former_changed, newest_event_index(former.tables))
+        if any(map(successor.contains, former.version.points_since(changed))):
+            return None
+        return former.tables
 
     def pledge(self, generation: int) -> None:
         if self.journal:
@@ -226,11 +253,13 @@ class Storage:
     def adopt(self, data: StoredData) -> None:
         """Replace this voter's stored data with a new cluster's initial `data`, on disk too (protocol rule 65).
 
-        Do nothing without a journal.
+        Without a journal, keep the offer, because the founding can still fail.
         """
         if self.journal:
             self._replace(self.journal, data.tables, data)
             self.storing = False
+        elif data.tables is self.offer.tables:  # a further attempt must not age the cookies again
+            self.offer = attrs.evolve(self.offer, time_ms=data.time_ms)
 
     def follow(self, member: RaftMember, lineage: Lineage) -> None:
         """Keep the journal up to date with this node's copy of the cluster's tables (protocol rules 60, 62).
@@ -263,20 +292,22 @@ class Storage:
         self.stalled = False
 
     def offer_tables(self, member: RaftMember, lineage: Lineage, now_ms: int) -> None:
-        """Keep the stored events and cookies of the cluster that this voter is leaving, for a new cluster (rule 66).
-
-        Do nothing without a journal.
-        """
-        if self.journal:
-            position = _position(member)
-            if self.journal.tables is member.tables:  # later log entries have changed no stored data
-                position = position._replace(log_index=self.journal.index)
-            tables = persistent_part(member.tables)
-            self.offer = StoredData(
-                tables=tables, position=position, last_index=position.log_index, time_ms=now_ms, lineage=lineage
-            )
+        """Keep the stored events and cookies of the cluster that this voter is leaving, for a new cluster (rule 66)."""
+        journal = self.journal
+        position = _position(member)
+        if journal and journal.tables is member.tables:  # later log entries have changed no stored data
+            position = position._replace(log_index=journal.index)
+        tables = persistent_part(member.tables)
+        self.offer = StoredData(
+            tables=tables, position=position, last_index=position.log_index, time_ms=now_ms, lineage=lineage
+        )
+        if journal:
             self.loading = self.stalled = False
-            self.journal.load = self.journal.seal = None
+            journal.load = journal.seal = None
+        else:
+            self._former = self.offer
+            self._former_changed = member.tables.kept.last_index
+            self.current_until = member.served_until
 
     @property
     def seal(self) -> Seal | None:

@@ -1,4 +1,4 @@
-"""Found a new cluster, and detect a cluster that has lost its quorum forever (protocol rules 50-56, 63-67, 77).
+"""Found a new cluster, and detect a cluster that has lost its quorum forever (protocol rules 48-56, 63-67, 77).
 
 A voter starts with empty Raft state, and is *recovering* until it may vote. Recovering voters create (*found*) a
 cluster: one of them, the *founder*, proposes it, and the others promise (*pledge*) to join it. Each may pledge only
@@ -6,10 +6,10 @@ once, until it discards its Raft state again. If all voters are recovering, as a
 cluster immediately.
 
 If a majority has lost its state, the old cluster can never commit again. That majority founds a new cluster after a
-grace period. The voters that remember the old cluster detect this too, and discard their state as if they had crashed.
+grace period. The voters that remember the old cluster detect this too, and discard their Raft state.
 
-With `node.data_dir`, the voter with the best stored data is the founder (`data_choice.py`). A majority writes that data
-to disk before the cluster starts.
+The voter with the best stored data is the founder (`data_choice.py`). A majority receives that data before the cluster
+starts, and with `node.data_dir` writes it to disk.
 """
 
 from __future__ import annotations
@@ -37,15 +37,26 @@ from wampha.ledger.founding import data_reports
 from wampha.ledger.founding.data_choice import DataChoice, States, is_majority, position_of
 from wampha.ledger.founding.data_reports import gives_way, lineage_of
 from wampha.ledger.founding.initial_data import InitialDataReceiver, InitialDataSender, initial_data
-from wampha.ledger.frames import LOADING, AnyFrame, Found, Go, Piece, Raft, RaftBody, State, Taken
+from wampha.ledger.founding.regained_votes import RegainedVotes
+from wampha.ledger.frames import LOADING, AnyFrame, Found, Go, Piece, Raft, RaftBody, State, Taken, VoteTime
 from wampha.problems import Problem
 from wampha.system.logger import Logger
 
 FRESH_PINGS: Final = 10  # a state report is valid for this many ping periods
 LONG_WAIT_S: Final = 60.0  # W: after this time without a leader, a majority stops waiting for the other voters
+_SLOW_ELECTIONS: Final = 3  # the status reports an election that has taken this many of the longest timeouts
 _REFUSED: Final = (
     "the voters start no new cluster, because {voter} runs and may have one; this node {refusal}. Correct the setting "
     "that differs, or the address of {voter}. To start without {voter} and its data, stop all nodes with its settings"
+)
+_SLOW: Final = (
+    "a majority of the voters is linked, but elects no leader: slow links or overloaded machines delay the votes "
+    "beyond cluster.election_timeout_s ({timeout_s:g} s). The stored data is safe while the voters run. Repair the "
+    "delay, or raise that setting; that needs a stop of all nodes, which only the data in node.data_dir survives"
+)
+_REPLACED: Final = (
+    "another process with this node's name has taken its vote, so this one waits for a leader, and starts no new "
+    "cluster. Stop this node. If the other process is gone for good, restart this node instead"
 )
 
 
@@ -64,6 +75,9 @@ class BootstrapHost(Protocol):
     def drop_life(self) -> None:
         """Discard all Raft state, as a crash would."""
 
+    def on_replaced(self) -> None:
+        """Discard all Raft state, because another process with this voter's name has regained the vote."""
+
     def has_events(self) -> bool:
         """Return True if the current cluster has retained events or a history."""
 
@@ -77,7 +91,15 @@ class Bootstrap:
     _log = Logger(namespace="wampha.ledger")
 
     def __init__(
-        self, context: LedgerContext, host: BootstrapHost, storage: Storage, *, life: int, now: float, leader_at: float
+        self,
+        context: LedgerContext,
+        host: BootstrapHost,
+        storage: Storage,
+        *,
+        life: int,
+        now: float,
+        leader_at: float,
+        is_replaced: bool = False,
     ) -> None:
         """`leader_at` is the time at which this process last heard a leader, or started."""
         self._name: Final = context.name
@@ -95,7 +117,9 @@ class Bootstrap:
         self._sent_states: Final[dict[str, State]] = {}  # the state last sent to each voter over its current link
         self._cluster: int | None = None  # as of the last tick
         self._ticked_at = now
-        self._stuck_s = 0.0  # time without a leader in which a majority of the voters was connected
+        self._stuck_s = 0.0  # time without a leader in which a majority was connected, but could not vote
+        self._electing_s = 0.0  # time without a leader since a connected majority can vote
+        self._votes: Final = RegainedVotes(context.name)
         self._pledged_at = now  # or the time of the founding's last progress
         self._progress = 0
         self._disk_progress = storage.progress
@@ -111,6 +135,7 @@ class Bootstrap:
         self.lineage = Lineage()  # of that cluster, as far as it is known
         self.pledge: int | None = None
         self.recovering = True
+        self.is_replaced = is_replaced  # this process counts as missing until a leader restores its vote (rule 48)
         self.settled = False  # all voters are in one cluster and have reported that to each other
 
     def tick(self, cluster: int | None, leaderless_s: float, now: float) -> None:
@@ -120,6 +145,10 @@ class Bootstrap:
         the same cluster. `leaderless_s` is the time since this voter last heard from a leader.
         """
         self._cluster, self.leader_at = cluster, max(self.leader_at, now - leaderless_s)
+        if self.is_replaced:
+            return
+        if self.pledge is None and self._storage.in_memory and self._may_undo_deletions(now):
+            self._storage.withdraw_offer()
         if self.pledge is not None and self._storage.progress != self._disk_progress:
             self._disk_progress = self._storage.progress
             self._on_progress(now)
@@ -128,8 +157,7 @@ class Bootstrap:
         self.settled = not outdated
         if not self._storage.stalled:
             for voter in outdated:  # rule 75: a stalled voter counts as missing
-                if self._host.send(voter, state):
-                    self._sent_states[voter] = state
+                self._send_state(voter, state)
         if self._name not in self._voters:
             return  # a future voter only learns the cluster's lineage (rule 97)
         if not self.recovering:
@@ -137,7 +165,8 @@ class Bootstrap:
                 self.lineage = msgspec.structs.replace(self.lineage, alone=False)
             self._send_initial_data(now)
             lost = leaderless_s > self._timing.grace_s and self._quorum_is_lost(cluster, now)
-            if self._is_stuck(leaderless_s, now) or lost or self._gives_way(now):
+            self._count_leaderless_time(leaderless_s, now)
+            if lost or self._majority_is_free(now) or self._stuck_s > LONG_WAIT_S or self._gives_way(now):
                 self._host.drop_life()  # rules 56, 67, 77
             return
         if self.pledge is None and self._may_propose(leaderless_s, now):
@@ -163,6 +192,8 @@ class Bootstrap:
             self.leader_at = now  # rule 75: W starts again
         if not state.recovering and state.cluster == self._cluster and self._cluster is not None:
             self._learn_origin(self._cluster, state)
+            if not self.recovering and self._votes.merge(state.regained):
+                self._on_votes_changed(now)
         if not self._shares_pledge(state):
             return
         if state.progress > previous.progress:
@@ -178,6 +209,11 @@ class Bootstrap:
         if sent is None or theirs is None or sent.recovering or state.recovering or theirs.recovering:
             return False
         return sent.cluster == state.cluster == theirs.cluster
+
+    def on_link_up(self, peer: str, now: float) -> None:
+        """Tell a voter which votes were regained, before any Raft message reaches it on its new link (rule 48)."""
+        if self._votes.latest and peer in self._voters:
+            self._send_state(peer, self._state(self._cluster, now))
 
     def on_link_lost(self, voter: str) -> None:
         """Forget the `State` frames exchanged with a voter whose link went down, because they may be outdated."""
@@ -235,19 +271,49 @@ class Bootstrap:
         """
         return self.recovering and self.pledge is None and now - self._started_at > self._timing.embargo_s
 
-    def on_vote_restored(self) -> None:
-        """End the recovery, because the leader allows this voter to vote again (protocol rule 44)."""
+    def on_vote_restored(self, cluster: int, time: VoteTime, now: float) -> None:
+        """End the recovery, because the leader allows this voter to vote again (protocol rules 44, 48)."""
+        self._votes.record_own(time)
+        for state, _ in self._received_states.values():
+            if state.cluster == cluster and not state.recovering:
+                self._learn_origin(cluster, state)
+                self._votes.merge(state.regained)
+        self._cluster = cluster
         self.recovering = False
+        self._on_votes_changed(now)
+
+    def _on_votes_changed(self, now: float) -> None:
+        """Give up this voter's vote if another process has taken it. Otherwise tell all voters the news (rule 48)."""
+        self.is_replaced = self._votes.is_replaced
+        if self.is_replaced:
+            self._host.on_replaced()
+            return
+        state = self._state(self._cluster, now)
+        for voter in self._voters:
+            if voter != self._name:
+                self._send_state(voter, state)
+
+    def _send_state(self, voter: str, state: State) -> None:
+        if self._host.send(voter, state):
+            self._sent_states[voter] = state
 
     def voter_states(self, now: float) -> dict[str, State]:
         """Return the `State` frame of this voter, and of each voter that has sent one recently, by voter name."""
         return {**self._fresh_states(now), self._name: self._state(self._cluster, now)}
 
     def waiting_reason(self, now: float) -> str | None:
-        """Return a message for the operator if the new cluster cannot start yet although a majority runs, or else None.
+        """Return a message for the operator if no cluster can serve yet although a majority runs, or else None.
 
-        Stored data is still being loaded or copied, or the voters wait for another voter or for the operator.
+        Stored data is still being loaded or copied, votes arrive too late, or the voters wait for another voter or for
+        the operator.
         """
+        if self.is_replaced:
+            return _REPLACED
+        if self._electing_s > _SLOW_ELECTIONS * self._timing.election_max_s:
+            return _SLOW.format(timeout_s=self._timing.election_min_s)
+        return self._founding_reason(now)
+
+    def _founding_reason(self, now: float) -> str | None:
         if self.recovering and self.pledge is not None and self._needs_data and self.origin:
             share = f"; this node has {self._receiver.percent} % of it" if self._receiver else ""
             return f"the voters are founding a cluster with the stored data of {self.origin[0]}{share}"
@@ -307,11 +373,17 @@ class Bootstrap:
         return None
 
     def _deciders(self, now: float) -> States:
-        """Return the voters that may found a cluster: all if all are free, or else the free ones that have waited."""
+        """Return the voters that may found a cluster: all if all are free, or else the free ones that have waited.
+
+        Once those are a majority, a voter with data in memory joins them at once, so that its data costs no time.
+        """
         free = self._free_voters(now)
         if free.keys() >= set(self._voters):
             return free
-        return {voter: state for voter, state in free.items() if state.uptime > self._timing.grace_s}
+        deciders = {voter: state for voter, state in free.items() if state.uptime > self._timing.grace_s}
+        if self._is_majority(deciders):
+            deciders.update((voter, state) for voter, state in free.items() if state.in_memory)
+        return deciders
 
     def _may_decide(self, pledged: States) -> bool:
         """Return True if these voters alone would choose this voter's data, without waiting for others (rule 65)."""
@@ -347,16 +419,44 @@ class Bootstrap:
         gone = {voter for voter, state in states if state.recovering or state.cluster != cluster}
         return not self._is_majority(set(self._voters) - gone)
 
-    def _is_stuck(self, leaderless_s: float, now: float) -> bool:
-        """Return True if there was no leader for `LONG_WAIT_S`, although a majority was connected (protocol rule 67).
+    def _majority_is_free(self, now: float) -> bool:
+        """Return True if a majority will found a new cluster, so that this voter must offer its data now (rule 56).
+
+        Each of them must have been free for as long as a report is valid. So they were all free at the same time.
+        """
+        valid_s = FRESH_PINGS * self._timing.ping_s
+        states = self._fresh_states(now).items()
+        return self._is_majority([voter for voter, state in states if _is_unpledged(state) and state.uptime > valid_s])
+
+    def _count_leaderless_time(self, leaderless_s: float, now: float) -> None:
+        """Add the time since the last tick to `_electing_s` or to `_stuck_s` (protocol rule 67).
 
         Time without links to a majority of the voters does not count, because an election after a partition needs time.
         """
         passed_s = min(now - self._ticked_at, FRESH_PINGS * self._timing.ping_s)
         self._ticked_at = now
-        connected = self._is_majority({self._name, *self._received_states})
-        self._stuck_s = min(leaderless_s, self._stuck_s + (passed_s if connected else 0.0))
-        return self._stuck_s > LONG_WAIT_S
+        states = self._received_states.items()
+        voting = [voter for voter, (state, _) in states if not state.recovering and state.cluster == self._cluster]
+        if self._is_majority([self._name, *voting]):
+            self._electing_s = min(leaderless_s, self._electing_s + passed_s)
+            self._stuck_s = 0.0
+            return
+        self._electing_s = 0.0
+        if self._is_majority([self._name, *self._received_states]):
+            self._stuck_s += passed_s
+        self._stuck_s = min(leaderless_s, self._stuck_s)
+
+    def _may_undo_deletions(self, now: float) -> bool:
+        """Return True if a majority has lost its data, and may have served without this voter before (rule 66).
+
+        A voter that has been recovering since about this voter's last lease cannot have helped to commit anything.
+        """
+        recovering = {voter: state for voter, state in self._fresh_states(now).items() if state.recovering}
+        if not self._is_majority([voter for voter, state in recovering.items() if position_of(state) == NO_DATA]):
+            return False
+        unknown_s = now - self._storage.current_until - self._timing.grace_s
+        idle = [voter for voter, state in recovering.items() if state.uptime > unknown_s]
+        return self._is_majority(set(self._voters) - {self._name, *idle})
 
     # ---- the founding
 
@@ -437,6 +537,7 @@ class Bootstrap:
         data = self._data
         self._data = None
         self._receiver = None
+        self._cluster = self.pledge
         self.recovering = False
         if self._storage.growth:
             self._sender = None
@@ -513,10 +614,12 @@ class Bootstrap:
             ready=self._data is not None and not storage.writing,
             origin=None if self.recovering else self.origin,
             lineage=storage.lineage if self.recovering else self.lineage,
-            has_events=self.recovering and storage.has_events,
+            has_events=self.recovering and storage.has_events and not storage.in_memory,
             emptied=storage.emptied,
             restored_ms=storage.restored_ms,
             sealed=storage.seal.end if storage.seal else None,
+            in_memory=storage.in_memory,
+            regained=dict(self._votes.latest),
         )
 
 

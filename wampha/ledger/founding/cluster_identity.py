@@ -15,8 +15,9 @@ from typing import Final, Protocol
 from wampha.ledger.context import LedgerContext
 from wampha.ledger.disk.incarnation_lock import IncarnationLog
 from wampha.ledger.disk.journal import Journal
+from wampha.ledger.disk.lineage import Lineage
 from wampha.ledger.disk.storage import Storage
-from wampha.ledger.disk.stored_data import StoredData, has_events
+from wampha.ledger.disk.stored_data import StoredData, describe_content, has_events
 from wampha.ledger.founding.bootstrap import Bootstrap
 from wampha.ledger.frames import AnyFrame, Raft, RaftBody, Reply, VoterList, encode
 from wampha.ledger.member import RaftMember
@@ -27,6 +28,13 @@ from wampha.system.logger import Logger
 
 SUPERSEDED: Final = "this node left its cluster, which failed or was replaced by a new one"
 PREDECESSORS_MAX: Final = 20  # dead incarnations that `Up` lists; the leader removes older ones by rule 26
+_REPLACED: Final = "another process with this node's name has taken its vote; stop one of the two"
+_DROPPED: Final = (
+    "dropped its copy of the stored data ({content}), and the new cluster lacks some or all of that. A majority of "
+    "the voters had stopped or was unreachable. Restore a backup if you need the data, and set node.data_dir on all "
+    "voters"
+)
+_DROPPED_SHOWN_S: Final = 3600.0
 
 
 class ControlLinks(RosterLinks, Protocol):
@@ -174,8 +182,9 @@ class ClusterIdentity:
         if self.member:
             self.member.engine.recovering = stands
             self.member.engine.on_applied = None
-        if self.storage.journal and not stands:
-            self.storage.journal.close()
+        if not stands:
+            if self.storage.journal:
+                self.storage.journal.close()
             self.storage = Storage(None)
         self.bootstrap = self._new_bootstrap(self._context.clock.now()) if stands else None
 
@@ -188,8 +197,9 @@ class ClusterIdentity:
         """
         bootstrap = self.bootstrap
         if bootstrap and bootstrap.pledge is None and member.restore_vote(leader, reply, self.life):
-            bootstrap.on_vote_restored()
             self._log.info("{name} votes again", name=self._name)
+            self._end_offer(member, bootstrap.lineage_of(member.cluster) or bootstrap.lineage)
+            bootstrap.on_vote_restored(member.cluster, (reply.term, reply.stamp), self._context.clock.now())
 
     def on_other_cluster(self, reply: Reply) -> None:
         """Switch to the cluster whose leader sent `reply`, if that cluster has a quorum (protocol rule 55).
@@ -258,17 +268,22 @@ class ClusterIdentity:
     def on_founded(self, cluster: int, grants_from: float, data: StoredData | None) -> None:
         self._log.info("{name} is a founding member of a new cluster", name=self._name)
         self._enter(cluster, grants_from=grants_from, data=data)
+        if self.member and self.bootstrap:
+            self._end_offer(self.member, self.bootstrap.lineage)
+
+    def on_replaced(self) -> None:
+        self.drop_life(_REPLACED)
 
     def drop_life(self, reason: str = SUPERSEDED) -> None:
         """Discard all Raft state, leave the cluster, and choose a new random id (`life`) for the empty state.
 
-        To the other nodes this looks like a crash and a restart, so it is equally safe (protocol rule 56).
+        To the other nodes this looks like a crash and a restart, but a voter keeps its stored data (rules 56, 66).
         """
         self._log.warn("{name} discards its cluster state and rejoins", name=self._name)
         self.life = self._context.rng.getrandbits(63)
         self._keep_offer()
         if self.bootstrap:
-            self.bootstrap = self._new_bootstrap(self.bootstrap.leader_at)
+            self.bootstrap = self._new_bootstrap(self.bootstrap.leader_at, is_replaced=self.bootstrap.is_replaced)
         self._exit(reason)
         if self.storage.growth and not self.storage.standalone:  # rule 72
             self.storage.growth = None
@@ -308,9 +323,19 @@ class ClusterIdentity:
         if self.member and self.bootstrap and not self.member.engine.recovering:
             self.storage.offer_tables(self.member, self.bootstrap.lineage, self._context.clock.wall_ms())
 
-    def _new_bootstrap(self, leader_at: float) -> Bootstrap:
+    def _end_offer(self, member: RaftMember, lineage: Lineage) -> None:
+        """Free the data that this voter has kept in memory. Report if the cluster lacks some of it (rule 76)."""
+        dropped = self.storage.end_offer(member, lineage)
+        if dropped is not None:
+            message = _DROPPED.format(content=describe_content(dropped))
+            self._log.warn("{name} {sentence}", name=self._name, sentence=message)
+            self._context.counters.problems.report("stored_data_dropped", message, for_s=_DROPPED_SHOWN_S)
+
+    def _new_bootstrap(self, leader_at: float, *, is_replaced: bool = False) -> Bootstrap:
         now = self._context.clock.now()
-        return Bootstrap(self._context, self, self.storage, life=self.life, now=now, leader_at=leader_at)
+        return Bootstrap(
+            self._context, self, self.storage, life=self.life, now=now, leader_at=leader_at, is_replaced=is_replaced
+        )
 
     def _new_incarnation(self, incarnation_id: int | None = None) -> Incarnation:
         if incarnation_id is None:

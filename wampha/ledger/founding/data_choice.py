@@ -69,7 +69,10 @@ class DataChoice:
         return [each for at, each in enumerate(ranked) if not any(self._contains(other, each) for other in ranked[:at])]
 
     def _rivals(self, heads: list[str]) -> list[str]:
-        """Leave out journals without events, and those that are so damaged that their lineage is unknown."""
+        """Leave out journals without events, and those that are so damaged that their lineage is unknown.
+
+        Data in memory is no rival either, because an operator could not inspect it.
+        """
         known = [voter for voter in heads if self._states[voter].intact or self._version(voter).lineage.id != UNKNOWN]
         return [voter for voter in known if self._states[voter].has_events]
 
@@ -97,7 +100,7 @@ class DataChoice:
             not self.missing
             or self._has_backup(self.founder)
             or self.is_confirmed
-            or all(state.position is None for state in states.values())
+            or all(state.position is None or state.in_memory for state in states.values())
             or (is_majority([voter for voter in states if states[voter].waited], voters) and not self._emptied)
         )
 

@@ -51,7 +51,7 @@ class Limits(BaseModel):
         16 * MIB,
         ge=64 * KIB,
         description="size of one client's outgoing queue, in bytes; when it is full, the realm's `slow_clients` "
-        "policy applies. Calls for a callee count separately: at this size, their callers are slowed down",
+        "policy applies. Calls for a callee count separately: they may grow to `calls_bytes_max`",
     )
     clients_queue_bytes_max: PerNode[Divided[int]] = Field(
         512 * MIB,
@@ -220,9 +220,9 @@ class Limits(BaseModel):
     calls_bytes_max: Live[PerNode[Divided[int | None]]] = Field(
         None,
         ge=1 * MIB,
-        description="total payload that this node keeps for pending calls, in bytes, at which the next calls of its "
-        "largest users wait. Only calls of over 4 KiB count and wait. Calls that others may depend on can take twice "
-        "as much. Without a value: 128 MiB in each process, but only calls that would join a queue wait",
+        description="the budget for calls, in bytes: this node buffers that much for pending calls, and for callees "
+        "that read slowly. Then it holds the largest senders back. Without a value: 256 MiB in each process, but in "
+        "total at most an eighth of the memory",
     )
     session_messages_per_s: Live[float] = Field(
         0.0,
@@ -446,7 +446,12 @@ class RoleLimits(BaseModel):
 
     session_subscriptions_max: int | None = Field(None, ge=1, description="maximum number of subscriptions per session")
     session_registrations_max: int | None = Field(None, ge=1, description="maximum number of registrations per session")
-    session_calls_max: int | None = Field(None, ge=1, description="maximum number of pending calls per session")
+    session_calls_max: int | None = Field(
+        None,
+        ge=1,
+        description="maximum number of pending calls per session. With a value, this role's users also take turns in "
+        "the queues of calls",
+    )
     session_messages_per_s: float | None = Field(
         None, ge=0, description="rate limit per session, in messages per second on average; 0: no limit"
     )

@@ -14,12 +14,13 @@ from bench.rig.command import Report
 from bench.rig.errors import BenchError
 from bench.rig.process import Server, running
 from bench.rig.routers import Wampha
-from tests.support.nodes import REALM
+from tests.support.nodes import ALL_RIGHTS, REALM
 from tests.support.wampclient import CALL, HELLO, INVOCATION, REGISTER, REGISTERED, RESULT, YIELD
 
 GOAL: Final = 2.0  # the factor by which ten times the users may raise the CPU time
 _QUEUES: Final = {"single": "a callee's queue", "roundrobin": "a procedure's queue"}  # by invocation policy
 _PENDING: Final = 3  # calls of each user at any time
+_ROLE: Final = {**ALL_RIGHTS, "limits": {"session_calls_max": 100}}  # so its users take turns
 _RUN_S: Final = 300.0  # at most
 
 
@@ -28,7 +29,7 @@ def measure(rounds: int, report: Report, *, short: bool) -> None:
     few = 3 if short else 50
     calls = 300 if short else 6000
     procedures = (f"work.{number}" for number in itertools.count())
-    with running(nodes := Wampha(log="text").cluster(call_queue_max=10_000)):
+    with running(nodes := Wampha(log="text").cluster(call_queue_max=10_000, roles=[_ROLE])):
         for policy, case in _QUEUES.items():
             times: dict[int, list[float]] = {few: [], 10 * few: []}
             for _, users in itertools.product(range(rounds), times):

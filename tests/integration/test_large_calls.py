@@ -45,8 +45,8 @@ def upload(session: Session, procedure: str, pieces: int = PIECES) -> list[int]:
 
 
 def await_slowed(node: NodeProcess) -> None:
-    """Wait for the node's note on a full callee. It lasts a while, so each test needs a node of its own."""
-    note = "the callee gets calls faster than it reads them"
+    """Wait for the node's note. It lasts a while, so each test needs a node of its own."""
+    note = "callers are slowed down"
     eventually(lambda: note in str(node.status()["problems"]), 20.0, "the uploader is slowed down", node.log)
 
 
@@ -78,9 +78,9 @@ def test_an_upload_waits_for_a_long_polling_callee(nodes: Cluster) -> None:
     callee.send(REGISTER, 1, {}, "test.polled")
     callee.receive()
     with ThreadPoolExecutor() as threads, nodes["c"].session() as uploader:
-        uploading = threads.submit(upload, uploader, "test.polled", 20)
+        uploading = threads.submit(upload, uploader, "test.polled", 50)
         await_slowed(nodes["c"])
-        for number in range(20):
+        for number in range(50):
             invocation = callee.receive()
             assert invocation[4][0] == number
             callee.send(YIELD, invocation[1], {})

@@ -84,11 +84,43 @@ def test_with_one_queue_no_call_waits_for_a_stuck_callee(procedure: str, answere
         assert answer_all(site, quick) == answered
 
 
+@pytest.mark.parametrize("name", ["other", "tenant.a"])
+def test_a_callee_rests_after_the_errors_that_its_realm_lists(name: str) -> None:
+    def failed_at_once(listed: str) -> int:
+        with FileSite(**two_realms(call_queue_max=20, rest_after_errors=[listed])) as site:
+            busy = site.join(realm=name)
+            broken = site.join(realm=name)
+            for callee in (busy, broken):
+                callee.register("a", invoke="roundrobin", concurrency=1)
+            site.join(realm=name).pipeline(*[[CALL, {}, "a"]] * 10)
+            for count in range(10):
+                site.run(0.1)
+                broken.synchronize()
+                if not broken.inbox:
+                    return count
+                broken.connection.send([ERROR, INVOCATION, broken.next(INVOCATION)[1], {}, "db.down"])
+        raise AssertionError("the busy callee got no call")
+
+    assert failed_at_once("db.*") == 5
+    assert failed_at_once("db.other") == 9
+
+
 def with_authorizer(**settings: Any) -> FileSite:
     """Return a node whose role `user` has an authorizer with these settings. Backends join on port 8081."""
     roles = [{**USER, "name": "backend"}, {"name": "user", "authorizer": "app.authorize", **settings}]
     for_backends = {"endpoint": "tcp:8081", "auth": {"anonymous": {"role": "backend"}}}
     return FileSite(realms=[realm(roles=roles)], listeners=[LISTENER, for_backends])
+
+
+@pytest.mark.parametrize(("is_parallel", "questions"), [(False, 1), (True, 3)])
+def test_a_parallel_authorizer_is_asked_about_several_calls_at_once(is_parallel: bool, questions: int) -> None:
+    with with_authorizer(authorizer_parallel=is_parallel) as site:
+        authorizer = site.join(port=8081)
+        authorizer.register("app.authorize")
+        site.join().pipeline(*[[CALL, {}, procedure] for procedure in "abc"])
+        site.run(0.1)
+        authorizer.synchronize()
+        assert len(authorizer.inbox) == questions
 
 
 @pytest.mark.parametrize(("cache_s", "questions"), [(1, 2), (5, 1)])

@@ -8,7 +8,7 @@ from pydantic import Field
 
 from wampha.config.jobs import Queues
 from wampha.config.presence import PresenceEntries
-from wampha.config.section import RealmName, RealmPattern, RoleName, Section, Uri, UriEntry, parse_stars
+from wampha.config.section import RealmName, RealmPattern, RoleName, Section, Uri, UriEntry, UriPattern, parse_stars
 from wampha.limits import CALL_WAIT_LIMIT_S, KIB, MIB, RoleLimits
 from wampha.marks import Added, Divided
 
@@ -91,6 +91,11 @@ class Role(Section):
     )
     authorizer_cache_s: float = Field(
         60.0, ge=0, le=86400, description="seconds to cache an authorizer's decision, if the authorizer allows caching"
+    )
+    authorizer_parallel: Added[bool] = Field(
+        False,
+        description="ask the authorizer about a session's waiting calls and publications at once, as a gateway needs. "
+        "A request may then be approved before an earlier call of its session has withdrawn that permission",
     )
     limits: RoleLimits | None = Field(
         None, description="limits and rate limits for this role's sessions; they override the node's limits"
@@ -273,6 +278,11 @@ class Realm(Section):
         le=1_000_000,
         description="maximum number of calls per callee that a node queues while all callees of a procedure have "
         "reached their `concurrency`; further calls fail with crossbar.error.max_concurrency_reached",
+    )
+    rest_after_errors: Added[tuple[UriPattern, ...]] = Field(
+        (),
+        description="error URIs that mean a broken callee, such as app.error.no_database; stars work as in "
+        "permissions. After five in a row, a callee with `concurrency` gets calls no faster than a working one",
     )
 
 

@@ -13,6 +13,7 @@ from wampha.config.components import ComponentSettings
 from wampha.config.listeners import ListenerSettings
 from wampha.config.mqtt import METHODS, MQTT
 from wampha.config.schema import Settings
+from wampha.config.section import parse_stars
 from wampha.names.patterns import PatternIndex
 from wampha.names.uri import EXACT, is_reserved
 from wampha.routing.rules.auth_procedures import ACCESS, CODEC, WORKER, AuthProcedure, Purpose
@@ -95,6 +96,7 @@ def realm_rules(realm: realms.Realm) -> RealmRules:
         sessions_like_crossbar=realm.session_details == "crossbar",
         undeclared=Undeclared(realm.undeclared_features),
         call_queue_max=realm.call_queue_max,
+        rest_after_errors=tuple(map(parse_stars, realm.rest_after_errors)),
         procedures=tuple(map(_procedure_rule, realm.procedures)),
         timeout_unit_s=_TIMEOUT_UNITS_S[realm.call_timeout_unit],
         resumption=ResumptionRules(resume.grace_s, resume.buffer_bytes, resume.sessions) if resume else None,
@@ -109,7 +111,7 @@ def role_rules(role: realms.Role, *, filtered: bool, any_pattern: bool = False) 
     if not role.authorizer:
         return static_permissions(permissions, role=role.name, filtered=filtered, any_pattern=any_pattern)
     fixed = static_permissions([REST, *permissions], role=role.name, filtered=filtered) if permissions else None
-    return Authorizer(role.authorizer, role.authorizer_cache_s, fixed)
+    return Authorizer(role.authorizer, role.authorizer_cache_s, fixed, role.authorizer_parallel)
 
 
 def permission_of(permission: realms.Permission) -> Permission:

@@ -74,11 +74,18 @@ def _check_pattern(pattern: str) -> str:
     return pattern
 
 
+def _check_starred(pattern: str) -> str:
+    match, uri = parse_stars(pattern)
+    check_uri(uri, match)
+    return pattern
+
+
 _NAME: Final = "[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?"
 Name = Annotated[
     str, fitting(_NAME, "should be 1 to 63 letters, digits, '.', '_' or '-', with a letter or digit at both ends")
 ]
 Uri = Annotated[str, AfterValidator(check_uri)]
+UriPattern = Annotated[str, AfterValidator(_check_starred)]
 RealmName = Uri
 RealmPattern = Annotated[str, AfterValidator(_check_pattern)]
 RoleName = Annotated[str, Field(min_length=1, max_length=255)]

@@ -46,7 +46,7 @@ from wampha.node.page_address import page_address, page_hosts
 from wampha.node.reload import LogLevelPart, Reloader, ReloadResult, prepare_realms
 from wampha.node.shown_settings import shown_settings
 from wampha.node.shutdown import Shutdown
-from wampha.node.store_size import store_notes
+from wampha.node.store_size import memory_per_worker, store_notes
 from wampha.observe.actions.backups import Backups, Membership
 from wampha.observe.actions.drains import DrainState
 from wampha.observe.http.server import Routes
@@ -166,6 +166,7 @@ class Node:
         random_source = RandomSource(self._rng.randbytes, _utc)
         self.router: Final = self._make_router(ports, random_source)
         self.router.store_room.read_memory = all_memory_limits
+        self.router.full_connections.memory_bytes = memory_per_worker(compared(settings))
         self._store_notes = store_notes(compared(settings))
         self.counters.problems.watch(lambda: self._store_notes if self._reports else ())
         self.status_report: Final = StatusReport(node=self, ledger=self.ledger, clock=self._clock)

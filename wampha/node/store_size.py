@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+
 from wampha.config.schema import Settings
 from wampha.limits import MEMORY_PER_STORED_BYTE, MIB
 from wampha.names.workers import processes
@@ -22,6 +24,11 @@ def store_memory(settings: Settings) -> int:
 def worker_count(settings: Settings) -> int:
     workers = settings.node.workers
     return cores(store_bytes=store_memory(settings)) if workers == "auto" else workers
+
+
+def memory_per_worker(settings: Settings) -> float:
+    """Return one worker's part of the node's memory, or infinity if that is unknown. `settings` are the node's."""
+    return min((each.limit for each in all_memory_limits()), default=math.inf) / worker_count(settings)
 
 
 def store_notes(settings: Settings) -> list[Problem]:

@@ -84,7 +84,7 @@ def test_the_list_names_the_largest_user_of_a_queue_but_the_status_does_not(invo
     shop.run(2)
     (busy,) = shop.listed()["procedures"]
     authid = shop.callers["c"].authid
-    assert busy["largest_user"] == {"authid": authid, "percent": 75 if invoke == "roundrobin" else 67}
+    assert busy["largest_user"] == {"authid": authid, "percent": 75 if invoke == "roundrobin" else 100}
     assert not any(authid in str(monitor.report()) for monitor in shop.monitors.values())
 
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from tests.support.core import ALL, EVERYTHING, Cluster, Peer
-from wampha.limits import Limits, LiveLimits
+from wampha.config.section import parse_stars
+from wampha.limits import Limits, LiveLimits, RoleLimits
 from wampha.messages.model import Invocation, Registered
 from wampha.messages.payload import Payload
 from wampha.routing.rules.permissions import Permissions
@@ -30,9 +31,16 @@ class Shop:
         for home in homes:
             self.add(home)
 
-    def configure(self, queue=0, procedures=(), **rule):
-        procedures = (ProcedureRule("exact", "p", **rule),) if rule else procedures
-        realm = RealmRules("realm1", {"user": Permissions((ALL,))}, call_queue_max=queue, procedures=procedures)
+    def configure(self, queue=0, procedures=(), turns=False, rest_after=(), **rule):
+        """With `turns`, the role `user` takes turns. The role `gateway` never does."""
+        realm = RealmRules(
+            "realm1",
+            dict.fromkeys(("user", "gateway"), Permissions((ALL,))),
+            call_queue_max=queue,
+            procedures=(ProcedureRule("exact", "p", **rule),) if rule else procedures,
+            role_limits={"user": RoleLimits(session_calls_max=10_000 if turns else None)},
+            rest_after_errors=tuple(map(parse_stars, rest_after)),
+        )
         for node in self.cluster.nodes.values():
             node.router.reconfigure([realm])
 

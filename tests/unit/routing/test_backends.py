@@ -238,7 +238,7 @@ def test_no_call_of_a_burst_waits_behind_a_long_call(invoke, homes, caller):
 @pytest.mark.parametrize(("home", "first"), [("b", [2, 3, 4]), ("c", [3, 7, 4])])
 def test_a_new_copy_takes_the_calls_of_all_nodes_in_turns(home, first):
     """A node that had no copy knows only its own queue at first."""
-    shop = Shop("b", concurrency=1, queue=10)
+    shop = Shop("b", concurrency=1, queue=10, turns=True)
     for caller in "aacbbbcabca":
         shop.call(caller)
     numbers = shop.work(shop.add(home))
@@ -283,7 +283,7 @@ def test_a_full_queue_refuses_only_the_calls_of_its_own_node():
     error = shop.callers["a"].one()
     assert (error.request, error.error) == (requests[-1], "crossbar.error.max_concurrency_reached")
     shop.call("c")
-    assert shop.work(shop.copies[0]) == [1, 3, 8, 4, 5, 6]
+    assert shop.work(shop.copies[0]) == [1, 3, 4, 5, 6, 8]
 
 
 def test_a_burst_may_fill_all_slots_and_the_queue():

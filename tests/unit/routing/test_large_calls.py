@@ -1,8 +1,9 @@
-"""The sender pays for its bytes: limits on pending payloads, and callees with a full connection (rules 246-248)."""
+"""Large calls are buffered up to a budget, and then their senders are held back (rules 246-248)."""
 
 from __future__ import annotations
 
 import dataclasses
+import math
 from typing import Any
 
 import pytest
@@ -11,7 +12,7 @@ from tests.support.core import Cluster, Node, Peer, refusal
 from tests.unit.routing.resuming import RULES, joined
 from wampha.errors import RetryLater
 from wampha.limits import KIB, MIB, Limits, LiveLimits, RoleLimits
-from wampha.messages.model import Interrupt, Invocation, Result
+from wampha.messages.model import Error, Interrupt, Invocation, Result
 from wampha.messages.payload import Payload
 from wampha.messages.relayed import Query
 from wampha.routing.replies import CALL
@@ -21,6 +22,7 @@ from wampha.routing.rules.procedure_rules import ProcedureRule
 
 PIECE = Payload.of(["x" * (512 * KIB)])
 SMALL = Payload.of(["x"])
+BUDGET = 256 * MIB
 REROUTES = {"callee": ["call_reroute"]}
 PLACES = pytest.mark.parametrize("home", ["a", "b"], ids=["one node", "two nodes"])
 
@@ -142,7 +144,7 @@ def test_a_full_node_slows_only_its_largest_user_and_names_it() -> None:
     assert accepted(greedy, 50) == 8, "a sole caller takes everything"
     assert accepted(ordinary, 2) == 2
     assert accepted(greedy, 1, payload=SMALL) == 1
-    assert sum(accepted(same_user(node, greedy), 5) for _ in range(100)) == 6, "first calls may double the limit"
+    assert accepted(same_user(node, greedy), 5) == 1, "a session's only large call passes"
     (note,) = notes(node)
     assert "calls_bytes_max" in note
     assert greedy.authid not in note, "the status is public"
@@ -216,29 +218,27 @@ def test_a_library_that_overlooks_pings_gets_a_message_instead() -> None:
     assert caller.take() == [Interrupt(2**53 - 1, {})] * 2
 
 
-@PLACES
-def test_without_a_value_running_calls_make_no_caller_wait(home: str) -> None:
-    """The callee may answer only when it has all pieces."""
-    cluster = Cluster("a", "b")
-    serve(cluster, home, features=REROUTES)
-    caller = cluster["a"].join()
-    for _ in range(60):
-        assert accepted(caller, 10) == 10
-        cluster.settle()
-    assert kept_bytes(caller) > 256 * MIB
-
-
-def test_without_a_value_only_calls_that_would_join_a_queue_wait() -> None:
+@pytest.mark.parametrize(("memory_mib", "budget_mib"), [(math.inf, 256), (8192, 256), (256, 32)])
+def test_the_default_budget_fits_the_memory(memory_mib: float, budget_mib: int) -> None:
     cluster = Cluster("a", call_queue_max=1000)
-    serve(cluster, "a", features=REROUTES, concurrency=1)
-    serve(cluster, "a", "free")
-    caller = serve(cluster, "a", "nesting")
-    assert accepted(caller, 300) == 256
-    assert accepted(caller, 3, "free") == 3
-    stall(cluster, caller, 2 * STALL_S)
-    cluster["a"].join().call("nesting")
-    assert accepted(caller, 300) == 300, "a caller that owes an answer never waits"
-    assert [type(each) for each in caller.take()] == [Invocation]
+    cluster["a"].router.full_connections.memory_bytes = memory_mib * MIB
+    serve(cluster, "a", concurrency=1)
+    assert accepted(cluster["a"].join(), 1000) == 2 * budget_mib
+
+
+@PLACES
+@pytest.mark.parametrize("invoke", ["single", "roundrobin"])
+def test_a_large_batch_waits_for_room_in_its_queue(home: str, invoke: str) -> None:
+    cluster = Cluster("a", "b", call_queue_max=260)
+    callee = serve(cluster, home, invoke=invoke, concurrency=1)
+    caller = cluster["a"].join()
+    assert accepted(caller, 300) == 261
+    cluster.settle()
+    callee.result(callee.one().request)
+    cluster.settle()
+    assert accepted(caller, 300) == 1
+    assert [type(each) for each in caller.take()] == [Result]
+    assert "call_queue_max" in notes(cluster["a"])[0]
 
 
 @pytest.mark.parametrize("end", ["cancel", "leave", "callee leaves"])
@@ -261,9 +261,7 @@ def test_backends_that_call_each_other_are_read_on() -> None:
     first = serve(cluster, "a", "other", features=REROUTES)
     second = serve(cluster, "a", "work", features=REROUTES)
     assert accepted(first, 10) == 2
-    assert accepted(second, 10, "other") == 2
-    assert accepted(first, 10) == 0
-    stall(cluster, first, STALL_S)
+    assert accepted(second, 10, "other") == 10
     assert accepted(first, 10) == 10
     invocation = next(each for each in first.take() if type(each) is Invocation)
     second.take()
@@ -350,99 +348,94 @@ def test_an_older_node_is_asked_only_once() -> None:
 
 
 @PLACES
-def test_a_full_callee_slows_the_uploader_but_not_an_ordinary_user(home: str) -> None:
+def test_only_at_the_budget_a_full_callee_holds_back_its_large_senders(home: str) -> None:
     cluster = Cluster("a", "b")
     callee = serve(cluster, home)
     serve(cluster, home, "other")
     uploader, ordinary = cluster["a"].join(), cluster["a"].join()
-    fill(cluster, callee)
-    assert accepted(uploader, 10) == 1
+    fill(cluster, callee, BUDGET - 1)
+    assert accepted(uploader, 10) == 10
+    fill(cluster, callee, BUDGET)
+    assert accepted(uploader, 10) == 0
     assert accepted(same_user(cluster["a"], uploader), 10) == 0
     assert accepted(uploader, 10, "other") == 10
-    assert accepted(ordinary, 20, payload=SMALL) == 20
-    assert accepted(ordinary, 1000, payload=SMALL) < 200, "a flood of small calls waits too"
+    assert accepted(ordinary, 300, payload=SMALL) == 300
+    assert accepted(ordinary, 1) == 1
     assert [fields["authid"] for kind, fields in cluster["a"].audit if kind == "caller_slowed"] == [uploader.authid]
-    run(cluster, 2.25)
-    assert accepted(uploader, 10) == 1, "a connection that stays full starves no user"
-    fill(cluster, callee, 32 * MIB)
     stall(cluster, uploader, 2 * STALL_S)
     fill(cluster, callee, 0)
     assert accepted(uploader, 10) == 10
     assert uploader.take() == []
 
 
+def test_all_full_connections_share_the_budget() -> None:
+    cluster = Cluster("a")
+    callees = [serve(cluster, "a", procedure) for procedure in ("work", "other")]
+    for callee in callees:
+        fill(cluster, callee, BUDGET // 2)
+    uploader = cluster["a"].join()
+    assert accepted(uploader, 10) == 1
+    fill(cluster, callees[1], 0)
+    assert accepted(uploader, 10) == 10
+
+
+def test_a_high_budget_does_not_let_the_node_disconnect_a_callee() -> None:
+    cluster = Cluster("a", limits=Limits(calls_bytes_max=4 * BUDGET))
+    fill(cluster, serve(cluster, "a"), BUDGET)
+    assert accepted(cluster["a"].join(), 10) == 1
+    assert "limits.clients_queue_bytes_max" in notes(cluster["a"])[0]
+
+
 @PLACES
-def test_a_caller_that_owes_answers_may_fill_a_connection_twice(home: str) -> None:
+def test_a_connection_that_grows_far_beyond_the_budget_takes_no_call(home: str) -> None:
+    """Calls that have timed out count for no sender, but stay in the connection."""
+    cluster = Cluster("a", "b", limits=Limits(calls_bytes_max=16 * MIB))
+    callee, caller = serve(cluster, home), cluster["a"].join()
+    fill(cluster, callee, 47 * MIB)
+    assert accepted(caller, 1, payload=SMALL) == 1
+    fill(cluster, callee, 48 * MIB)
+    assert accepted(caller, 1, payload=SMALL) == 0
+
+
+@PLACES
+def test_a_caller_that_owes_answers_is_refused_at_the_budget_and_never_waits(home: str) -> None:
     cluster = Cluster("a", "b")
     callee, caller = serve(cluster, home), serve(cluster, "a", "other")
     cluster["a"].join().call("other")
-    fill(cluster, callee)
+    invocation = caller.one()
+    fill(cluster, callee, BUDGET - 1)
     assert accepted(caller, 5) == 5
-    fill(cluster, callee, 32 * MIB)
-    stall(cluster, caller, STALL_S)
+    fill(cluster, callee, BUDGET)
     assert accepted(caller, 5) == 5
+    errors = caller.take()
+    assert [each.error for each in errors] == ["wamp.error.unavailable"] * 5
+    assert "owes answers" in errors[0].payload.args()[0]
+    caller.result(invocation.request)
+    assert accepted(caller, 5) == 0
 
 
 @PLACES
-def test_backends_that_read_each_other_s_calls_slowly_lose_none(home: str) -> None:
-    """Both stay slowed for far longer than `STALL_S`, but each finds room in time."""
-    cluster = Cluster("a", "b")
-    first, second = serve(cluster, "a", "other"), serve(cluster, home)
-    calls = ((first, "work"), (second, "other"))
-    for _ in range(3):
-        for caller, procedure in calls:
-            assert accepted(caller, 1, procedure) == 1
-        for backend in (first, second):
-            fill(cluster, backend, 32 * MIB)
-        for caller, procedure in calls:
-            assert accepted(caller, 5, procedure) == 1
-        for _ in range(round(0.6 * STALL_S / 0.25)):
-            assert [accepted(caller, 1, procedure) for caller, procedure in calls] == [0, 0]
-            run(cluster)
-        for backend in (first, second):
-            fill(cluster, backend, 0)
-    for backend in (first, second):
-        for invocation in [each for each in backend.client.sent if type(each) is Invocation]:
-            backend.result(invocation.request)
-    cluster.settle()
-    for backend in (first, second):
-        assert [type(each) for each in backend.take() if type(each) is not Invocation] == [Result] * 6
-
-
-def test_sessions_with_one_authid_take_turns_at_a_full_callee() -> None:
-    cluster = Cluster("a")
-    node = cluster["a"]
-    callee = serve(cluster, "a")
-    uploader = node.join()
-    ordinary = same_user(node, uploader)
+@pytest.mark.parametrize(
+    ("calls_max", "options", "payload"), [(5, {}, SMALL), (100, {"concurrency": 5}, PIECE)], ids=["session", "slots"]
+)
+def test_a_buffered_transfer_waits_at_a_limit_on_the_number_of_calls(
+    home: str, calls_max: int, options: dict[str, int], payload: Payload
+) -> None:
+    cluster = Cluster("a", "b", limits=Limits(session_calls_max=calls_max))
+    callee, caller = serve(cluster, home, **options), cluster["a"].join()
     fill(cluster, callee)
-    assert accepted(uploader, 10) == 1
-    assert accepted(ordinary, 1, payload=SMALL) == 0
+    assert accepted(caller, 10, payload=payload) == 5
     fill(cluster, callee, 0)
-    fill(cluster, callee)
-    assert accepted(uploader, 10) == 1
-    node.outbox.reliefs.clear()
-    run(cluster, 0.1)
-    assert node.outbox.reliefs[:2] == [ordinary.client_handler.session, uploader.client_handler.session]
+    assert accepted(caller, 1, payload=payload) == 1
+    assert type(caller.one()) is Error, "the callee has read its calls, so the limit refuses"
 
 
 def test_a_standby_with_room_does_not_hide_a_full_callee() -> None:
     cluster = Cluster("a")
     active = serve(cluster, "a", invoke="first")
     serve(cluster, "a", invoke="first")
-    fill(cluster, active)
+    fill(cluster, active, BUDGET)
     assert accepted(cluster["a"].join(), 10) == 1
-
-
-def test_a_blocked_backend_is_read_on_long_before_it_counts_as_not_reading() -> None:
-    cluster = Cluster("a", limits=Limits(ping_timeout_s=4))
-    callee = serve(cluster, "a")
-    caller = serve(cluster, "a", "other")
-    cluster["a"].join().call("other")
-    fill(cluster, callee, 32 * MIB)
-    assert accepted(caller, 5) == 1
-    stall(cluster, caller, 1)
-    assert accepted(caller, 5) == 5
 
 
 @PLACES
@@ -465,6 +458,7 @@ def test_the_parts_of_a_progressive_call_wait_for_a_full_callee(home: str) -> No
     request = caller.call("work", PIECE, progress=True)
     fill(cluster, callee)
     caller.call_on(request, "work", PIECE, progress=True)
+    fill(cluster, callee, BUDGET)
     with pytest.raises(RetryLater):
         caller.call_on(request, "work", PIECE)
     fill(cluster, callee, 0)

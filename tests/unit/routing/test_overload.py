@@ -23,6 +23,7 @@ from wampha.messages.model import Abort, Invocation, Welcome
 from wampha.names.peer import ClientAddress
 from wampha.problems import NOTES, Problems
 from wampha.routing.access import auth_calls
+from wampha.routing.access.window import Window
 from wampha.state.commands import Incarnation
 
 STEP_S = 0.05
@@ -325,6 +326,19 @@ def test_an_authenticator_that_alternates_between_fast_and_slow_refuses_no_login
 
 def test_a_declared_concurrency_outlasts_an_outage() -> None:
     assert needless_failures(lambda _: 2.2, outage_s=60, concurrency=200) == 0
+
+
+def test_a_round_of_late_calls_halves_the_limit_once() -> None:
+    window = Window[None](64, timeout_s=5)
+    for start in [window.start(0) for _ in range(3)]:
+        window.end()
+        window.shrink(5, start)
+    starts = []
+    while window.has_room:
+        starts.append(window.start(6))
+    assert len(starts) == 64 / 2 - 2
+    window.shrink(11, starts[0])
+    assert "of 15," in repr(window)
 
 
 def test_a_faster_copy_does_not_hide_the_queues_of_the_others() -> None:

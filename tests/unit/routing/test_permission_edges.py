@@ -195,4 +195,4 @@ def test_the_rules_are_searched_only_once_for_a_topic(uris: str, monkeypatch: py
 
 
 def test_a_role_without_an_authorizer_asks_nothing_ahead() -> None:
-    assert role("a").ask_ahead("subscribe", EXACT, "a", {}) is False
+    assert role("a").ask_ahead("subscribe", EXACT, "a", {}, is_settled=True) is False

@@ -442,15 +442,16 @@ def test_too_many_queued_answers_end_the_session(policy: SlowPolicy) -> None:
 
 
 def test_calls_for_a_detached_callee_slow_their_caller_and_do_not_end_its_session() -> None:
-    node = Node(resumption=RULES, limits=Limits(client_queue_bytes_max=2 * RULES.buffer_bytes))
+    limits = Limits(client_queue_bytes_max=2 * RULES.buffer_bytes, detached_bytes_max=2**20)
+    node = Node(resumption=RULES, limits=limits)
     callee, caller = joined(node), node.join()
     callee.registered("p")
     callee.client_handler.lost()
     with pytest.raises(RetryLater):
-        for _ in range(200):
+        for _ in range(1000):
             caller.call("p", KIB)
     sent = len(caller.client_handler.session.calls)
-    assert sent > 150
+    assert sent > 500
     node.run(1)
     again = back(node, callee)
     node.run(1)

@@ -10,6 +10,7 @@ import pytest
 
 from tests.support.core import ALL, Cluster, Peer
 from tests.unit.routing.steps import kinds
+from wampha.errors import RetryLater
 from wampha.messages.model import (
     Error,
     Event,
@@ -35,10 +36,10 @@ REVOCABLE = {"subscriber": ("subscription_revocation",), "publisher": (), "calle
 class Rooms:
     """A backend on node a, which authorizes and publishes, and a member on node b."""
 
-    def __init__(self, *, is_resumable: bool = False, **options: Any) -> None:
+    def __init__(self, *, is_resumable: bool = False, is_parallel: bool = False, **options: Any) -> None:
         self.cluster = Cluster(
             *"abc",
-            roles={"member": Authorizer(AUTHORIZE)},
+            roles={"member": Authorizer(AUTHORIZE, is_parallel=is_parallel)},
             permissions=[ALL, Permission(PURGE, "exact", frozenset(("call",)))],
             histories=(ExtendedHistorySpec("prefix", "room.", 100, 10**6, ordered=True),),
             **({"resumption": ResumptionRules(30.0, 100_000, 10), "reports_sessions": True} if is_resumable else {}),
@@ -129,6 +130,53 @@ def test_a_crowd_at_a_concurrent_authorizer_asks_ahead(rooms: Rooms) -> None:
         for number in range(10):
             member.subscribe(f"room.{number}")
     assert len(rooms.answer_all()) <= 4
+
+
+@pytest.mark.parametrize("is_parallel", [False, True])
+def test_the_status_names_a_gateway_that_falls_behind_and_the_setting_that_cures_it(is_parallel: bool) -> None:
+    rooms = Rooms(is_parallel=is_parallel)
+    requests = []
+    for step in range(80):
+        requests += [rooms.member.publish(f"{topic}.{step}", acknowledge=True) for topic in "ab"]
+        questions = rooms.questions()
+        rooms.run(0.1)
+        rooms.answer(*reversed(questions))
+    rooms.run()
+    assert [each.request for each in rooms.member.take()] == requests[: 160 if is_parallel else 80]
+    notes = rooms.cluster["b"].counters.problems.current()
+    assert [each.kind for each in notes] == ([] if is_parallel else ["authorizations_behind"])
+    for note in notes:
+        assert f"session {rooms.member.client_handler.session.id} " in note.message
+        assert "`authorizer_parallel: true` for the role 'member'" in note.message
+
+
+def test_the_status_names_a_gateway_whose_backlog_the_node_has_not_read(rooms: Rooms) -> None:
+    for _ in range(40):
+        with pytest.raises(RetryLater):
+            for _ in range(10):
+                rooms.member.publish("news", Payload.of(["x" * 20_000]))
+        rooms.run(0.1)
+        rooms.answer(*rooms.questions())
+    assert [each.kind for each in rooms.cluster["b"].counters.problems.current()] == ["authorizations_behind"]
+
+
+def test_an_authorizer_that_hangs_is_not_reported_as_a_backlog(rooms: Rooms) -> None:
+    for number in range(30):
+        rooms.member.publish(f"news.{number}")
+        rooms.run(0.5)
+    assert "authorizations_behind" not in [each.kind for each in rooms.cluster["b"].counters.problems.current()]
+
+
+def test_a_parallel_denial_is_asked_again_because_an_earlier_request_may_grant_the_permission() -> None:
+    rooms = Rooms(is_parallel=True)
+    rooms.denied.add("room.1")
+    rooms.member.publish("enter")
+    rooms.member.subscribe("room.1")
+    first, early = rooms.questions()
+    rooms.answer(early, first)
+    rooms.denied.clear()
+    rooms.answer_all()
+    assert kinds(rooms.member) == [Subscribed]
 
 
 def test_a_slow_concurrent_authorizer_gets_early_questions(rooms: Rooms) -> None:

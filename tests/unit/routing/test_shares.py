@@ -88,9 +88,29 @@ def burst(shop, count):
         ("abc", "a", "first", 1),
     ],
 )
-def test_a_failing_copy_does_not_empty_the_queue(homes, callers, invoke, concurrency):
-    shop = Shop(homes, invoke=invoke, concurrency=concurrency, queue=100)
-    assert Handlers(shop, {1: REFUSAL}.get).burst(90, callers)[1] <= 40
+@pytest.mark.parametrize(("error", "listed"), [(CRASH, []), (REFUSAL, [REFUSAL]), (REFUSAL, ["other", "shop.*"])])
+def test_a_failing_copy_does_not_empty_the_queue(homes, callers, invoke, concurrency, *, error, listed):
+    shop = Shop(homes, invoke=invoke, concurrency=concurrency, queue=100, rest_after=listed)
+    assert Handlers(shop, {1: error}.get).burst(90, callers)[1] <= 40
+
+
+@pytest.mark.parametrize(
+    ("error", "listed", "answered"),
+    [
+        ("shop.exists", [], [19, 0]),
+        ("shop.exists", [REFUSAL], [19, 0]),
+        (CRASH, [], [5, 1]),
+        (CRASH, [CRASH], [5, 0]),
+        (REFUSAL, ["*", "*"], [5, 0]),
+    ],
+)
+def test_beside_a_long_call_a_copy_rests_briefly_after_crashes_and_long_after_listed_errors(error, listed, answered):
+    shop = Shop("ab", concurrency=1, queue=100, rest_after=listed)
+    for _ in range(20):
+        shop.send()
+    at_once = len(shop.work(shop.copies[1], error))
+    shop.run(0.7)
+    assert [at_once, len(shop.work(shop.copies[1], error))] == answered
 
 
 def test_a_far_failing_copy_gets_no_calls_ahead(monkeypatch):
@@ -101,7 +121,7 @@ def test_a_far_failing_copy_gets_no_calls_ahead(monkeypatch):
 
 def test_an_ordinary_error_of_the_healthy_copy_does_not_free_the_failing_one():
     chance = Random(1)
-    shop = Shop("ab", concurrency=1, queue=100)
+    shop = Shop("ab", concurrency=1, queue=100, rest_after=[REFUSAL])
     handlers = Handlers(shop, lambda place: REFUSAL if place or chance.random() < 0.3 else None)
     assert handlers.burst(90)[1] <= 45
 
@@ -111,13 +131,13 @@ def test_errors_that_all_copies_return_hardly_delay_the_queue(share):
     chance = Random(1)
     errors = [REFUSAL if chance.random() < share else None for _ in range(150)]
     needed_steps = 4 * errors.count(None) / 3
-    handlers = Handlers(Shop(concurrency=1, queue=100), lambda _: errors.pop())
+    handlers = Handlers(Shop(concurrency=1, queue=100, rest_after=[REFUSAL]), lambda _: errors.pop())
     handlers.burst(150)
     assert handlers.steps <= 1.2 * needed_steps + 3
 
 
 def test_a_failing_copy_serves_the_queue_while_the_other_is_busy_and_recovers_with_one_result():
-    shop = Shop("ab", concurrency=1, queue=100)
+    shop = Shop("ab", concurrency=1, queue=100, rest_after=[REFUSAL])
     shop.send()
     shop.run(0.2)
     shop.work(shop.copies[0])

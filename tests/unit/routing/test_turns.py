@@ -92,10 +92,52 @@ def flood(shop, sessions, count):
 
 
 @BOTH_QUEUES
+@pytest.mark.parametrize("nodes", ["bbb", "aaa", "abc"])
+def test_without_a_setting_calls_run_in_their_order_of_arrival(invoke, nodes):
+    shop = Shop("b", invoke=invoke, concurrency=1, queue=100)
+    callers = [user(shop, node, f"user{place}") for place, node in enumerate(nodes)]
+    for place in (0, 0, 0, 0, 1, 0, 2, 2, 2, 1):
+        shop.call(callers[place])
+    assert shop.work(shop.copies[0]) == list(range(1, 11))
+
+
+@BOTH_QUEUES
+@pytest.mark.parametrize("node", "abc")
+def test_users_that_take_turns_do_not_overtake_the_oldest_calls_of_a_gateway(invoke, node):
+    shop = Shop("b", invoke=invoke, concurrency=1, queue=100, turns=True)
+    flood(shop, [join(shop.cluster[node], "web", "gateway")], 6)
+    flood(shop, [user(shop, "a", "careless")], 10)
+    shop.call(user(shop, "c", "ann"))
+    numbers = shop.work(shop.copies[0])
+    assert numbers[:6] == [1, 2, 3, 4, 5, 6]
+    assert 17 in numbers[6:8]
+
+
+@BOTH_QUEUES
+@pytest.mark.parametrize("turns", [False, True])
+def test_a_full_queue_displaces_no_call_of_a_gateway(invoke, turns):
+    shop = Shop("b", invoke=invoke, concurrency=1, queue=4, turns=turns)
+    flood(shop, [join(shop.cluster["a"], "web", "gateway")], 5)
+    ann = user(shop, "a", "ann")
+    shop.call(ann)
+    assert ann.one().error == FULL
+    assert shop.work(shop.copies[0]) == [1, 2, 3, 4, 5]
+
+
+@BOTH_QUEUES
+def test_a_reload_lets_the_queued_calls_take_turns(invoke):
+    shop = Shop("b", invoke=invoke, concurrency=1, queue=100)
+    flood(shop, [user(shop, "a", "careless")], 20)
+    shop.call(user(shop, "c", "ann"))
+    shop.configure(100, turns=True)
+    assert shop.work(shop.copies[0]).index(21) <= 3
+
+
+@BOTH_QUEUES
 @pytest.mark.parametrize("node", "abc")
 @pytest.mark.parametrize("careless", ["a", "b", "a" * 20, "abc" * 7], ids=["far", "near", "sessions", "everywhere"])
 def test_a_call_waits_for_at_most_two_of_a_careless_user(invoke, careless, node):
-    shop = Shop("b", invoke=invoke, concurrency=1, queue=100)
+    shop = Shop("b", invoke=invoke, concurrency=1, queue=100, turns=True)
     flood(shop, [user(shop, each, "careless") for each in careless], 42)
     shop.call(user(shop, node, "ann"))
     numbers = shop.work(shop.copies[0])
@@ -109,7 +151,7 @@ def test_a_call_waits_for_at_most_two_of_a_careless_user(invoke, careless, node)
 @BOTH_QUEUES
 @pytest.mark.parametrize("node", "abc")
 def test_sessions_with_one_authid_take_turns(invoke, node):
-    shop = Shop("b", invoke=invoke, concurrency=1, queue=100)
+    shop = Shop("b", invoke=invoke, concurrency=1, queue=100, turns=True)
     flood(shop, [user(shop, "a", "anonymous")], 20)
     shop.call(user(shop, node, "anonymous"))
     assert shop.work(shop.copies[0]).index(21) <= 2
@@ -117,7 +159,7 @@ def test_sessions_with_one_authid_take_turns(invoke, node):
 
 @BOTH_QUEUES
 def test_a_stream_of_new_users_does_not_starve_a_batch(invoke):
-    shop = Shop("b", invoke=invoke, concurrency=1, queue=100)
+    shop = Shop("b", invoke=invoke, concurrency=1, queue=100, turns=True)
     flood(shop, ["a"], 10)
     shop.call(user(shop, "c", "first"))
     served = []
@@ -134,7 +176,7 @@ def test_a_stream_of_new_users_does_not_starve_a_batch(invoke):
 @BOTH_QUEUES
 @pytest.mark.parametrize("node", "ab")
 def test_a_full_queue_refuses_and_names_its_largest_user(invoke, node):
-    shop = Shop("b", invoke=invoke, concurrency=1, queue=4)
+    shop = Shop("b", invoke=invoke, concurrency=1, queue=4, turns=True)
     careless = user(shop, node, "careless")
     requests = [shop.call(careless) for _ in range(6)]
     ann = user(shop, node, "ann")
@@ -149,7 +191,7 @@ def test_a_full_queue_refuses_and_names_its_largest_user(invoke, node):
 
 @BOTH_QUEUES
 def test_a_full_queue_counts_the_hundred_sessions_of_a_user_together(invoke):
-    shop = Shop("b", invoke=invoke, concurrency=1, queue=99)
+    shop = Shop("b", invoke=invoke, concurrency=1, queue=99, turns=True)
     sessions = [user(shop, "a", "careless") for _ in range(100)]
     flood(shop, sessions, 100)
     assert not any(each.take() for each in sessions), "a sole user takes the whole queue"
@@ -163,7 +205,7 @@ def test_a_full_queue_counts_the_hundred_sessions_of_a_user_together(invoke):
 @BOTH_QUEUES
 @pytest.mark.parametrize("authid", ["anonymous", None], ids=["shared", "random"])
 def test_a_full_queue_of_anonymous_users_refuses_its_largest_session(invoke, authid):
-    shop = Shop("b", invoke=invoke, concurrency=1, queue=4)
+    shop = Shop("b", invoke=invoke, concurrency=1, queue=4, turns=True)
     careless = user(shop, "a", authid)
     flood(shop, [careless], 5)
     ordinary = user(shop, "a", authid)
@@ -173,7 +215,7 @@ def test_a_full_queue_of_anonymous_users_refuses_its_largest_session(invoke, aut
 
 
 def test_a_user_keeps_its_turns_after_the_death_of_a_node_with_its_calls():
-    shop = Shop("b", concurrency=1, queue=100)
+    shop = Shop("b", concurrency=1, queue=100, turns=True)
     flood(shop, [user(shop, "b", "careless")], 20)
     shop.call(user(shop, "a", "ann"))
     shop.cluster.die("a")
@@ -183,7 +225,7 @@ def test_a_user_keeps_its_turns_after_the_death_of_a_node_with_its_calls():
 
 
 def test_a_queue_that_stays_full_names_its_largest_user_once_in_ten_seconds():
-    shop = Shop("b", invoke="single", concurrency=1, queue=2)
+    shop = Shop("b", invoke="single", concurrency=1, queue=2, turns=True)
     node = shop.cluster["b"]
     careless = user(shop, "b", "careless")
     counts = []
@@ -196,7 +238,7 @@ def test_a_queue_that_stays_full_names_its_largest_user_once_in_ten_seconds():
 
 
 def test_the_oldest_call_is_first_while_a_node_names_no_users(monkeypatch):
-    shop = Shop("b", concurrency=1, queue=100)
+    shop = Shop("b", concurrency=1, queue=100, turns=True)
     waiting = CallQueues._waiting
 
     def as_in_0_10(queues, queue):

@@ -33,6 +33,7 @@ from wampha.routing.ports import Audit, Client, Clock, Outbox
 from wampha.routing.rules.permissions import PLAIN, REFUSED, REST, UNDECIDED, VERBS, Authorizer, Permissions, Verdict
 
 _VERDICTS_MAX: Final = 1000  # cached per session; a full cache drops the oldest
+_BACKLOG_SHOWN_S: Final = 20.0
 _DENIALS: Final = (NotAuthorized.uri, "wamp.error.authorization_denied")  # errors that deny access
 _DISCLOSED: Final = Verdict(allowed=True, disclose=True)
 
@@ -115,7 +116,7 @@ class Authorization:
         self.fixed.require_pattern(*key)
         return REST in self.fixed.judge(*key, mostly=True)[1]
 
-    def ask_ahead(self, action: str, match: str, uri: str, options: Options) -> bool:
+    def ask_ahead(self, action: str, match: str, uri: str, options: Options, *, is_settled: bool) -> bool:
         if self._was_unavailable:
             return False
         if not self._auth_calls.has_spare_time(self._realm, self.procedure, self._grant.authid, len(self._awaited)):
@@ -124,7 +125,7 @@ class Authorization:
         is_open = uri in OPEN_PROCEDURES and action == "call"
         is_known = key in self._awaited or (key in self._verdicts and self._verdicts[key].until >= self._clock.now())
         if not (is_open or is_known) and self._is_undecided(key):
-            self._ask(key, options, is_early=True)
+            self._ask(key, options, is_early=True, is_settled=is_settled)
         return True
 
     def require_explicit(self, action: str, uri: str) -> None:
@@ -133,6 +134,22 @@ class Authorization:
             self.fixed.require_explicit(action, uri)
         else:
             self._require(_Key(action, EXACT, uri))
+
+    def report_backlog(self) -> None:
+        if self._was_unavailable or not self._awaited:  # the cause is an outage, or a payload check
+            return
+        remedy = "Make it faster"
+        if not self.is_parallel:
+            remedy = f"Set `authorizer_parallel: true` for the role {self._grant.authrole!r}"
+        message = (
+            f"session {self._session} sends requests faster than {self.procedure} authorizes them, so they fall "
+            f"behind. {remedy}, or let the authorizer return `cache`, which also helps if the requests have one URI"
+        )
+        self._counters.problems.report("authorizations_behind", message, str(self._session), for_s=_BACKLOG_SHOWN_S)
+
+    @property
+    def is_parallel(self) -> bool:
+        return self._authorizer.is_parallel
 
     @property
     def is_waiting(self) -> bool:
@@ -169,7 +186,7 @@ class Authorization:
             raise NotAuthorized(f"This session is not allowed to {key.verb} {key.uri!r}.")
         return cached.verdict
 
-    def _ask(self, key: _Key, options: Options, *, is_early: bool = False) -> Decision:
+    def _ask(self, key: _Key, options: Options, *, is_early: bool = False, is_settled: bool = True) -> Decision:
         self._counters.add("authorizations_asked")
         decision = self._awaited[key] = Decision()
         call_options = {name: value for name, value in options.items() if name != "match"}
@@ -179,18 +196,21 @@ class Authorization:
         transport = self.client.connection_details()
         subject = {**self._subject(), "authextra": extra, "transport": transport}
         step = CallProcedure(self._realm, self._authorizer.procedure, (subject, key.uri, key.action, call_options))
-        answered = partial(self._on_result, key, decision, options if is_early else None)
+        answered = partial(self._on_result, key, decision, options if is_early else None, is_settled)
         may_wait = not self._was_unavailable
         user = self._grant.authid
         call = AuthCall(step, answered, may_wait=may_wait, user=user, session=self._session, is_early=is_early)
         self._auth_calls.ask(call)
         return decision
 
-    def _on_result(self, key: _Key, decision: Decision, early_options: Options | None, result: ProcedureResult) -> None:
+    def _on_result(
+        self, key: _Key, decision: Decision, early_options: Options | None, is_settled: bool, result: ProcedureResult
+    ) -> None:
         """Store an answer. `early_options` are those of a message that was asked about before its turn."""
         if self._awaited.get(key) is decision:
             del self._awaited[key]
-            if early_options is None or result.final:
+            is_valid_later = result.final and (is_settled or _allows(result))
+            if early_options is None or is_valid_later:
                 self._store(key, result, early_options)
         decision.make()
         self._outbox.unblock(decision)
@@ -212,6 +232,11 @@ class Authorization:
         until = self._clock.now() + valid_s
         once = not response.cache
         self._verdicts[key] = _CachedVerdict(verdict, until, once, known, failure, early_options if once else None)
+
+
+def _allows(result: ProcedureResult) -> bool:
+    response = _read(result)
+    return isinstance(response, _Response) and response.allow
 
 
 def _read(result: ProcedureResult) -> _Response | str:

@@ -3,7 +3,7 @@
 A blocking callee runs every call that it has received, even after its timeout. If it has too many, all of its answers
 come too late, and the clients' retries keep it so. Further calls must therefore wait at the node, which can drop them.
 
-* Each call that ends too late lowers the limit by one. Slow answers don't lower it.
+* Each call that ends too late lowers the limit by one, and each round of them halves it. Slow answers don't lower it.
 * An answer in time shows how many calls would fit, and raises the limit to the highest such number.
 * If calls end too late although the limit was in effect, the procedure is overloaded, and that number starts anew.
 * A fast procedure does not keep the unused room of an earlier burst.
@@ -61,6 +61,7 @@ class Window(Generic[_Call]):
         self._was_full = False  # calls waited at the last answer
         self._overloaded_until = -math.inf
         self._used_at = -math.inf
+        self._halved_at = -math.inf
 
     def __repr__(self) -> str:
         return f"<Window {self._running} of {self._limit:.0f}, {len(self.waiting)} waiting>"
@@ -115,8 +116,16 @@ class Window(Generic[_Call]):
             del self.users[user]
 
     def shrink(self, now: float, start: Start) -> None:
-        """Take away the slot of a call that ended too late, because the callee may still be running it."""
-        self._limit = max(1, min(self._limit, self._limit_max) - 1)
+        """Take away the slot of a call that ended too late, and halve the limit once for all calls that ran together.
+
+        The halving spares the room that answers have proven, because the calls after a short outage need it.
+        """
+        limit = min(self._limit, self._limit_max)
+        lowered = limit - 1
+        if start.at >= self._halved_at:
+            self._halved_at = now
+            lowered = min(lowered, max(limit / 2, self._proven_limit))
+        self._limit = max(1, lowered)
         self._early_limit = 0
         self._timely_calls = 0
         if start.was_full:  # otherwise the procedure has kept up, so this is an outage or a call that hangs

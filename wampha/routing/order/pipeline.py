@@ -25,11 +25,13 @@ from wampha.errors import AwaitingAuthorization, PipelineBusy, RetryLater
 from wampha.limits import KIB
 from wampha.routing.order.kinds import ADD, END, FORCE, PASSES, STORE, UNNOTICED, Kinds
 from wampha.routing.ports import Client, Ports
+from wampha.routing.rules.permissions import Rights
 from wampha.routing.runtime.parts import Part
 
 _PIPELINE_BYTES_MAX: Final = 64 * KIB  # of a session's messages; above this, the router stops reading from its client
 _PORTION_S: Final = 0.005  # time for waiting messages per event-loop iteration; one event may have very many receivers
 _LOOK_AHEAD: Final = 128  # waiting messages that an authorizer may be asked about
+_BEHIND_S: Final = 3.0  # the status names a session whose messages wait this long for earlier authorizations
 
 
 class Sender(Protocol):
@@ -43,6 +45,9 @@ class Sender(Protocol):
 
     @property
     def client(self) -> Client: ...
+
+    @property
+    def permissions(self) -> Rights: ...
 
 
 class Step:
@@ -113,7 +118,7 @@ class Step:
         """
         raise NotImplementedError
 
-    def ask_ahead(self) -> bool:
+    def ask_ahead(self, *, is_settled: bool) -> bool:
         """Ask the session's authorizer about this waiting message. Return False if that must wait (rule 88)."""
         return True
 
@@ -129,6 +134,7 @@ class Pipeline:
 
     _watchers: tuple[Callable[[], None], ...] = ()  # see `after_change`; few pipelines have any
     _authorized_at = -math.inf  # when the last wait for the authorizer ended; infinity during such a wait
+    _first_paused_at = math.inf
 
     def __init__(self, pipelines: Pipelines, session: Sender) -> None:
         self._ahead: Final[dict[str, dict[Step, None]]] = {}  # kind -> its steps, oldest first
@@ -201,6 +207,7 @@ class Pipeline:
     def pause(self) -> NoReturn:
         """Stop reading from the client until this pipeline has advanced."""
         self._paused = True
+        self._first_paused_at = min(self._first_paused_at, self.now())
         raise PipelineBusy(self)
 
     def hold(self, step: Step) -> None:
@@ -375,6 +382,7 @@ class Pipeline:
             if self._awaited is not awaiting.awaited:
                 self._awaited = awaiting.awaited
                 awaiting.awaited.then(self.wake)
+                self._report_if_behind()
             self._authorized_at = math.inf
             self._ask_ahead()
         except RetryLater:
@@ -382,14 +390,26 @@ class Pipeline:
         self._settle()
         return True
 
+    def _report_if_behind(self) -> None:
+        """Report a long backlog at the authorizer. If the router has stopped reading, most of it is with the client."""
+        if self.messages <= 1:
+            return
+        since = (self._window or self._intake)[0].since
+        if self._paused:
+            since = min(since, self._first_paused_at)
+        if self.now() >= since + _BEHIND_S:
+            self.session.permissions.report_backlog()
+
     def _ask_ahead(self) -> None:
-        """Ask about the waiting messages, up to the first one that could change the authorizer's later answers."""
+        """Ask about the waiting messages. By default, stop at one that could change the authorizer's later answers."""
         has_started = self._window_kinds.keys() <= UNNOTICED | {STORE}  # then skip the window, which may be long
         unstarted = () if has_started else self._window
+        is_settled = True
         for step in list(islice(chain(unstarted, self._intake), _LOOK_AHEAD)):
-            if step.kind not in UNNOTICED:
+            is_settled = is_settled and step.kind in UNNOTICED
+            if not (is_settled or self.session.permissions.is_parallel):
                 return
-            if step.pipeline is not None and not step.started and not step.ask_ahead():
+            if step.pipeline is not None and not step.started and not step.ask_ahead(is_settled=is_settled):
                 return
 
     def _next(self) -> bool:

@@ -213,9 +213,7 @@ class Realm:
         self.registrations.reserve(rules.auth_procedures)
         self.retention.delayed_queues = rules.delayed_queues
         self.adapt_histories()
-        self.dealer.timeout_unit_s = rules.timeout_unit_s
-        self.dealer.waits.adapt(rules.procedures)
-        self.dealer.callees.adapt(rules.call_queue_max)
+        self.dealer.adapt(rules)
         return frozenset(name for name in {**before, **roles} if before.get(name) is not roles.get(name))
 
     def adapt_histories(self) -> None:

@@ -14,14 +14,14 @@ from wampha.routing.rpc.call_bytes import LARGE_CALL_BYTES
 from wampha.routing.rpc.call_router import CallRouter
 from wampha.routing.rpc.calls import KILLNOWAIT
 from wampha.routing.rpc.parts import CallParts
+from wampha.routing.rpc.queue_policy import QueuePolicy
 from wampha.routing.sessions.session import PendingCall, Session
-from wampha.state.tables import Callee
 
 
 class CallAdmission:
     """Pauses the callers of one realm while their calls would take too much memory."""
 
-    def __init__(self, rpc: CallParts, *, router: CallRouter) -> None:
+    def __init__(self, rpc: CallParts, *, router: CallRouter, queueing: QueuePolicy) -> None:
         self._calls: Final = rpc.calls
         self._delays: Final = rpc.delays
         self._failovers: Final = rpc.failovers
@@ -29,6 +29,7 @@ class CallAdmission:
         self._pacing: Final = rpc.pacing
         self._connections: Final = rpc.full_connections
         self._router: Final = router
+        self._queueing: Final = queueing
         self._waits: Final = router.waits
 
     # ---- the limit of delayed calls
@@ -48,20 +49,19 @@ class CallAdmission:
     # ---- the limits in bytes
 
     def admit(self, caller: Session, call: Call, timeout_s: float) -> None:
-        """Raise RetryLater if the caller must slow down, or Unavailable if it has waited too long for room."""
+        """Raise RetryLater if the caller must slow down, or Unavailable if it finds no room and cannot wait."""
         if caller.is_internal or is_reserved(call.procedure):
             return
+        row = self._router.registration(call.procedure)
+        level = 0 if row is None else self._connections.level_for_call(row)
+        is_queue_full = row is not None and self._queueing.has_no_place(row)
         try:
-            self._pacing.admit(caller, call, self._fullest_candidate(call.procedure), timeout_s)
-        except RetryLater:
+            self._pacing.admit(caller, call, timeout_s, level=level, is_queue_full=is_queue_full)
+        except (RetryLater, Unavailable):
             fixed = caller.permissions.fixed
-            if fixed is not None:  # a forbidden call need not wait for its refusal
+            if fixed is not None:  # a forbidden call gets its true refusal, at once
                 fixed.require("call", call.procedure, call.options)
             raise
-
-    def _fullest_candidate(self, procedure: str) -> Callee | None:
-        row = self._router.registration(procedure) if self._connections.levels else None
-        return None if row is None else self._connections.fullest_candidate(row)
 
     def charge(self, pending: PendingCall) -> None:
         """Count the bytes of a call that `admit` has let pass."""
@@ -70,16 +70,13 @@ class CallAdmission:
             return
         if len(call.payload.data) > LARGE_CALL_BYTES:
             self._call_bytes.add(pending, self._waits)
-        callee = self._fullest_candidate(call.procedure)
-        if callee is not None:
-            self._pacing.note_sent(pending.caller, call, callee)
 
     def admit_part(self, pending: PendingCall, part: Call) -> None:
-        """Raise RetryLater if a later part must wait for its callee. End the call if it has waited too long."""
+        """Raise RetryLater if a later part must wait for its callee. End the call if the part cannot wait."""
         if pending.target is None:
             return
         try:
-            self._pacing.admit_part(pending.caller, part, pending.target)
+            self._pacing.admit_part(pending.caller, part, self._connections.level(pending.target))
         except Unavailable:
             message = "A part of the call was not delivered, because the callee gets calls faster than it reads them."
             self._calls.abandon(pending, KILLNOWAIT, Canceled.uri)

@@ -1,7 +1,7 @@
 """Queue the calls of a shared procedure whose callees are all at their concurrency limit (protocol rules 243-245).
 
-A call waits on its caller's node, and has no callee yet. The callees' nodes know the next users of all nodes,
-and offer each free slot to the one whose turn it is (`free_slots.py`). So the nodes' queues act as one.
+A call waits on its caller's node, and has no callee yet. The callees' nodes know the heads of all nodes' queues,
+and offer each free slot to the call that is due (`free_slots.py`). So the nodes' queues act as one.
 """
 
 from __future__ import annotations
@@ -36,6 +36,8 @@ class QueuedCallRouter(Protocol):
 
     @property
     def choice(self) -> CalleeChoice: ...
+
+    def takes_turns(self, work: PendingCall) -> bool: ...
 
     def has_one_queue(self, row: Registration) -> bool: ...
 
@@ -73,9 +75,15 @@ class ProcedureQueue:
         self.returned.pop(work, None)
         work.queued_in = None
 
+    def next_call(self, user: str | None = None) -> PendingCall:
+        """Return the call that is due. `user` is the authid whose turn it is, if a callee's node has named one."""
+        if user in self.calls.owners:
+            return self.calls.first(user)
+        return self.calls.due(self.router.takes_turns)
+
     def unwanted(self) -> list[int]:
         """Return the session ids of the failing callees that should get none of the queued calls now."""
-        return self.router.choice.unwanted(self.calls.first(), self.row, self.calls.owners) if self.calls else []
+        return self.router.choice.unwanted(self.next_call(), self.row, self.calls.owners) if self.calls else []
 
     def should_announce(self, user: str) -> bool:
         """Return True if a user's first call has just arrived, and may get its turn before other users' later calls."""
@@ -168,7 +176,8 @@ class CallQueues(Part):
         ages.sort(reverse=True)  # a returned call may have been queued before
         unwanted = queue.unwanted()
         queue.declined.update(unwanted)
-        return Waiting(ages, unwanted, list(islice(queue.calls.owners, _AGES_MAX)))
+        is_by_arrival = bool(queue.calls) and not queue.router.takes_turns(queue.calls.oldest())
+        return Waiting(ages, unwanted, list(islice(queue.calls.owners, _AGES_MAX)), is_by_arrival)
 
     def _on_slot_free(self, slot: SlotFree, answer: Callable[[Waiting], None]) -> None:
         queue = self.by_registration.get(slot.registration)
@@ -215,7 +224,7 @@ class CallQueues(Part):
         callee = next(iter(offers))
         choice = queue.router.choice
         if queue.calls:
-            callee = choice.choose(queue.calls.first(), queue.row, sorted(offers, key=attrgetter("index")))
+            callee = choice.choose(queue.next_call(), queue.row, sorted(offers, key=attrgetter("index")))
         queue.offers.remove(offers[callee])
         _, slot, answer = offers[callee]
         is_reachable = callee.owner not in self._outbox.behind and callee.owner not in self._outages
@@ -226,7 +235,7 @@ class CallQueues(Part):
             has_room = waits or not queue.router.is_full(queue.row, callee)
             if not (queue.calls and has_room) or callee.owner in self._outbox.behind:
                 break
-            pending = queue.calls.first(None if sent else slot.user)
+            pending = queue.next_call(None if sent else slot.user)
             queue.calls.end_turn(pending)
             queue.dequeue(pending)
             queue.router.route_queued(pending, queue.row, callee, waits=waits, has_queue=True)

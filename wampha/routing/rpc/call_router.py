@@ -62,6 +62,7 @@ class CallRouter:
         self._active: Final = registrations.active
         self._procedures: Final = procedures
         self._callees: Final = callees
+        self.takes_turns: Final = callees.takes_turns
         self._sender: Final = sender
         self._queueing: Final = queueing
         self.has_one_queue: Final = queueing.has_one_queue

@@ -8,6 +8,7 @@ from typing import Final
 
 import attrs
 
+from wampha.names.patterns import PatternIndex
 from wampha.names.uri import EXACT
 from wampha.routing.ports import Ports
 from wampha.routing.rpc.away_callees import AwayCallees
@@ -15,7 +16,9 @@ from wampha.routing.rpc.invocation_policy import SPREADING, RoundRobin, has_limi
 from wampha.routing.rpc.local_preference import LocalPreference
 from wampha.routing.rpc.waiting import WaitPolicy
 from wampha.routing.rules.procedure_rules import ProcedureRules
+from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.sessions.callee_record import (
+    CRASHES,
     DOUBT_S,
     MANY,
     MEMORY_S,
@@ -26,6 +29,8 @@ from wampha.routing.sessions.callee_record import (
 from wampha.routing.sessions.session import PendingCall
 from wampha.state.apply_registrations import SINGLE
 from wampha.state.tables import Callee, Registration
+
+_CRASH_REST_S: Final = 0.5  # short, because bad arguments make a healthy callee raise exceptions too
 
 
 @attrs.frozen(eq=False, repr=False)
@@ -42,11 +47,11 @@ class _Plan:
 class CalleeChoice:
     """Chooses the callees for the calls that this node's sessions make in one realm."""
 
-    def __init__(self, ports: Ports, *, realm: str, away: AwayCallees, waits: WaitPolicy) -> None:
+    def __init__(self, ports: Ports, rules: RealmRules, *, away: AwayCallees, waits: WaitPolicy) -> None:
         self._records: Final[dict[int, CalleeRecord]] = defaultdict(CalleeRecord)  # by the callee's session id
         self._norms: Final[dict[int, ProcedureNorm]] = defaultdict(ProcedureNorm)  # by registration id
         self._plans: Final[dict[int, _Plan]] = {}  # by registration id
-        self._realm: Final = realm
+        self._realm: Final = rules.name
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
         self._counters: Final = ports.counters
@@ -58,6 +63,12 @@ class CalleeChoice:
         self._turns: Final = RoundRobin(ports.ids)  # the choice that the policy would make without `least_busy`
         self._preference: Final = LocalPreference(self._records, self._norms, away)
         self._prune_at = 0.0
+        self.adapt(rules)
+
+    def adapt(self, rules: RealmRules) -> None:
+        self._listed_errors: PatternIndex[bool] = PatternIndex()
+        for match, uri in dict.fromkeys(rules.rest_after_errors):
+            self._listed_errors.add(match, uri, True)
 
     def _balances(self, pending: PendingCall, row: Registration) -> bool:
         rules = self._waits.rules
@@ -144,13 +155,21 @@ class CalleeChoice:
         return self._records[callee.session].errors(row.id) >= MANY * (1 + self._norms[row.id].errors)
 
     def _is_resting(self, row: Registration, callee: Callee) -> bool:
-        """Return True if the callee would have no free slot, had its calls taken the usual time."""
-        sent_at = self._records[callee.session].sent_at.get(row.id)
-        if sent_at is None or not callee.concurrency:
+        """Return True if a crashing callee would have no free slot, had its calls taken the usual time."""
+        record = self._records[callee.session]
+        sent_at = record.sent_at.get(row.id)
+        run = record.error_run(row.id)
+        if sent_at is None or run is None or not callee.concurrency:
             return False
-        slots = callee.concurrency / len(self._ledger.tables.up)  # each node may use its share
-        rest_s = min(self._norms[row.id].duration_s / slots, MEMORY_S)
+        processes = len(self._ledger.tables.up)  # each may use its share of the callee
+        usual_s = self._norms[row.id].duration_s / callee.concurrency
+        rest_s = min(usual_s * processes, *map(self._longest_rest_s, run.latest))
         return self._clock.now() < sent_at + rest_s
+
+    def _longest_rest_s(self, error: str) -> float:
+        if self._listed_errors.first(error):
+            return MEMORY_S
+        return _CRASH_REST_S if error in CRASHES else 0.0
 
     def _taken_out(self, row: Registration, callees: Sequence[Callee], users: Iterable[str]) -> list[int]:
         """Return the session ids of the callees that crash for all these authids, unless all do.

@@ -1,4 +1,4 @@
-"""Slow down the callers whose calls take too many bytes (protocol rule 248).
+"""Hold back the callers whose calls exceed the budget (protocol rule 248).
 
 The node stops reading from such a caller, as it does for a rate limit. The call itself is not pending yet.
 """
@@ -7,29 +7,23 @@ from __future__ import annotations
 
 import enum
 import math
-from collections import Counter
 from typing import Final, NoReturn
 
 import attrs
 
 from wampha.errors import RetryLater, Unavailable
-from wampha.limits import KIB, MIB
+from wampha.limits import MIB
 from wampha.messages.model import NO_OPTIONS, Call, Interrupt
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.rpc.call_bytes import LARGE_CALL_BYTES, CallBytes, CallingUser
-from wampha.routing.rpc.full_connections import FULL, OVERFULL, FullConnections
+from wampha.routing.rpc.full_connections import FLOODED, OVERFULL, FullConnections
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import Session, audit_fields
-from wampha.state.tables import Callee
 
 STALL_S: Final = 5.0  # without any room
-_STALL_SHARE: Final = 0.25  # of the time after which a callee counts as not reading; a blocked sender reads nothing
-_DEFAULT_BYTES: Final = 128 * MIB  # in place of `calls_bytes_max`, for the calls that would join a queue
+_LARGE_SENDER_BYTES: Final = MIB  # a user with less has not filled a connection
+_BATCH_BYTES: Final = 128 * MIB  # from here on, a queued batch waits for room in its queue
 _NO_INVOCATION: Final = Interrupt(2**53 - 1, NO_OPTIONS)  # a valid id that no session reaches, so it has no effect
-_RESERVE: Final = 2  # the multiple of a limit for the calls that other calls may depend on
-_ALLOWANCE_BYTES: Final = 16 * KIB  # each user may add this much to a full connection, so ordinary calls don't wait
-_RENEWAL_S: Final = 2.0  # of the allowances, so that callers with a reserve cannot starve the others
-_CALL_OVERHEAD_BYTES: Final = 100  # of a queued INVOCATION
 _RETRY_S: Final = 0.05
 _REST_S: Final = 0.0005  # between two retries, for each waiting caller; far more than the cost of its retry
 _FORGET_S: Final = 1.0  # a caller that has not tried for so long after its turn starts a new wait
@@ -38,17 +32,21 @@ _REPORT_S: Final = 10.0  # between two reports of one cause
 
 
 class Cause(enum.Enum):
-    """A reason to slow a caller down. Its value is the setting."""
+    """A reason to hold a caller back. Its value explains it."""
 
-    SESSION = "session_calls_bytes_max"
-    NODE = "calls_bytes_max"
-    CALLEE = "client_queue_bytes_max"
+    SESSION = "the session's pending calls have too many bytes"
+    NODE = "the pending calls on this node have too many bytes"
+    CALLEE = "the callee gets calls faster than it reads them"
+    CALLS = "a transfer has as many pending calls as its session may have"
+    QUEUE = "a transfer has filled all slots and the queue of its procedure"
 
 
-_EXPLANATIONS: Final = {
-    Cause.SESSION: "the session's pending calls have too many bytes",
-    Cause.NODE: "the pending calls on this node have too many bytes",
-    Cause.CALLEE: "the callee gets calls faster than it reads them",
+_SETTINGS: Final = {
+    Cause.SESSION: "limits.session_calls_bytes_max",
+    Cause.NODE: "limits.calls_bytes_max",
+    Cause.CALLEE: "limits.calls_bytes_max",
+    Cause.CALLS: "limits.session_calls_max",
+    Cause.QUEUE: "call_queue_max",
 }
 
 
@@ -62,20 +60,11 @@ class _Wait:
     retried_at: float | None = None  # set from the time that the caller may try again until it does
 
 
-@attrs.define
-class _Allowances:
-    """The bytes that each user has added to one full connection."""
-
-    since: float
-    used: Counter[CallingUser] = attrs.Factory(Counter)
-
-
 class CallerPacing(Part):
     """Decides which of this node's callers must wait before their next call, in all realms."""
 
     def __init__(self, ports: Ports, call_bytes: CallBytes, connections: FullConnections) -> None:
         self._waits: Final[dict[Session, _Wait]] = {}  # by caller, oldest first
-        self._allowances: Final[dict[int, _Allowances]] = {}  # by the full callee's session id
         self._reported_at: Final[dict[Cause, float]] = {}
         self._bytes: Final = call_bytes
         self._connections: Final = connections
@@ -86,68 +75,50 @@ class CallerPacing(Part):
         self._audit: Final = ports.audit
         self._timer: Cancellable | None = None
 
-    def admit(self, caller: Session, call: Call, callee: Callee | None, timeout_s: float) -> None:
-        """Raise RetryLater if a new call must wait, or Unavailable if it has waited too long for room.
+    def admit(self, caller: Session, call: Call, timeout_s: float, *, level: int, is_queue_full: bool) -> None:
+        """Raise RetryLater if a new call must wait, or Unavailable if it finds no room and cannot wait.
 
-        `callee` is the one that may get the call, if any connection is full.
+        `level` is that of the connection that may get the call.
         """
-        cause = self._cause(caller, call, callee)
+        cause = self._lack_of_bytes(caller, call, level)
+        if cause is None and not caller.invocations:
+            cause = self._lack_of_places(caller, call, level, is_queue_full)
         if cause is not None:
             self._slow_down(caller, call, cause, timeout_s)
         self._end_wait(caller, call)
 
-    def admit_part(self, caller: Session, part: Call, callee: Callee) -> None:
-        """Treat a later part of a progressive call like `admit` and `note_sent`. The node keeps no such payload."""
-        if self._overfills(caller, callee):
+    def admit_part(self, caller: Session, part: Call, level: int) -> None:
+        """Treat a later part of a progressive call like `admit`. Only the callee's connection keeps such a payload."""
+        if level >= (OVERFULL if _is_large(part) else FLOODED):
             self._slow_down(caller, part, Cause.CALLEE, math.inf)
         self._end_wait(caller, part)
-        self.note_sent(caller, part, callee)
-
-    def note_sent(self, caller: Session, call: Call, callee: Callee) -> None:
-        """Count an admitted call toward its user's allowance, if the callee's connection is full."""
-        if self._connections.level(callee):
-            allowances = self._allowances.setdefault(callee.session, _Allowances(self._clock.now()))
-            allowances.used[CallingUser.of(caller)] += _CALL_OVERHEAD_BYTES + len(call.payload.data)
-            self._schedule()
 
     # ---- the limits
 
-    def _cause(self, caller: Session, call: Call, callee: Callee | None) -> Cause | None:
-        if callee is not None and self._overfills(caller, callee):
+    def _lack_of_bytes(self, caller: Session, call: Call, level: int) -> Cause | None:
+        if level >= (OVERFULL if self._is_large_sender(caller, call) else FLOODED):
             return Cause.CALLEE
-        if len(call.payload.data) <= LARGE_CALL_BYTES:
+        pending_bytes = self._bytes.pending_by_session[caller]
+        if not (pending_bytes and _is_large(call)):  # a session's only large call may be what the others wait for
             return None
-        if self._exceeds_own_limit(caller):
+        if 0 < caller.bounds.calls_bytes <= pending_bytes:
             return Cause.SESSION
-        if self._exceeds_node_limit(caller, call):
+        if self._exceeds_share(caller, self._connections.budget()):
             return Cause.NODE
         return None
 
-    def _overfills(self, caller: Session, callee: Callee) -> bool:
-        """Return True if the callee's connection is full, and the caller's user has used its allowance there."""
-        level_max = OVERFULL if caller.invocations else FULL
-        if self._connections.level(callee) < level_max or callee.session not in self._allowances:
-            return False
-        return self._allowances[callee.session].used[CallingUser.of(caller)] >= _ALLOWANCE_BYTES
+    def _lack_of_places(self, caller: Session, call: Call, level: int, is_queue_full: bool) -> Cause | None:
+        """Return the limit on the number of calls that a transfer has reached, because the node has buffered it."""
+        is_transfer = level > 0 or self._exceeds_share(caller, _BATCH_BYTES)
+        if is_transfer and len(caller.calls) >= caller.bounds.calls:
+            return Cause.CALLS
+        if is_transfer and is_queue_full and self._is_large_sender(caller, call):
+            return Cause.QUEUE
+        return None
 
-    def _exceeds_own_limit(self, caller: Session) -> bool:
-        limit = caller.bounds.calls_bytes
-        if caller.invocations:
-            limit *= _RESERVE
-        return 0 < limit <= self._bytes.pending_by_session[caller]
-
-    def _exceeds_node_limit(self, caller: Session, call: Call) -> bool:
-        """Return True if `calls_bytes_max` makes the call wait.
-
-        Without a value, only a call that would wait anyway does. Running calls may depend on any other.
-        """
-        limit = self._limits.calls_bytes_max
-        if limit is None:
-            return not caller.invocations and self._exceeds_share(caller, _DEFAULT_BYTES) and _would_queue(caller, call)
-        is_first_call = caller not in self._bytes.pending_by_session  # such as from a handler's second session
-        if caller.invocations or is_first_call:
-            limit *= _RESERVE
-        return self._exceeds_share(caller, limit)
+    def _is_large_sender(self, caller: Session, call: Call) -> bool:
+        kept_bytes = self._bytes.kept_by_user[CallingUser.of(caller)]
+        return _is_large(call) and kept_bytes + len(call.payload.data) >= _LARGE_SENDER_BYTES
 
     def _exceeds_share(self, caller: Session, limit: int) -> bool:
         """Return True if the node keeps `limit` bytes, and the caller's user has at least an equal share of those."""
@@ -159,6 +130,9 @@ class CallerPacing(Part):
     # ---- waiting
 
     def _slow_down(self, caller: Session, call: Call, cause: Cause, timeout_s: float) -> NoReturn:
+        self._report(caller, call, cause)
+        if caller.invocations:
+            self._refuse(cause, "this session cannot wait while it owes answers to other calls")
         now = self._clock.now()
         wait = self._waits.get(caller)
         if wait is None:
@@ -171,21 +145,23 @@ class CallerPacing(Part):
         if now >= wait.pinged_at + _PING_S:
             wait.pinged_at = now
             _show_life(caller)
-        self._report(caller, call, cause)
         waited_s = now - wait.since
-        is_stalled = waited_s >= self._stall_s(cause) and _must_read_on(caller, cause)
-        if waited_s < timeout_s and not is_stalled:
-            raise RetryLater(caller)
+        is_stalled = waited_s >= STALL_S and _must_read_on(caller, cause)
+        if waited_s >= timeout_s or is_stalled:
+            self._refuse(cause, f"there was no room for {waited_s:.0f} s")
+        raise RetryLater(caller)
+
+    def _refuse(self, cause: Cause, reason: str) -> NoReturn:
         self._counters.add("calls_refused_for_bytes")
         raise Unavailable(
-            f"The call was not delivered, because {_EXPLANATIONS[cause]}, and there was no room for {waited_s:.0f} s. "
-            f"Send fewer large calls at once, or raise `limits.{cause.value}`."
+            f"The call was not delivered, because {cause.value}, and {reason}. "
+            f"Send fewer large calls at once, or raise `{self._setting(cause)}`."
         )
 
-    def _stall_s(self, cause: Cause) -> float:
-        if cause is Cause.CALLEE:
-            return min(STALL_S, _STALL_SHARE * self._limits.ping_timeout_s)
-        return STALL_S
+    def _setting(self, cause: Cause) -> str:
+        if cause is Cause.CALLEE and 2 * self._connections.budget() > self._limits.clients_queue_bytes_max:
+            return "limits.clients_queue_bytes_max"
+        return _SETTINGS[cause]
 
     def _end_wait(self, caller: Session, call: Call) -> None:
         wait = self._waits.get(caller)
@@ -193,14 +169,13 @@ class CallerPacing(Part):
             del self._waits[caller]
 
     def _schedule(self) -> None:
-        if self._timer is None and (self._waits or self._allowances):
+        if self._timer is None and self._waits:
             self._timer = self._clock.call_later(_RETRY_S + _REST_S * len(self._waits), self._retry)
 
     def _retry(self) -> None:
         """Let the waiting callers try again, oldest first."""
         self._timer = None
         now = self._clock.now()
-        self._renew_allowances(now)
         for caller, wait in list(self._waits.items()):
             if wait.retried_at is None:
                 wait.retried_at = now
@@ -208,13 +183,6 @@ class CallerPacing(Part):
                 del self._waits[caller]
             self._outbox.unblock(caller)
         self._schedule()
-
-    def _renew_allowances(self, now: float) -> None:
-        for session_id, allowances in list(self._allowances.items()):
-            level = self._connections.levels.get(session_id, 0)
-            is_due = level < OVERFULL and now >= allowances.since + _RENEWAL_S
-            if is_due or not level:
-                del self._allowances[session_id]
 
     def stop(self) -> None:
         if self._timer is not None:
@@ -233,24 +201,20 @@ class CallerPacing(Part):
             largest = self._bytes.kept_by_user.most_common(1)[0][0]
         fields = {
             "procedure": call.procedure,
-            "limit": cause.value,
+            "limit": self._setting(cause).removeprefix("limits."),
             "largest_user": largest.authid,
             "largest_realm": largest.realm,
         }
         self._audit.record("caller_slowed", {**audit_fields(caller), **fields})
         message = (  # the status is public, so it names nobody
-            f"callers are slowed down, because {_EXPLANATIONS[cause]} (`limits.{cause.value}`); "
+            f"callers are slowed down, because {cause.value} (`{self._setting(cause)}`); "
             "the log names them and the largest user in `caller_slowed`"
         )
-        self._counters.problems.report("callers_slowed", message, cause.value, for_s=2 * _REPORT_S)
+        self._counters.problems.report("callers_slowed", message, self._setting(cause), for_s=2 * _REPORT_S)
 
 
-def _would_queue(caller: Session, call: Call) -> bool:
-    """Return True if the caller's last pending call of the same procedure is queued on this node."""
-    for pending in reversed(caller.calls.values()):
-        if pending.call.procedure == call.procedure:
-            return pending.queued_in is not None
-    return False
+def _is_large(call: Call) -> bool:
+    return len(call.payload.data) > LARGE_CALL_BYTES
 
 
 def _show_life(caller: Session) -> None:
@@ -266,6 +230,4 @@ def _must_read_on(caller: Session, cause: Cause) -> bool:
 
     Other callers keep waiting for the limits that are on by default, because a refusal would break a working program.
     """
-    if caller.invocations or cause is Cause.SESSION:
-        return True
-    return caller.departure is not None or caller.client.has_left()
+    return cause is Cause.SESSION or caller.departure is not None or caller.client.has_left()

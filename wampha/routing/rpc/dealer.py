@@ -38,6 +38,7 @@ from wampha.routing.rpc.queue_policy import QueuePolicy
 from wampha.routing.rpc.registrations import LocalRegistrations
 from wampha.routing.rpc.waiting import WaitPolicy
 from wampha.routing.rules.permissions import PLAIN
+from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.sessions.call_attempts import NotTaken
 from wampha.routing.sessions.call_timeouts import MILLISECOND_S
 from wampha.routing.sessions.details import call_details
@@ -79,7 +80,7 @@ class Dealer:
         self.timeout_unit_s = rules.timeout_unit_s
 
         self.waits: Final = WaitPolicy(ports, realm=rules.name, failovers=rpc.failovers, rules=rules.procedures)
-        self.choice: Final = CalleeChoice(ports, realm=rules.name, away=rpc.away_callees, waits=self.waits)
+        self.choice: Final = CalleeChoice(ports, rules, away=rpc.away_callees, waits=self.waits)
         self._answers: Final = CallAnswers(rpc.calls)
         self.callees: Final = Callees(
             ports, scope, rpc, registrations=registrations, waits=self.waits, answers=self._answers, dealer=self
@@ -100,13 +101,20 @@ class Dealer:
             queueing=queueing,
             sender=self._sender,
         )
-        self._admission: Final = CallAdmission(rpc, router=self._router)
+        self._admission: Final = CallAdmission(rpc, router=self._router, queueing=queueing)
 
         # For the router's own calls and jobs.
         self.registration: Final = self._router.registration
         self.available: Final = self._router.available
         self.unused_slots: Final = queueing.unused
         self.send_job: Final = self._sender.send_job
+
+    def adapt(self, rules: RealmRules) -> None:
+        """Apply a reload."""
+        self.timeout_unit_s = rules.timeout_unit_s
+        self.waits.adapt(rules.procedures)
+        self.choice.adapt(rules)
+        self.callees.adapt(rules)
 
     def leave(self, session: Session) -> None:
         """End the calls that an ended session made, and fail those that it was serving.

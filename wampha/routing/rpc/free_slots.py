@@ -1,4 +1,4 @@
-"""Offer the free concurrency slots of this node's callees to the users with queued calls, in turns (protocol rule 244).
+"""Offer the free concurrency slots of this node's callees to the nodes with queued calls (protocol rule 244).
 
 `call_queues.py` has the callers' side.
 """
@@ -32,6 +32,7 @@ class Waiting(msgspec.Struct, frozen=True, array_like=True):
     ages_s: list[float] = []  # of its oldest calls
     unwanted: list[int] = []  # session ids of the failing callees that should get none of them now
     users: list[str] = []  # the authids whose turns come next; release 0.10.0 names none
+    is_by_arrival: bool = False  # its oldest call takes no turns; in release 0.11.0, all calls do
 
 
 class CallsQueued(Question, frozen=True, tag="CallsQueued"):
@@ -77,6 +78,7 @@ class _Demand:
     users: list[str] = attrs.Factory(list)  # those that it has in the line
     since: list[float] = attrs.Factory(list)  # when its oldest calls were queued, by this node's clock
     unwanted: list[int] = attrs.Factory(list)
+    is_by_arrival: bool = False
     offered: int = 0  # unanswered offers
     has_spare: bool = False  # one of those has spare slots
     trip_s: float = 0.0  # the shortest time for an offer's answer; 0 before the first, and for this node
@@ -87,6 +89,7 @@ class _Demand:
     def update(self, waiting: Waiting, now: float) -> None:
         self.since = [now - age_s for age_s in waiting.ages_s]
         self.unwanted = waiting.unwanted
+        self.is_by_arrival = waiting.is_by_arrival
         self._line_up(waiting.users)
 
     def leave_line(self) -> None:
@@ -131,7 +134,7 @@ class FreeSlots(Part):
         answer(True)
 
     def offer(self, registration: int) -> None:
-        """Offer each free slot of a registration to the next user whose node wants a further offer."""
+        """Offer each free slot of a registration to the next node that wants a further offer."""
         if registration in self._offering:
             return
         self._offering.add(registration)
@@ -208,11 +211,12 @@ class FreeSlots(Part):
 
 
 def _in_turns(demands: list[_Demand]) -> Iterator[_Turn]:
-    """Yield the users of these nodes in turns, and then the nodes by their oldest call.
+    """Yield these nodes by their oldest call. If the oldest of all takes turns, first yield the users in turns.
 
     Only the ages count while a node of release 0.10.0 is among them, because it names no users.
     """
-    if all(each.users for each in demands):
+    by_age = sorted(demands, key=lambda each: each.since[each.offered])
+    if not by_age[0].is_by_arrival and all(each.users for each in demands):
         yield from (turn for turn in demands[0].line.firsts() if turn.demand in demands)
-    for demand in sorted(demands, key=lambda each: each.since[each.offered]):
+    for demand in by_age:
         yield _Turn(demand, None)

@@ -1,10 +1,12 @@
-"""Track the callees whose connection is full of calls, on all nodes (protocol rule 246)."""
+"""Track the callees whose connection is full of calls, on all nodes, and know the budget (protocol rule 246)."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from typing import Final
 
+from wampha.limits import MIB
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.rpc.away_callees import AwayCallees
 from wampha.routing.rpc.invocation_policy import SPREADING
@@ -12,8 +14,12 @@ from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import Session
 from wampha.state.tables import Callee, Registration
 
-FULL: Final = 1  # a callee's *level* is its queued calls in multiples of `client_queue_bytes_max`
-OVERFULL: Final = 2  # the highest level
+# The *levels* of a callee's connection. Other nodes get these numbers.
+FULL: Final = 1  # its unread calls have reached `client_queue_bytes_max`
+OVERFULL: Final = 2  # also, the full connections of its process together hold the budget
+FLOODED: Final = 3  # they have kept growing, although the large senders are held back
+_DEFAULT_BUDGET_BYTES: Final = 256 * MIB
+_MEMORY_SHARE: Final = 1 / 8  # a buffered call takes its size twice: as a payload, and as a frame
 _CHECK_S: Final = 0.05
 
 
@@ -22,22 +28,42 @@ class FullConnections(Part):
 
     def __init__(self, ports: Ports, away: AwayCallees) -> None:
         self.levels: Final = away.full_levels  # session id -> level; only of full callees
-        self._local: Final[dict[Session, None]] = {}
+        self._local: Final[dict[Session, int]] = {}  # full callee -> bytes of its unread calls
+        self._local_bytes = 0  # their sum
+        self.memory_bytes = math.inf  # this process's part of the node's memory
         self._away: Final = away
         self._limits: Final = ports.limits
         self._clock: Final = ports.clock
         self._timer: Cancellable | None = None
 
+    def budget(self) -> int:
+        """Return the bytes of calls that this process buffers before it holds any sender back."""
+        return self._limits.calls_bytes_max or int(min(_DEFAULT_BUDGET_BYTES, _MEMORY_SHARE * self.memory_bytes))
+
     def measure(self, session: Session) -> None:
         """Update a local callee's level, and keep doing so until its connection has room."""
-        level = min(session.client.call_bytes // self._limits.client_queue_bytes_max, OVERFULL)
-        self._away.set_full_level(session, level)
-        if not level:
-            self._local.pop(session, None)
+        unread_bytes = session.client.call_bytes
+        self._local_bytes -= self._local.pop(session, 0)
+        if unread_bytes < self._limits.client_queue_bytes_max:
+            self._away.set_full_level(session, 0)
             return
-        self._local[session] = None
+        self._local[session] = unread_bytes
+        self._local_bytes += unread_bytes
+        self._away.set_full_level(session, self._level_of_full(session))
         if self._timer is None:
             self._timer = self._clock.call_later(_CHECK_S, self._measure_all)
+
+    def _level_of_full(self, session: Session) -> int:
+        """Return the level of a full connection. It depends on all full connections of this process."""
+        queue_bytes = self._limits.client_queue_bytes_max
+        fatal_bytes = self._limits.clients_queue_bytes_max  # the node would end a callee's session
+        if session.connection is None:
+            fatal_bytes = min(fatal_bytes, self._limits.detached_bytes_max)
+        safe_bytes = fatal_bytes // 2
+        excess_bytes = self._local_bytes - queue_bytes * len(self._local)
+        if excess_bytes >= min(self.budget() + queue_bytes, safe_bytes):
+            return FLOODED
+        return OVERFULL if self._local_bytes >= min(self.budget(), safe_bytes) else FULL
 
     def _measure_all(self) -> None:
         self._timer = None
@@ -54,12 +80,12 @@ class FullConnections(Part):
         lowest = min(map(self.level, callees))
         return [callee for callee in callees if self.level(callee) == lowest]
 
-    def fullest_candidate(self, row: Registration) -> Callee:
-        """Return the callee with the highest level among those that may get the next call."""
-        callees = self._away.present(row) or row.callees
-        if row.policy in SPREADING:
-            return min(callees, key=self.level)
-        return max(callees, key=self.level)
+    def level_for_call(self, row: Registration) -> int:
+        """Return the highest level among the callees that may get the next call."""
+        if not self.levels:
+            return 0
+        levels = map(self.level, self._away.present(row) or row.callees)
+        return min(levels) if row.policy in SPREADING else max(levels)
 
     def stop(self) -> None:
         if self._timer is not None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final, Protocol
 
+from wampha.auth.principals import ROUTER_AUTHID
 from wampha.errors import (
     Canceled,
     ConcurrencyReached,
@@ -38,6 +39,7 @@ from wampha.routing.rpc.job_calls import JOB
 from wampha.routing.rpc.parts import CallParts
 from wampha.routing.rpc.registrations import LocalRegistration, LocalRegistrations
 from wampha.routing.rpc.waiting import WaitPolicy
+from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.sessions.call_attempts import NotTaken
 from wampha.routing.sessions.realm_scope import RealmScope
 from wampha.routing.sessions.session import ConcurrencySlots, IncomingCall, PendingCall, Session
@@ -96,6 +98,7 @@ class Callees:
         self.early: Final[dict[Session, EarlyCalls]] = {}  # by callee
         self.unacknowledged: Final = registrations.unacknowledged
         self.queue_max = scope.rules.call_queue_max  # calls that may wait for one callee with a `concurrency` limit
+        self._roles_with_turns = scope.rules.roles_with_turns()
         self._waits: Final = waits
         self._answers: Final = answers
         self._dealer = dealer
@@ -105,11 +108,16 @@ class Callees:
         """Break the reference cycle with the dealer. Called when the realm is dropped."""
         del self._dealer
 
-    def adapt(self, queue_max: int) -> None:
+    def adapt(self, rules: RealmRules) -> None:
         """Apply a reload, after the dealer has got its new `procedures`."""
-        self.queue_max = queue_max
+        self.queue_max = rules.call_queue_max
+        self._roles_with_turns = rules.roles_with_turns()
         for local in self._active.values():
             self._health.revise(local, self)
+
+    def takes_turns(self, work: PendingCall | IncomingCall) -> bool:
+        """Return True if other users' calls may overtake or displace this queued call (rule 390)."""
+        return work.caller.authrole in self._roles_with_turns or work.caller.authid == ROUTER_AUTHID
 
     def silence_s(self, local: LocalRegistration) -> float:
         return self._waits.rules.silence_s(local.key.match, local.key.uri)
@@ -247,13 +255,13 @@ class Callees:
         details: Options,
         payload: Payload,
     ) -> bool:
-        """Queue a call for a slot. A full queue returns its largest user's last call, or else False (rule 390)."""
+        """Queue a call for a slot. Return False if the queue is full, and no call gives way (rule 390)."""
         displaced = None
         if not self._has_room(local, slots, details):
             self._counters.add("callees_full")
             self._largest_users.report_queue(self._realm, local.key.uri, slots.queue)
             displaced = slots.queue.to_displace(work.owner)
-            if displaced is None:
+            if displaced is None or not self.takes_turns(displaced):
                 return False
             slots.dequeue(displaced)
         if not slots.offered:  # otherwise the call comes from its procedure's queue
@@ -291,14 +299,14 @@ class Callees:
         session.client.send(Invocation(request, local.id, details, payload))
 
     def fill_slots(self, local: LocalRegistration) -> None:
-        """Deliver queued calls in turns, up to the callee's concurrency limit, once this node has a lease (rule 2)."""
+        """Deliver queued calls, up to the callee's concurrency limit, once this node has a lease (rule 2)."""
         slots = local.slots
         assert slots is not None, "only a registration with a concurrency limit has a queue"
         while slots.queue and not slots.full:
             if not self._ledger.serving():
                 self._calls.held.queue_slots(slots)
                 return
-            work = slots.queue.first()
+            work = slots.queue.due(self.takes_turns)
             slots.queue.end_turn(work)
             details, payload = slots.dequeue(work)
             self.send(local, work, details, payload)

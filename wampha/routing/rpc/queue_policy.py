@@ -68,14 +68,28 @@ class QueuePolicy:
         early = (calls.queue.values() for session, calls in self._callees.early.items() if session.id == callee.session)
         return sum(call.local.key.uri == row.procedure for call in next(early, ())) >= callee.concurrency
 
+    def has_no_place(self, row: Registration) -> bool:
+        """Return True if the calls that this node knows of fill all slots and queues of a registration."""
+        if not all(callee.concurrency for callee in row.callees):
+            return False
+        places = sum(self._free_places(row, callee) for callee in row.callees)
+        queue = self._rpc.queues.by_registration.get(row.id)
+        return places <= (0 if queue is None else len(queue.calls))
+
+    def _free_places(self, row: Registration, callee: Callee) -> int:
+        local = self._registrations.active.get((row.id, callee.session))
+        if local and local.slots:
+            return self._callees.queue_max + local.slots.free - len(local.slots.queue)
+        return self._callees.queue_max + callee.concurrency - self._rpc.calls.load(callee)
+
     def make_room(self, pending: PendingCall, row: Registration) -> bool:
-        """Return True if the queue takes the call. If it is full, refuse a larger user's last call first (rule 390)."""
+        """Return True if the queue takes the call. A full one may refuse a larger user's last call (rule 390)."""
         if self._has_room(pending, row):
             return True
         queue = self._rpc.queues.by_registration[row.id]
         self._rpc.largest_users.report_queue(queue.realm, row.procedure, queue.calls)
         displaced = queue.calls.to_displace(pending.owner)
-        if displaced is None:
+        if displaced is None or not self._callees.takes_turns(displaced):
             return False
         queue.dequeue(displaced)
         self.refuse(displaced, row)

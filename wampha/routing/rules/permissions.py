@@ -74,11 +74,19 @@ class Rights(Protocol):
     def require_explicit(self, action: str, uri: str) -> None:
         """Like `require`, but a static permission counts only if its own URI starts with `wamp.` or `wampha.`."""
 
-    def ask_ahead(self, action: str, match: str, uri: str, options: Options) -> bool:
+    def ask_ahead(self, action: str, match: str, uri: str, options: Options, *, is_settled: bool) -> bool:
         """Ask the authorizer about a waiting message, if needed.
 
+        `is_settled` is False if the session's waiting messages could change the answer. A denial then does not count.
         Return False if the authorizer has no spare time. May raise WampError.
         """
+
+    def report_backlog(self) -> None:
+        """Show in the status that the session sends requests faster than its authorizer decides on them."""
+
+    @property
+    def is_parallel(self) -> bool:
+        """True if the role has `authorizer_parallel`."""
 
     @property
     def version(self) -> object:
@@ -101,6 +109,7 @@ class Permissions:
 
     __slots__ = ("_any_pattern", "_by_pattern", "_depth", "_everywhere", "_filtered", "_index", "_role", "_verdicts")
 
+    is_parallel = False
     is_waiting = False
     version = None
 
@@ -165,8 +174,11 @@ class Permissions:
             raise NotAuthorized(f"{self._subject()} may not {VERBS.get(action, action)} {uri!r}.")
         return verdict
 
-    def ask_ahead(self, action: str, match: str, uri: str, options: Options) -> bool:
+    def ask_ahead(self, action: str, match: str, uri: str, options: Options, *, is_settled: bool) -> bool:
         return False
+
+    def report_backlog(self) -> None:
+        """Do nothing, because static permissions make no message wait."""
 
     def may_receive(self, topic: str) -> bool:
         return (self._verdicts["subscribe"].get(topic) or self._decide("subscribe", topic)) is not REFUSED
@@ -271,8 +283,11 @@ class Authorizer:
     procedure: str
     cache_s: float = 60.0  # how long a cacheable decision stays valid
     fixed: Permissions | None = None  # the role's permissions, after `REST`
+    is_parallel: bool = False  # ask ahead of calls and publications too
 
     def same_as(self, other: Permissions | Authorizer) -> bool:
         if not isinstance(other, Authorizer) or (self.procedure, self.cache_s) != (other.procedure, other.cache_s):
+            return False
+        if self.is_parallel != other.is_parallel:
             return False
         return self.fixed.same_as(other.fixed) if self.fixed and other.fixed else self.fixed is other.fixed

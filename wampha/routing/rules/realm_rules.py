@@ -47,6 +47,11 @@ class RealmRules:
     retained_testaments: bool = False  # `add_testament` obeys the option `retain`
     queues: tuple[QueueRule, ...] = ()
     delayed_queues: frozenset[str] = frozenset()  # the names of those with `delay_s`
+    rest_after_errors: tuple[Pattern, ...] = ()  # the error URIs that mean a broken callee
+
+    def roles_with_turns(self) -> frozenset[str]:
+        """Return the roles whose users take turns in queues of calls: those with their own `session_calls_max`."""
+        return frozenset(role for role, limits in self.role_limits.items() if limits.session_calls_max)
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, insort
 from collections import OrderedDict
-from collections.abc import Iterator, KeysView
+from collections.abc import Callable, Iterator, KeysView
 from heapq import heapify, heappop, heappush
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
@@ -132,6 +132,18 @@ class FairQueue(Generic[_Item]):
     def first(self, owner: Any = None) -> _Item:
         """Return the item whose turn it is, or the next one of `owner` if that has any. The queue must have an item."""
         return self._all.members.get(owner, self._all).first()
+
+    def oldest(self) -> _Item:
+        """Return the item that arrived first, or one of the same path that precedes it by `order`."""
+        group = self._all
+        for key in next(iter(self._places.values())).path:
+            group = group.members[key]
+        return group.first()
+
+    def due(self, takes_turns: Callable[[_Item], bool]) -> _Item:
+        """Return the oldest item. If that one takes turns, return the item whose turn it is instead."""
+        oldest = self.oldest()
+        return self.first() if takes_turns(oldest) else oldest
 
     def firsts(self) -> Iterator[_Item]:
         """Yield the next item of each of the `owners`."""

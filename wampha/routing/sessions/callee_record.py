@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Container
 from typing import Final
 
@@ -34,6 +34,7 @@ class ErrorRun:
 
     registration: int | None  # the id that all of their calls have in common, if any
     length: int = 0
+    latest: deque[str] = attrs.Factory(lambda: deque(maxlen=MANY))  # the URIs at its end
     crashes: int = 0  # uncaught exceptions at its end
     users: set[str] = attrs.Factory(set)  # the first authids whose calls were among those
     out_until: float = 0.0
@@ -41,6 +42,7 @@ class ErrorRun:
 
     def add(self, error: str, registration: int, authid: str, now: float) -> None:
         self.length += 1
+        self.latest.append(error)
         if registration != self.registration:
             self.registration = None
         if error in CRASHES:

@@ -91,7 +91,7 @@ class MessageStep(Step):
         payload = getattr(message, "payload", NOTHING)
         return weight_of(getattr(message, _URIS.get(type(message), "topic"), ""), options, payload)
 
-    def ask_ahead(self) -> bool:
+    def ask_ahead(self, *, is_settled: bool) -> bool:
         message = self._message
         rights = self._session.permissions
         if self._asked_in is rights.version or (action := _ACTIONS.get(type(message))) is None:
@@ -105,7 +105,7 @@ class MessageStep(Step):
                 action, uri = permission_for(match, uri)
             elif action != "call":
                 check_not_reserved(uri)
-            if not rights.ask_ahead(action, match, uri, options):
+            if not rights.ask_ahead(action, match, uri, options, is_settled=is_settled):
                 return False
         self._asked_in = rights.version
         return True
@@ -177,8 +177,8 @@ class CallStep(MessageStep):
         self._has_timed_out = False  # it still waits for its turn, so that its memory is counted
         self._is_later_part = False  # of a progressive call
 
-    def ask_ahead(self) -> bool:
-        return self._is_later_part or MessageStep.ask_ahead(self)
+    def ask_ahead(self, *, is_settled: bool) -> bool:
+        return self._is_later_part or MessageStep.ask_ahead(self, is_settled=is_settled)
 
     def on_waiting(self, pipeline: Pipeline) -> None:
         call = self._message

@@ -172,12 +172,12 @@ class DetachedJobs:
         A worker that names one job of its former session gets the others too, because its list has a limited size.
         """
         named = self._named
-        successors = {job.worker: named[job.run].session for job in self.lost.values() if job.run in named}
+        successors = self._survey.successors
         for job in self.lost.values():
-            if job.run in named:
-                job.worker = named[job.run].session
-            elif job.worker:
-                job.worker = successors.get(job.worker, job.worker)
+            if job.worker and job.run in named:
+                successors[job.worker] = named[job.run].session
+        for job in self.lost.values():
+            job.worker = named[job.run].session if job.run in named else successors.get(job.worker, job.worker)
         return [(job, job.worker) for job in self.lost.values()]
 
 

@@ -160,6 +160,7 @@ class Survey:
         self._reports: dict[Incarnation, NodeReport] = {}
         self._queues: dict[QueueId, QueueReport] = {}
         self._followed: dict[QueueId, set[str]] = {}  # the runs that the dispatchers need in the next round
+        self.successors: dict[int, int] = {}  # a worker's former session id -> its current one, for all its queues
         self.joining: set[int] = set()  # the session ids of the workers that can join running jobs
         self._host: Final = host
         self._on_round: Final = on_round
@@ -316,6 +317,7 @@ class Survey:
         self._queues = dict(queues)
         self._followed = {}
         self.joining = {worker.session for worker in workers}
+        self.successors = {former: new for former, new in self.successors.items() if new in self.joining}
 
     def stop(self) -> None:
         """Ignore the round that is under way."""

@@ -462,8 +462,9 @@ def test_a_worker_cannot_forge_the_attempts_of_a_job_that_it_claims():
 
 
 def test_a_worker_that_names_one_of_its_jobs_gets_them_all_again_but_not_those_of_another():
-    world = World("a", "b")
-    worker, running = start(world, "b", 3, concurrency=3, _job_runs=[])
+    world = World("a", "b", realm=realm_with(QUEUE, QUEUE | {"name": "bulk", "uri": "jobs.bulk"}))
+    world.publish(world.client("a"), 9, topic="jobs.bulk")
+    worker, running = start(world, "b", 2, concurrency=3, _job_runs=[])
     other, _ = start(world, "b", 1, _job_runs=[])
     worker.client_leaves()
     other.client_leaves()

@@ -53,6 +53,7 @@ def test_the_clients_of_a_standalone_node_keep_all_promises_while_it_founds_a_cl
             client.finish()
         world.run(4.0)
         assert world.hosts[FIRST].node.ledger.incarnation == incarnation, "the node was never fenced"
+        assert "stored_data_dropped" not in {each.kind for each in world.hosts[FIRST].node.counters.problems.current()}
         world.watch.check_equal_tables()
         world.watch.check_empty_tables()
     assert not world.violations + check(world.history)

@@ -238,6 +238,8 @@ class Storage:
         former = self._former or self.offer  # the latter if a standalone node has failed to found a cluster
         self._former = None
         self.offer = StoredData()
+        if former.tables is member.tables:  # the lineage omits a standalone node's changes since its reload
+            return None
         successor = Version(lineage, *_position(member))
         if successor.contains(former.version.point) or not has_events(former.tables):
             return None

@@ -11,6 +11,7 @@ from tests.simulation.scenes import a_cluster, acknowledge
 from tests.simulation.world import REALM, Host, World
 from wampha.ledger import member as member_module
 from wampha.ledger import older_voters
+from wampha.ledger.founding.bootstrap import LONG_WAIT_S
 from wampha.state import commands
 from wampha.state.commands import AddRegistration, Outcome
 
@@ -157,6 +158,20 @@ def test_a_node_that_is_too_old_for_the_log_serves_nobody_and_disturbs_nobody(
     world.until_serving()
     world.run(2.0)
     world.check_equal_tables()
+
+
+@pytest.mark.logs_errors
+def test_the_voters_await_no_election_with_one_that_has_left_as_too_old() -> None:
+    world = a_cluster()
+    world.kill("v1")
+    world.start("v1")  # a regained vote makes each voter send its state on a new link (rule 48)
+    world.run(10.0)
+    world.hosts["v2"].ledger._cluster_identity.refuse("a command is unknown")
+    world.run(3.0)
+    world.kill("v1")
+    restarted = world.start("v1")
+    world.run(10.0)
+    assert world.run(LONG_WAIT_S, restarted.ledger.serving), world.hosts["v0"].ledger.status()["founding"]
 
 
 @pytest.mark.logs_errors

@@ -60,7 +60,7 @@ class Peers:
         self.hung_up.pop(name, None)
         self.connected[name] = life
         self._roster.on_up(name)
-        if self._identity.bootstrap:
+        if self._identity.bootstrap and not self._identity.refused:  # a voter that has left must count as missing
             self._identity.bootstrap.on_link_up(name, self._now())
         member = self._identity.member
         if member:

@@ -34,7 +34,9 @@ from tests.integration.libraries import (
 )
 from tests.integration.rolling_restart import LONG_S, Life, Outcome, Stop, restart, use_code
 from tests.support import warm
+from tests.support.commands import commands
 from tests.support.nodes import META_REALM, QUEUED_REALM, START_S, Cluster, NodeProcess, eventually
+from tests.support.ports import free_ports
 from tests.support.releases import LAST, V0_2, V0_7, V0_8, V0_10, reported_version, unpacked
 from tests.support.wampclient import CALL, EVENT, GOODBYE, INVOCATION, YIELD, AnsweredError, Session
 from wampha import __version__
@@ -203,9 +205,11 @@ def test_a_cluster_of_an_earlier_release_is_upgraded_and_rolled_back(
     use_code(cluster, code)
     for node in cluster:
         node.settings["listeners"][0]["auth"].update(PRINCIPALS)
+    (port,) = free_ports(1)
+    cluster["b"].settings["monitoring"] = {"endpoint": f"tcp:{port}:interface=127.0.0.1"}
     watch, stops = Watch(cluster.start(), number), list[Stop]()
     watch.look()
-    with roaming(cluster) as crowd:
+    with roaming(cluster) as crowd, commands(tmp_path) as wampha:
         for version, folder in ((__version__, None), (number, code)):
             use_code(cluster, folder)  # takes effect at the next start
             for node in cluster:
@@ -214,6 +218,9 @@ def test_a_cluster_of_an_earlier_release_is_upgraded_and_rolled_back(
                 watch.versions[node.name] = version
                 watch.look()
                 check_queued_calls(cluster, f"queued.step{len(stops)}")
+                status = wampha("status", "--url", f"http://127.0.0.1:{port}").out
+                is_mixed = len(set(watch.versions.values())) > 1
+                assert (f"nodes have different versions: {number}, {__version__}" in status) == is_mixed, status
                 if folder is None and node.name != "c":
                     converse_between(cluster["c"], node)
         time.sleep(SETTLE_S)

@@ -76,6 +76,14 @@ def test_a_majority_that_restarts_at_once_gets_the_last_voters_data(voters: int,
         assert not reporting(cluster)
 
 
+def test_the_last_voters_data_counts_even_if_it_was_fenced_meanwhile() -> None:
+    with Cluster() as cluster:
+        assert cluster.put("v2", 1)
+        cluster.restart("v0", "v1", after_s=4.5)
+        cluster.until_ready(cluster.voters)
+        assert cluster.read("v0") == ({1}, {1})
+
+
 @pytest.mark.parametrize("has_disk", [True, False])
 def test_the_last_voters_data_counts_if_only_some_have_a_disk(has_disk: bool) -> None:
     with Cluster(storage=MIXED) as cluster:
@@ -149,6 +157,17 @@ def test_a_replaced_process_forms_no_second_majority(voters: int, storage: str) 
         assert not cluster.run(LONG_WAIT_S + 20, cluster.hosts[minority[0]].serves)
         assert cluster.put(TWIN, 1)
         assert "has taken its vote" in cluster.hosts[old].node.lifecycle.waits_for()
+
+
+def test_a_replaced_process_learns_that_before_any_raft_message() -> None:
+    with Cluster() as cluster:
+        cluster.replace("v2")
+        ledger = cluster.hosts["v1"].node.ledger
+        old = cluster.hosts["v2"].node.ledger._cluster_identity
+        with patch.object(ledger._cluster_identity, "send") as send:
+            ledger._peers.up("v2", old.life)
+        _, first = send.call_args_list[0].args
+        assert "v2" in first.regained
 
 
 def test_a_replaced_process_rejoins_like_a_restarted_one_once_its_successor_is_gone() -> None:

@@ -10,6 +10,7 @@ from tests.simulation.durability.cluster import MEMORY, MIXED, SYNCED, TWIN, Clu
 from tests.simulation.nodes.run import Setting, first_found, run
 from wampha.ledger.disk.storage import Storage
 from wampha.ledger.founding.bootstrap import LONG_WAIT_S
+from wampha.ledger.frames import PreVote
 
 DURABILITY = Setting(durability=True)
 DROPPED = "stored_data_dropped"
@@ -181,3 +182,43 @@ def test_a_replaced_process_rejoins_like_a_restarted_one_once_its_successor_is_g
         cluster.restart("v0", "v1")  # it takes part in foundings again
         cluster.until_ready(cluster.voters)
         assert cluster.read("v0") == ({1}, {1})
+
+
+def test_a_voter_that_was_just_rejoining_waits_for_the_one_with_the_newer_data() -> None:
+    with Cluster() as cluster:
+        assert cluster.put("v0", 1)
+        cluster.split(["v2"])
+        cluster.run(8)
+        cluster.restart("v1")
+        cluster.until_ready(["v1"], LONG_WAIT_S + 15)
+        assert cluster.clear("v0", 1)
+        cluster.split([])
+        assert cluster.run(20, lambda: cluster.hosts["v2"].node.ledger.recovering)
+        cluster.run(0.3)
+        cluster.split(["v0"])
+        cluster.restart("v1")
+        cluster.run(20)
+        assert "waiting up to 60 s for v0" in cluster.hosts["v1"].node.lifecycle.waits_for()
+        cluster.split([])
+        cluster.until_ready(cluster.voters)
+        assert cluster.read("v1") == ({1}, set())
+
+
+def test_a_voter_that_was_cut_off_as_a_candidate_serves_again() -> None:
+    """Its term is above the leader's, so it ignores that leader (rule 47)."""
+    with Cluster() as cluster:
+        host = cluster.hosts[cluster.followers[0]]
+        cluster.split([host.name])
+        cluster.run(3)
+        host.node.cluster.raft._member.engine.campaign(0)
+        cluster.run(3)
+        cluster.split([])
+        cluster.until_ready(cluster.voters, 10)
+
+
+def test_no_raft_message_precedes_the_voters_state_on_a_new_link() -> None:
+    with Cluster() as cluster:
+        raft = cluster.hosts["v0"].node.cluster.raft
+        assert raft._cluster_identity.send_raft("v1", PreVote(1, 0, 0))
+        raft.peer_down("v1", hung_up=False)  # as while only the control link is open
+        assert not raft._cluster_identity.send_raft("v1", PreVote(2, 0, 0))

@@ -15,7 +15,7 @@ from wampha.ledger.consensus.engine import SUCCESS, Engine
 from wampha.ledger.consensus.leadership_transfer import LeadershipTransfer
 from wampha.ledger.consensus.replica import ResultCallback
 from wampha.ledger.context import LedgerContext, RaftSender
-from wampha.ledger.frames import Ping, PreVote, PreVoted, RaftBody, Reply, TimeoutNow
+from wampha.ledger.frames import Ping, PreVote, PreVoted, RaftBody, Reply, RequestVote, TimeoutNow
 from wampha.ledger.lease import LeaseBook
 from wampha.ledger.older_voters import OlderVoters
 from wampha.metrics import Counters
@@ -230,6 +230,14 @@ class RaftMember:
             self.book.on_voters_changed()
         for peer in sorted(peers):
             self.engine.peer_up(peer)  # an observer has ignored the other observers so far
+
+    def report_term(self, leader: str) -> None:
+        """Make the leader of an earlier term step down, if this voter has found no other one (protocol rule 47).
+
+        The request names an empty log, so it gets no vote.
+        """
+        if self.engine.may_vote and not self.engine.heard_leader(2 * self._timing.election_max_s):
+            self._sender.send_raft(leader, RequestVote(self.engine.term, 0, 0))
 
     def step_down(self) -> None:
         self.engine.step_down()

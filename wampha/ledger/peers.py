@@ -152,6 +152,8 @@ class Peers:
             self._events.on_safe_advanced()
         if identity.leaving:
             return
+        if reply.term < member.engine.term and reply.quorate:
+            member.report_term(name)
         identity.restore_vote(name, reply, member)
         if identity.member is not member:
             return  # another process has regained the vote since that reply (rule 48)

@@ -384,7 +384,11 @@ class Journal:
         requests = tables.kept.by_testaments
         tables.kept.by_testaments = ()
         kind = InboxStoreBatch if Posted in map(type, requests) else StoreBatch
-        command = encode(kind(REPLAY_OWNER, 0, _NO_LIMIT, _NO_LIMIT, requests))
+        try:
+            command = encode(kind(REPLAY_OWNER, 0, _NO_LIMIT, _NO_LIMIT, requests))
+        except MemoryError:
+            self.restart(tables, self.generation, index)
+            return
         if len(command) > _TESTAMENTS_BYTES_MAX:
             self.restart(tables, self.generation, index)
         elif requests:
@@ -543,7 +547,7 @@ class Journal:
         self._frames_since_snapshot = bytearray()
         self._rewrite_error = type(error).__name__
         self._writer.abandon()
-        if self._gap:
+        if self._gap or self.failure:
             self._skip_commands()
         if is_first:
             self._log.failure(_NOT_REWRITTEN, path=self.path, cause=self._rewrite_error)

@@ -188,8 +188,8 @@ class Bootstrap:
             return
         previous, _ = self._received_states.get(voter, (state, now))
         self._received_states[voter] = (state, now)
-        if state.pledge == LOADING:
-            self.leader_at = now  # rule 75: W starts again
+        if state.pledge == LOADING or self._is_other_cluster_alive(state.cluster):
+            self.leader_at = now  # rules 66, 75: W starts again
         if not state.recovering and state.cluster == self._cluster and self._cluster is not None:
             self._learn_origin(self._cluster, state)
             if not self.recovering and self._votes.merge(state.regained):
@@ -435,9 +435,7 @@ class Bootstrap:
         """
         passed_s = min(now - self._ticked_at, FRESH_PINGS * self._timing.ping_s)
         self._ticked_at = now
-        states = self._received_states.items()
-        voting = [voter for voter, (state, _) in states if not state.recovering and state.cluster == self._cluster]
-        if self._is_majority([self._name, *voting]):
+        if self._is_majority([self._name, *self._voting_in(self._cluster)]):
             self._electing_s = min(leaderless_s, self._electing_s + passed_s)
             self._stuck_s = 0.0
             return
@@ -582,6 +580,14 @@ class Bootstrap:
         """Return `voter_states`, and the last report of each connected voter that no longer repeats it (rule 50)."""
         voting = {voter: state for voter, (state, _) in self._received_states.items() if not state.recovering}
         return {**voting, **self.voter_states(now)}
+
+    def _voting_in(self, cluster: int | None) -> list[str]:
+        """Return the connected voters that have their vote in this cluster."""
+        states = self._received_states.items()
+        return [voter for voter, (state, _) in states if not state.recovering and state.cluster == cluster]
+
+    def _is_other_cluster_alive(self, cluster: int | None) -> bool:
+        return cluster != self._cluster and self._is_majority(self._voting_in(cluster))
 
     def _free_voters(self, now: float) -> dict[str, State]:
         states = self.voter_states(now).items()

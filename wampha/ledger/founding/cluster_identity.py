@@ -352,4 +352,6 @@ class ClusterIdentity:
 
     def send_raft(self, peer: str, body: RaftBody) -> bool:
         member = self.member
-        return member is not None and self.send(peer, Raft(member.cluster, self.life, member.engine.recovering, body))
+        if member is None or peer not in self.connected:  # a new link must first carry the reports of rules 48 and 91
+            return False
+        return self.send(peer, Raft(member.cluster, self.life, member.engine.recovering, body))

@@ -100,9 +100,21 @@ class DataChoice:
             not self.missing
             or self._has_backup(self.founder)
             or self.is_confirmed
-            or all(state.position is None or state.in_memory for state in states.values())
+            or self._is_final_without_disks
             or (is_majority([voter for voter in states if states[voter].waited], voters) and not self._emptied)
         )
+
+    @property
+    def _has_disks(self) -> bool:
+        return any(state.position is not None and not state.in_memory for state in self._states.values())
+
+    @property
+    def _is_final_without_disks(self) -> bool:
+        """True if no voter has a journal, and either a majority has lost its data, or those with data have waited."""
+        if self._has_disks:
+            return False
+        empty = self._states.keys() - self._ranked
+        return is_majority(empty, self._voters) or all(self._states[voter].waited for voter in self._ranked)
 
     @property
     def missing(self) -> list[str]:
@@ -144,6 +156,10 @@ class DataChoice:
                 f"gone; to start without any data, stop {emptied} and delete voter.json in node.data_dir"
             )
         then = f"the data of {self.founder} is used" if self._ranked else "the cluster starts without data"
+        if not self._has_disks:
+            return (
+                f"waiting up to {wait_s:.0f} s for {missing}, which may have newer stored data in memory; then {then}"
+            )
         return (
             f"waiting up to {wait_s:.0f} s for {missing}, which may have the newest stored data, because the disk of a "
             f"running voter is new, damaged, was full, or has another cluster's data; then {then}"

@@ -167,6 +167,19 @@ def test_an_authorizer_that_hangs_is_not_reported_as_a_backlog(rooms: Rooms) -> 
     assert "authorizations_behind" not in [each.kind for each in rooms.cluster["b"].counters.problems.current()]
 
 
+def test_a_parallel_authorizer_that_has_become_slower_still_gets_many_questions() -> None:
+    rooms = Rooms(is_parallel=True)
+    rooms.enter("room.quick")
+    for number in range(100):
+        rooms.member.publish(f"news.{number}", acknowledge=True)
+    for _ in range(4):
+        questions = rooms.questions()
+        rooms.run(0.3)
+        rooms.answer(*questions)
+    rooms.run()
+    assert kinds(rooms.member) == [Published] * 100
+
+
 def test_a_parallel_denial_is_asked_again_because_an_earlier_request_may_grant_the_permission() -> None:
     rooms = Rooms(is_parallel=True)
     rooms.denied.add("room.1")

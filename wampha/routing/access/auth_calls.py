@@ -199,7 +199,7 @@ class AuthCalls(Part):
         else:
             self._wait(window, call)
 
-    def has_spare_time(self, realm: str, uri: str, user: str, pending: int) -> bool:
+    def has_spare_time(self, realm: str, uri: str, user: str, pending: int, *, is_parallel: bool) -> bool:
         """Return True if an authorizer can take an early question of a session with `pending` questions (rule 88)."""
         queue = self._by_procedure.get((realm, uri))
         if queue is not None and queue.waiting:
@@ -210,7 +210,7 @@ class AuthCalls(Part):
         if window is None:
             return False
         self._read_declared(window, (realm, uri))
-        return window.has_spare_time(user, self._processes())
+        return window.has_spare_time(user, self._processes(), is_parallel=is_parallel)
 
     def retry(self, serving: bool = False) -> None:
         """Retry the queued calls of procedures that have a new callee. Called when the replicated log advances.

@@ -119,7 +119,9 @@ class Authorization:
     def ask_ahead(self, action: str, match: str, uri: str, options: Options, *, is_settled: bool) -> bool:
         if self._was_unavailable:
             return False
-        if not self._auth_calls.has_spare_time(self._realm, self.procedure, self._grant.authid, len(self._awaited)):
+        if not self._auth_calls.has_spare_time(
+            self._realm, self.procedure, self._grant.authid, len(self._awaited), is_parallel=self.is_parallel
+        ):
             return False
         key = _Key(action, match, uri)
         is_open = uri in OPEN_PROCEDURES and action == "call"

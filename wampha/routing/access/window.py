@@ -79,12 +79,13 @@ class Window(Generic[_Call]):
     def has_grown(self) -> bool:
         return self._limit > self._first_limit
 
-    def has_spare_time(self, user: str, processes: int) -> bool:
+    def has_spare_time(self, user: str, processes: int, *, is_parallel: bool = False) -> bool:
         """Return True if an early question about this user would hardly delay the others, or is one of a safe few.
 
         Those few need no comparison with a call that ran alone, which is outdated once the work has become slower.
+        With `is_parallel`, the question may delay the others, as long as all answers come in time.
         """
-        limit = self._early_limit
+        limit = max(self._early_limit, self._timely_calls) if is_parallel else self._early_limit
         if self._timely_calls and self.users.get(user, 0) < AHEAD:
             few = len(self.users) + AHEAD - 1  # all users share the early ones, or each would lengthen the others' wait
             limit = max(limit, min(few, self._timely_calls), self.declared / processes)

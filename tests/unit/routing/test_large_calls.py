@@ -368,6 +368,15 @@ def test_only_at_the_budget_a_full_callee_holds_back_its_large_senders(home: str
     assert uploader.take() == []
 
 
+def test_a_node_learns_of_a_full_callee_while_the_upload_fills_its_link() -> None:
+    cluster = Cluster("a", "b")
+    callee = serve(cluster, "b")
+    cluster["a"].outbox.behind[cluster["b"].incarnation] = None
+    fill(cluster, callee, BUDGET)
+    cluster["a"].outbox.behind.clear()
+    assert accepted(cluster["a"].join(), 10) == 1
+
+
 def test_all_full_connections_share_the_budget() -> None:
     cluster = Cluster("a")
     callees = [serve(cluster, "a", procedure) for procedure in ("work", "other")]

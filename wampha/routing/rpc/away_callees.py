@@ -8,7 +8,7 @@ callees whose connection is full (`full_connections.py`).
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final, Protocol
@@ -67,7 +67,8 @@ class AwayCallees(Part):
         self._cluster_queries: Final = cluster_queries
         self._scheduled = False
         self._repeat_at = 0.0
-        cluster_queries.answer(CalleesAway, self._reported, answers=bool)
+        # `answer` would ignore a list while the link to its node is full, as during an upload that it must stop.
+        cluster_queries.answer_later(CalleesAway, self._reported, answers=bool)
 
     def present(self, registration: Registration) -> Sequence[Callee]:
         """Return the callees that should get a call first. Concurrency limits are not considered.
@@ -198,7 +199,7 @@ class AwayCallees(Part):
                 session, returner = self._local[session_id]
                 returner.return_shared_calls(session)
 
-    def _reported(self, report: CalleesAway) -> bool:
+    def _reported(self, report: CalleesAway, answer: Callable[[bool], None]) -> None:
         if report.sessions or report.unresponsive or report.long_calls or report.full_levels:
             now = self._clock.now()
             known = self._remote_unresponsive.get(report.owner, {})
@@ -208,4 +209,4 @@ class AwayCallees(Part):
             self._merge_levels()
         else:
             self._forget(report.owner)
-        return True
+        answer(True)

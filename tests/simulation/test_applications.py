@@ -11,8 +11,9 @@ from unittest.mock import Mock
 import pytest
 
 from tests.simulation.applications import command
-from tests.simulation.applications.accepted import ACCEPTED
-from tests.simulation.applications.model.application import Load, generate
+from tests.simulation.applications.kinds import generate
+from tests.simulation.applications.model.application import Load
+from tests.simulation.applications.model.changes import UNCHANGED
 from tests.simulation.applications.model.record import Outcome, Record
 from tests.simulation.applications.model.run import run
 from tests.simulation.applications.model.site import Site
@@ -23,8 +24,11 @@ from wampha.limits import Limits
 from wampha.messages.model import Result
 from wampha.routing.rpc.calls import Calls
 
-SEEDS = ("0..13", "14..23 108")  # about a minute in all; in the last, a backend sends a batch of large calls
-SMALL = replace(generate(5), load=Load("crowd", users=2, from_s=0, over_s=1), greed=None)
+EXPIRED_CALLS = pytest.param("expired-calls", marks=pytest.mark.xfail(reason="they exceed the budget", strict=True))
+SEEDS = ("0..9", "10..19 108", "bad-inputs slow-logins", EXPIRED_CALLS)  # 108 has a batch of large calls
+SHARED_QUEUE = 220
+HUNG_JOB = 321
+SMALL = replace(generate(28), load=Load("crowd", users=2, from_s=0, over_s=1), greed=None)
 
 
 @pytest.fixture(scope="module")
@@ -40,6 +44,18 @@ def regressed(cache: Path) -> Iterator[tuple[Tree, Tree]]:
         yield old, new
 
 
+@pytest.fixture(scope="module")
+def regressed_again(cache: Path, regressed: tuple[Tree, Tree]) -> Iterator[tuple[Tree, Tree]]:
+    with Commit("0.11.0", cache, {}) as new:
+        yield regressed[1], new
+
+
+@pytest.fixture(scope="module")
+def checkout() -> Iterator[Tree]:
+    with Tree("the checkout", releases.ROOT, {}) as tree:
+        yield tree
+
+
 def _command(*arguments: str) -> int:
     parser = argparse.ArgumentParser()
     command.add_arguments(parser)
@@ -50,10 +66,10 @@ def _calls(failed: int = 0, of: int = 100, took_s: float = 1) -> Record:
     return Record({"call": [Outcome(0, took_s, "error" if number < failed else None) for number in range(of)]})
 
 
-def _tree(*records: Record) -> Tree:
+def _tree(*records: Record, name: str = "fake") -> Tree:
     """Return a tree whose repetitions give these records in turn."""
-    tree = Tree("fake", Path(), {})
-    tree.run = lambda _, repetition: records[repetition % len(records)]
+    tree = Tree(name, Path(), {})
+    tree.run = lambda _, repetition, __: records[repetition % len(records)]
     return tree
 
 
@@ -87,6 +103,27 @@ def test_known_regression_is_noticed(regressed: tuple[Tree, Tree], seed: int, ki
 
 
 @pytest.mark.parametrize(
+    ("seed", "kind"),
+    [
+        pytest.param(332, "login", id="a slow device stalls its backend"),
+        pytest.param(SHARED_QUEUE, "gateway call", id="a gateway starves beside batch clients"),
+        pytest.param(25, "batch ping", id="a large batch silences its sender"),
+        pytest.param(205, "batch", id="rightful errors idle healthy copies"),
+        pytest.param(134, "gateway lookup", id="an authorizer serializes a gateway"),
+        pytest.param(HUNG_JOB, "job", id="a hung job stops its queue"),
+        pytest.param(526, "job", id="workers stay idle after an outage"),
+    ],
+)
+def test_regression_of_0_11_is_noticed_and_gone(
+    regressed_again: tuple[Tree, Tree], checkout: Tree, seed: int, kind: str
+) -> None:
+    old, new = regressed_again
+    differences = compare(Runs(old, seed), Runs(new, seed))
+    assert kind in [difference.kind for difference in differences if difference.is_loss]
+    assert not _fails(old, checkout, seed)
+
+
+@pytest.mark.parametrize(
     ("seed", "limits", "kind"),
     [
         pytest.param(23, Limits(message_bytes_max=100_000), "call", id="large calls are refused"),
@@ -96,10 +133,10 @@ def test_known_regression_is_noticed(regressed: tuple[Tree, Tree], seed: int, ki
 )
 def test_stricter_default_is_noticed(monkeypatch: pytest.MonkeyPatch, seed: int, limits: Limits, kind: str) -> None:
     application = generate(seed)
-    old = _tree(run(application, 0, {}))
+    old = _tree(run(application, 0, UNCHANGED))
     settings = Site.settings
     monkeypatch.setattr(Site, "settings", lambda *given: settings(*given).model_copy(update={"limits": limits}))
-    new = _tree(run(application, 0, {}))
+    new = _tree(run(application, 0, UNCHANGED))
     differences = compare(Runs(old, seed), Runs(new, seed))
     assert kind in [difference.kind for difference in differences if difference.is_loss]
 
@@ -119,6 +156,7 @@ def test_worse_seed_fails_the_command(cache: Path, capsys: pytest.CaptureFixture
         pytest.param(_calls(0, of=500), _calls(9, of=500), _calls(10, of=500), id="many requests"),
         pytest.param(_calls(50), _calls(59), _calls(60), id="many failures"),
         pytest.param(_calls(took_s=1), _calls(took_s=1.75), _calls(took_s=1.76), id="latency"),
+        pytest.param(Record(), Record(unread_bytes=20_000_000), Record(unread_bytes=21_000_000), id="memory"),
     ],
 )
 def test_difference_must_reach_its_threshold(old: Record, alike: Record, worse: Record) -> None:
@@ -141,14 +179,25 @@ def test_loss_outweighs_a_gain() -> None:
     assert _verdict(_tree(old), _tree(new)) == "worse"
 
 
-def test_accepted_seed_may_be_worse_but_not_broken(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(ACCEPTED, "fake", {7: "a reason"})
-    old = _tree(_calls(0))
+def _cured_by_turns(worse: Record) -> Tree:
+    tree = _tree()
+    tree.run = lambda _, __, changes: _calls(0) if changes.roles else worse
+    return tree
+
+
+def test_loss_is_accepted_only_if_the_setting_of_its_conflict_cures_it() -> None:
+    old = _tree(_calls(0), name="0.11.0")
+    cured = _cured_by_turns(_calls(50))
+    assert not _fails(old, cured, SHARED_QUEUE)
+    assert _fails(old, _tree(_calls(50)), SHARED_QUEUE)
+    assert _fails(old, cured, HUNG_JOB)
+    assert _fails(_tree(_calls(0), name="0.12.0"), cured, SHARED_QUEUE)
+
+
+def test_accepted_seed_may_not_be_broken() -> None:
     worse = _calls(50)
-    assert _fails(old, _tree(worse), seed=8)
-    assert not _fails(old, _tree(worse), seed=7)
     worse.violations.append("second answer")
-    assert _fails(old, _tree(worse), seed=7)
+    assert _fails(_tree(_calls(0), name="0.11.0"), _cured_by_turns(worse), SHARED_QUEUE)
 
 
 def test_seed_that_cannot_run_fails(capfd: pytest.CaptureFixture[str]) -> None:
@@ -164,38 +213,41 @@ def test_second_answer_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
         answer(calls, pending, details, payload)
         pending.caller.client.send(Result(pending.call.request, details, payload))
 
-    assert not run(SMALL, 0, {}).violations
+    assert not run(SMALL, 0, UNCHANGED).violations
     monkeypatch.setattr(Calls, "result", answer_twice)
-    assert any(violation.startswith("second answer") for violation in run(SMALL, 0, {}).violations)
+    assert any(violation.startswith("second answer") for violation in run(SMALL, 0, UNCHANGED).violations)
 
 
 @pytest.mark.logs_errors
 def test_error_in_a_node_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Calls, "result", Mock(side_effect=ZeroDivisionError))
-    assert any("ZeroDivisionError" in violation for violation in run(SMALL, 0, {}).violations)
+    assert any("ZeroDivisionError" in violation for violation in run(SMALL, 0, UNCHANGED).violations)
 
 
 def test_commit_runs_each_repetition_once(
     regressed: tuple[Tree, Tree], cache: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     old, _ = regressed
-    record = old.run(2077, 0)
+    record = old.run(generate(2077), 0)
     monkeypatch.setattr(Tree, "_start_child", Mock(side_effect=CannotRun))
     again = Commit(old.name, cache, {})
-    assert again.run(2077, 0) == record
+    assert again.run(generate(2077), 0) == record
     with pytest.raises(CannotRun):
-        again.run(2077, 99)
+        again.run(generate(2077), 99)
+    with pytest.raises(CannotRun):
+        again.run(SMALL, 0)
+    with pytest.raises(CannotRun):
+        Commit(old.name, cache, {"call_queue_max": 1}).run(generate(2077), 0)
 
 
-def test_cache_depends_on_code_and_settings_but_not_on_comments(tmp_path: Path) -> None:
+def test_cache_depends_on_code_but_not_on_comments(tmp_path: Path) -> None:
     module = tmp_path / "users.py"
     module.write_text("USERS = 1")
-    first = digest(tmp_path, {})
+    first = digest(tmp_path)
     module.write_text('"""A docstring."""\nUSERS = 1  # a comment')
-    assert digest(tmp_path, {}) == first
-    assert digest(tmp_path, {"call_queue_max": 1}) != first
+    assert digest(tmp_path) == first
     module.write_text("USERS = 2")
-    assert digest(tmp_path, {}) != first
+    assert digest(tmp_path) != first
 
 
 def test_conditions_select_seeds(cache: Path, capsys: pytest.CaptureFixture[str]) -> None:

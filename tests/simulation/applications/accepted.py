@@ -1,59 +1,93 @@
-"""The applications that today's code may serve worse than a release, each as the price of a larger gain."""
+"""The five conflicts between applications in which the operator chooses. No other loss is accepted.
+
+A worse seed is accepted only if it has a conflict's traits, and is no longer worse with that conflict's setting.
+Don't add a conflict or a release: a change that makes an application worse needs a setting that is off by default.
+"""
 
 from __future__ import annotations
 
-# The kinds are model-labelled. Each seed's loss went away when the mechanisms of its kind were switched off.
-_LONG_CALL_WAITS = "calls wait for their last copy's long drain; in return, running calls can finish"
-_LONG_CALL_IS_CUT = "a long call begins during its last copy's drain; in return, short calls are served"
-_FIRST_BURST = "a crowd needs further rounds at a slow concurrent authenticator; in return, login storms pass"
-_EARLY_QUESTIONS = "early questions fill a slow or failing authorizer; in return, many subscriptions are quick"
-_EARLIER_CALLS = "early questions move the calls into the incident; in return, many subscriptions are quick"
-_NO_SPARE_TIME = (
-    "an overloaded authorizer gets no early questions, which would fill its limit and get a second try; "
-    "in return, they overload none that keeps up"
-)
-_NO_SECOND_TRY = (
-    "an authorizer whose calls time out gets few early questions, and only those get a second try; "
-    "in return, they overload none that keeps up"
-)
-_FEW_EARLY_QUESTIONS = (
-    "a crowd gets few early questions at a slow concurrent authorizer, so it subscribes and calls later; "
-    "in return, they overload none that blocks"
-)
-_CALLS_IN_TURN = "a burst of calls is authorized one by one; in return, no approval outlives its withdrawal"
-_CALLS_ASKED_ONCE = (
-    "a burst of calls gets no early questions, which had a second try after the authorizer's crash; "
-    "in return, no approval outlives its withdrawal"
-)
-_ALL_IN_TURN = (
-    "a burst of calls is authorized one by one, and a slow authorizer gets few early questions; "
-    "in return, no approval outlives its withdrawal, and they overload none that keeps up"
-)
-_OVERLOAD_SEEN_LATE = (
-    "late answers count as an overload only once calls wait at the node, so retries swamp a blocking authenticator; "
-    "in return, an outage or a hanging call throttles no logins"
-)
-_FROZEN_COPY = "a frozen copy keeps its share while all others have calls; in return, blocked copies keep theirs"
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import reduce
+from itertools import combinations, product
+from operator import or_
 
-# The release's version -> seed -> the kind of loss, and the gain that it pays for.
-ACCEPTED: dict[str, dict[int, str]] = {
-    "0.9.0": {
-        **dict.fromkeys((10087, 10344, 10874), _LONG_CALL_WAITS),
-        10828: _FIRST_BURST,
-        **dict.fromkeys((10244, 10882), _EARLY_QUESTIONS),
-        10551: _EARLIER_CALLS,
-        10973: _LONG_CALL_IS_CUT,
-    },
-    "0.10.0": {
-        **dict.fromkeys((10219, 10579, 40394, 40504, 50368), _CALLS_IN_TURN),
-        **dict.fromkeys((10970, 40491), _FROZEN_COPY),
-        **dict.fromkeys((10973, 40029), _LONG_CALL_IS_CUT),
-        40197: _FIRST_BURST,
-        **dict.fromkeys((40201, 40399), _NO_SPARE_TIME),
-        **dict.fromkeys((50014, 50204, 50888), _NO_SECOND_TRY),
-        **dict.fromkeys((50127, 50766), _FEW_EARLY_QUESTIONS),
-        50076: _OVERLOAD_SEEN_LATE,
-        50180: _ALL_IN_TURN,
-        50185: _CALLS_ASKED_ONCE,
-    },
-}
+from tests.simulation.applications.model.application import Application
+from tests.simulation.applications.model.changes import Changes
+from wampha.limits import MIB
+
+
+@dataclass(frozen=True)
+class Conflict:
+    """Two behaviours of which each serves some applications better."""
+
+    name: str
+    release: str  # it had the other behaviour without a setting
+    concerns: Callable[[Application], bool]
+    settings: tuple[Changes, ...]  # the values that an operator would try
+
+
+def _has_large_calls(application: Application) -> bool:
+    callers = (application, application.greed, application.gateway)
+    return application.transfer is not None or any(each.payload.call_bytes for each in callers if each)
+
+
+def _has_queued_calls(application: Application) -> bool:
+    work = application.backends.get("work")
+    return bool(work and work.concurrency and application.queue)
+
+
+def _has_failing_copy(application: Application) -> bool:
+    return application.incident.kind == "crash" and application.jobs is None
+
+
+def _has_authorizer(application: Application) -> bool:
+    return "authorizer" in application.backends
+
+
+def _drains_last_instance(application: Application) -> bool:
+    work = application.backends.get("work")
+    return application.incident.kind == "stop" and work is not None and work.is_on_one_node
+
+
+CONFLICTS = (
+    Conflict(
+        "a gateway, or a greedy user",
+        "0.11.0",
+        _has_queued_calls,
+        (Changes(roles={"limits": {"session_calls_max": 10_000}}),),
+    ),
+    Conflict(
+        'a rightful error, or "no database"',
+        "0.11.0",
+        _has_failing_copy,
+        (Changes(realm={"rest_after_errors": ["*"]}),),
+    ),
+    Conflict(
+        "a large batch, or little memory",
+        "0.11.0",
+        _has_large_calls,
+        (Changes(limits={"calls_bytes_max": 16 * MIB}), Changes(limits={"calls_bytes_max": 256 * MIB})),
+    ),
+    Conflict(
+        "parallel authorization, or no stale approval",
+        "0.10.0",
+        _has_authorizer,
+        (Changes(authorized_role={"authorizer_parallel": True}),),
+    ),
+    Conflict(
+        "long or short calls in the last instance's drain",
+        "0.10.0",
+        _drains_last_instance,
+        (Changes(has_second_instance=True),),
+    ),
+)
+
+
+def remedies(release: str, application: Application) -> Iterator[tuple[list[str], Changes]]:
+    """Yield the names and settings of the conflicts that may explain a loss: each alone, and then together."""
+    conflicts = [each for each in CONFLICTS if each.release == release and each.concerns(application)]
+    for count in range(1, len(conflicts) + 1):
+        for chosen in combinations(conflicts, count):
+            for settings in product(*(each.settings for each in chosen)):
+                yield [each.name for each in chosen], reduce(or_, settings)

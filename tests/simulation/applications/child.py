@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import json
 import sys
 from pathlib import Path
 
@@ -12,15 +13,18 @@ import txaio
 txaio.use_twisted()
 
 import wampha  # noqa: E402 - txaio comes first
-from tests.simulation.applications.model.application import generate  # noqa: E402 - likewise
+import wampha_client  # noqa: E402 - likewise
+from tests.simulation.applications.model.application import Application  # noqa: E402 - likewise
+from tests.simulation.applications.model.changes import Changes  # noqa: E402 - likewise
 from tests.simulation.applications.model.run import run  # noqa: E402 - likewise
 
 
 def serve() -> None:
     assert Path(wampha.__file__).resolve().parents[1] == Path.cwd(), f"another tree was imported: {wampha.__file__}"
+    assert Path(wampha_client.__file__).resolve().parents[4] == Path.cwd(), wampha_client.__file__
     gc.freeze()
     gc.disable()
     for line in sys.stdin:
-        seed, repetition, realm = msgspec.json.decode(line)
-        print(msgspec.json.encode(run(generate(seed), repetition, realm)).decode(), flush=True)
+        application, repetition, changes = msgspec.convert(json.loads(line), tuple[Application, int, Changes])
+        print(msgspec.json.encode(run(application, repetition, changes)).decode(), flush=True)
         gc.collect()  # so that no finalizer of this run affects the next

@@ -9,25 +9,28 @@ from __future__ import annotations
 import argparse
 import json
 import sys
-from collections import defaultdict
+from collections import Counter, defaultdict
+from collections.abc import Sequence
 from contextlib import ExitStack
 from itertools import chain
 from pathlib import Path
 
 from tests.simulation.applications import details
-from tests.simulation.applications.accepted import ACCEPTED
-from tests.simulation.applications.model.application import generate
+from tests.simulation.applications.accepted import remedies
+from tests.simulation.applications.kinds import Seed, generate
+from tests.simulation.applications.scenes import SCENES
 from tests.simulation.applications.traits import Condition, describe
 from tests.simulation.applications.trees import CACHE, CannotRun, Commit, Tree
 from tests.simulation.applications.verdicts import Runs, compare, verdict
 from tests.support import releases
 
+_VERDICTS = ("better", "alike", "accepted", "worse")
 _VERSIONS = {commit: version for version, commit in releases.COMMITS.items()}
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add("chosen", nargs="+", type=_seed_range, metavar="SEEDS", help="seeds and ranges, such as 7 100..199")
+    add("chosen", nargs="+", type=_seed_range, metavar="SEEDS", help="seeds, ranges and scenes: 7 100..199 bad-inputs")
     add("--against", action="append", metavar="OLD", help="a release or commit; repeatable (default: the last release)")
     add("--new", metavar="NEW", help="a release or commit to run instead of the checkout")
     add("--where", action="append", type=Condition, default=[], help="a condition such as 'work.copies>1'; repeatable")
@@ -62,8 +65,8 @@ class Report:
     """The verdicts on one new tree. It prints each as soon as it is known."""
 
     def __init__(self, olds: list[Tree], new: Tree, *, has_details: bool = False) -> None:
-        self._seeds: dict[tuple[Tree, str], list[int]] = defaultdict(list)  # old tree and verdict -> seeds
-        self._broken: list[int] = []
+        self._seeds: dict[tuple[Tree, str], list[Seed]] = defaultdict(list)  # old tree and verdict -> seeds
+        self._broken: list[Seed] = []
         self._olds = olds
         self._new = new
         self._has_details = has_details
@@ -72,7 +75,7 @@ class Report:
     def has_failed(self) -> bool:
         return bool(self._broken) or any(self._seeds[old, "worse"] for old in self._olds)
 
-    def add(self, seed: int) -> None:
+    def add(self, seed: Seed) -> None:
         olds = [Runs(old, seed) for old in self._olds]
         new = Runs(self._new, seed)
         try:
@@ -94,29 +97,48 @@ class Report:
 
     def print_summary(self) -> None:
         for old in self._olds:
-            counts = [f"{len(self._seeds[old, word])} {word}" for word in ("better", "alike", "accepted", "worse")]
+            counts = [f"{len(self._seeds[old, word])} {word}" for word in _VERDICTS]
             print(f"{self._new.name} against {old.name}: {', '.join(counts)} {self._seeds[old, 'worse']}")
+            self._print_kinds(old)
         print(f"{len(self._broken)} broken {self._broken}")
 
-    def _judge(self, seed: int, old: Runs, new: Runs) -> str:
+    def _print_kinds(self, old: Tree) -> None:
+        counts = Counter((generate(seed).kind, word) for word in _VERDICTS for seed in self._seeds[old, word])
+        for kind in sorted({kind for kind, _ in counts}):
+            print(f"    {kind}:", ", ".join(f"{counts[kind, word]} {word}" for word in _VERDICTS))
+
+    def _judge(self, seed: Seed, old: Runs, new: Runs) -> str:
         differences = compare(old, new)
         word = verdict(differences)
         remarks = [str(difference) for difference in differences]
-        reason = ACCEPTED.get(old.tree.name, {}).get(seed)
-        if word == "worse" and reason:
+        if word == "worse" and (conflicts := self._cure(seed, old)):
             word = "accepted"
-            remarks.append(reason)
+            remarks += [f"cured by the setting for: {name}" for name in conflicts]
         self._seeds[old.tree, word].append(seed)
         print(f"seed {seed} against {old.tree.name}: {word}", *remarks, sep="; ")
         return word
 
+    def _cure(self, seed: Seed, old: Runs) -> list[str]:
+        """Return the conflicts with whose settings the seed is no longer worse, if there are any."""
+        if self._new.name in releases.COMMITS:  # a release may lack the settings
+            return []
+        for conflicts, changes in remedies(old.tree.name, generate(seed)):
+            cured = Runs(self._new, seed, changes)
+            differences = compare(old, cured)
+            if verdict(differences) != "worse" and not cured.violations:
+                return conflicts
+            print(f"seed {seed} is not cured by {conflicts}", *differences, *cured.violations[:1], sep="; ")
+        return []
 
-def _seed_range(text: str) -> range:
+
+def _seed_range(text: str) -> Sequence[Seed]:
+    if text in SCENES:
+        return [text]
     first, _, last = text.partition("..")
     return range(int(first), int(last or first) + 1)
 
 
-def _select(ranges: list[range], conditions: list[Condition]) -> list[int]:
+def _select(ranges: list[Sequence[Seed]], conditions: list[Condition]) -> list[Seed]:
     seeds = [seed for seed in chain(*ranges) if all(condition.holds(generate(seed)) for condition in conditions)]
     if not seeds:
         raise ValueError("no seed matches. Use --list without --where to see the traits.")
@@ -128,5 +150,5 @@ def _trees(options: argparse.Namespace) -> tuple[list[Tree], Tree]:
     olds: list[Tree] = [Commit(name, options.cache, options.realm) for name in names]
     new_realm = options.realm | options.new_realm
     if options.new:
-        return olds, Commit(options.new, options.cache, new_realm)
+        return olds, Commit(_VERSIONS.get(options.new, options.new), options.cache, new_realm)
     return olds, Tree("the checkout", releases.ROOT, new_realm)

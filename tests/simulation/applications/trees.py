@@ -1,7 +1,7 @@
 """Run applications on the checkout or on a commit, each in its own process.
 
-A commit brings its router and its simulated nodes. The applications always come from the checkout: `tests` is a
-namespace package, so Python finds them there.
+A commit brings its router, its Python client package and its simulated nodes. The applications always come from the
+checkout: `tests` is a namespace package, so Python finds them there.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import ast
 import gzip
 import hashlib
+import json
 import os
 import subprocess
 import sys
@@ -19,11 +20,14 @@ from typing import Any, Self
 
 import msgspec
 
+from tests.simulation.applications.model.application import Application
+from tests.simulation.applications.model.changes import UNCHANGED, Changes
 from tests.simulation.applications.model.record import Record
 from tests.support import releases
 
 HERE = Path(__file__).parent
 CACHE = releases.ROOT / ".pytest_cache" / "applications"
+_PACKAGE = "clients/python/src"
 _LIBRARIES = ("twisted", "autobahn", "pysyncobj")
 
 
@@ -46,13 +50,15 @@ class Tree:
     def __exit__(self, *_: object) -> None:
         self._stop_child()
 
-    def run(self, seed: int, repetition: int) -> Record:
-        return msgspec.json.decode(self._run(seed, repetition), type=Record)
+    def run(self, application: Application, repetition: int, changes: Changes = UNCHANGED) -> Record:
+        inputs = msgspec.to_builtins([application, repetition, Changes(realm=self._realm) | changes])
+        order = json.dumps(inputs).encode()  # msgspec's JSON has no infinity
+        return msgspec.json.decode(self._run(order), type=Record)
 
-    def _run(self, seed: int, repetition: int) -> bytes:
+    def _run(self, order: bytes) -> bytes:
         if self._child is None:
             self._child = self._start_child()
-        self._child.stdin.write(msgspec.json.encode([seed, repetition, self._realm]) + b"\n")
+        self._child.stdin.write(order + b"\n")
         self._child.stdin.flush()
         line = self._child.stdout.readline()
         if not line.endswith(b"\n"):
@@ -61,7 +67,7 @@ class Tree:
         return line
 
     def _start_child(self) -> subprocess.Popen[bytes]:
-        path = os.pathsep.join([str(self._directory), str(releases.ROOT)])
+        path = os.pathsep.join([str(self._directory), str(self._directory / _PACKAGE), str(releases.ROOT)])
         return subprocess.Popen(
             [sys.executable, "-c", "from tests.simulation.applications.child import serve; serve()"],
             cwd=self._directory,
@@ -85,26 +91,26 @@ class Commit(Tree):
         if commit is None:
             raise CannotRun(f"there is no commit {name} here")
         home = cache.resolve() / commit
-        super().__init__(name, home / "tree", realm)
-        self._runs = home / digest(HERE / "model", realm)
+        super().__init__(name, home / "source", realm)
+        self._runs = home / digest(HERE / "model")
         self._runs.mkdir(parents=True, exist_ok=True)
         if not self._directory.exists():
             _unpack(commit, self._directory)
 
-    def _run(self, seed: int, repetition: int) -> bytes:
-        file = self._runs / f"{seed}-{repetition}.json.gz"
+    def _run(self, order: bytes) -> bytes:
+        file = self._runs / f"{hashlib.sha256(order).hexdigest()[:20]}.json.gz"
         if not file.exists():
             partial = file.with_suffix(f".{os.getpid()}")
-            partial.write_bytes(gzip.compress(super()._run(seed, repetition)))
+            partial.write_bytes(gzip.compress(super()._run(order)))
             partial.replace(file)
         return gzip.decompress(file.read_bytes())
 
 
-def digest(model: Path, realm: dict[str, Any]) -> str:
-    """Return a hash of the inputs of a run, other than its commit, seed and repetition."""
+def digest(model: Path) -> str:
+    """Return a hash of the code that a run uses beside its commit."""
     code = [_bare_code(file) for file in sorted(model.rglob("*.py"))]
     versions = [sys.version_info[:2], *map(version, _LIBRARIES)]
-    return hashlib.sha256(msgspec.json.encode([code, versions, realm])).hexdigest()[:12]
+    return hashlib.sha256(msgspec.json.encode([code, versions])).hexdigest()[:12]
 
 
 def _bare_code(file: Path) -> str:
@@ -118,7 +124,14 @@ def _bare_code(file: Path) -> str:
 
 
 def _unpack(commit: str, directory: Path) -> None:
-    paths = ["wampha", "tests/checkers", "tests/support", "tests/simulation", f":!{HERE.relative_to(releases.ROOT)}"]
+    paths = [
+        "wampha",
+        _PACKAGE,
+        "tests/checkers",
+        "tests/support",
+        "tests/simulation",
+        f":!{HERE.relative_to(releases.ROOT)}",
+    ]
     archive = subprocess.check_output(["git", "archive", commit, "--", *paths], cwd=releases.ROOT)
     with tempfile.TemporaryDirectory(dir=directory.parent) as partial:
         subprocess.run(["tar", "-x", "-C", partial], input=archive, check=True)

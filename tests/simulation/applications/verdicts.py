@@ -7,6 +7,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from itertools import product
 
+from tests.simulation.applications.kinds import Seed, generate
+from tests.simulation.applications.model.changes import UNCHANGED, Changes
 from tests.simulation.applications.model.record import Outcome, Record
 from tests.simulation.applications.trees import Tree
 
@@ -19,6 +21,9 @@ GAP_OF_FAILURES = 0.2
 LATENCY_FACTOR = 1.5
 LATENCY_MARGIN_S = 0.25
 LATENCY_SAMPLES_MIN = 10
+# The bytes that a node queues for slow clients differ in the same way.
+MEMORY_FACTOR = 1.5
+MEMORY_MARGIN_MB = 20
 
 
 @dataclass(frozen=True)
@@ -36,14 +41,15 @@ class Difference:
 class Runs:
     """The runs of one seed on one tree. Each happens when it is first needed."""
 
-    def __init__(self, tree: Tree, seed: int) -> None:
+    def __init__(self, tree: Tree, seed: Seed, changes: Changes = UNCHANGED) -> None:
         self.tree = tree
         self.records: list[Record] = []
-        self._seed = seed
+        self._application = generate(seed)
+        self._changes = changes
 
     def first(self, count: int) -> list[Record]:
         while len(self.records) < count:
-            self.records.append(self.tree.run(self._seed, len(self.records)))
+            self.records.append(self.tree.run(self._application, len(self.records), self._changes))
         return self.records[:count]
 
     @property
@@ -52,11 +58,14 @@ class Runs:
 
 
 def compare(old: Runs, new: Runs) -> list[Difference]:
-    """Return the differences that hold between each old run and each new one, with the figures of the first two."""
+    """Return the differences that hold between each old run and each new one, with the figures of the first two.
+
+    Only a loss is worth the time of further runs.
+    """
     for count in range(1, REPETITIONS + 1):
         first, *others = (_differences(*pair) for pair in product(old.first(count), new.first(count)))
         common = [difference for difference in first if all(difference in other for other in others)]
-        if not common:
+        if verdict(common) != "worse":
             break
     return common
 
@@ -84,7 +93,15 @@ def _differences(old: Record, new: Record) -> list[Difference]:
         difference = _in_failures(kind, before, after) or _in_latency(kind, before, after)
         if difference:
             found.append(difference)
+    if difference := _in_memory(old.unread_bytes / 1e6, new.unread_bytes / 1e6):
+        found.append(difference)
     return found
+
+
+def _in_memory(before_mb: float, after_mb: float) -> Difference | None:
+    if max(before_mb, after_mb) <= MEMORY_FACTOR * min(before_mb, after_mb) + MEMORY_MARGIN_MB:
+        return None
+    return Difference("memory", after_mb > before_mb, f"{before_mb:.0f} -> {after_mb:.0f} MB")
 
 
 def _in_failures(kind: str, old: list[Outcome], new: list[Outcome]) -> Difference | None:

@@ -36,6 +36,16 @@ class Invocation(NamedTuple):
     args: list[Any]
 
 
+class Task(NamedTuple):
+    """The arguments of a call, which say what a healthy handler does."""
+
+    name: str
+    result_bytes: int = 0
+    upload: str = ""
+    refusal: str | None = None  # the error that is the right answer
+    extra_s: float = 0
+
+
 Handler = Callable[[Invocation], Awaitable[Any]]
 
 
@@ -91,12 +101,12 @@ class Copy(Client):
         if invocation.session.is_joined:
             invocation.session.send(answer)
 
-    async def _work(self, task: object) -> None:
-        """Occupy a slot for the duration of `task`, or raise `Failed` if the copy is crashing."""
+    async def work(self, task: object, refusal: str | None = None, extra_s: float = 0) -> None:
+        """Occupy a slot for the duration of `task`. Raise `Failed` if the copy is crashing, or with `refusal`."""
         await self._slots.acquire()
-        error = self.error
+        error = self.error or refusal
         self.is_blocked = self._backend.style == "blocking"
-        await self.sleep(CRASH_S if error else self._duration_s(task))
+        await self.sleep(CRASH_S if error else self._duration_s(task) + extra_s)
         if self.is_blocked:
             self.is_blocked = False
             self.reactor.callLater(0, self.session.read_buffer)
@@ -124,11 +134,11 @@ class Work(Copy):
 
     async def _answer(self, invocation: Invocation) -> str:
         """Work, and return as many bytes as the caller wants. A nested call passes the upload on."""
-        task, result_bytes, _ = invocation.args
-        await self._work(task)
+        task = Task(*invocation.args)
+        await self.work(task.name, task.refusal, task.extra_s)
         if self.site.application.nested:
             await self.ask(CALL, {}, "app.inner", invocation.args)
-        return "x" * result_bytes
+        return "x" * task.result_bytes
 
     async def _inner(self, _: Invocation) -> None:
         """Answer a nested call at once."""
@@ -147,7 +157,7 @@ class Authenticator(Copy):
 
     async def _authenticate(self, invocation: Invocation) -> str:
         authid = invocation.args[1]
-        await self._work(authid)
+        await self.work(authid)
         return "user"
 
 
@@ -158,8 +168,25 @@ class Authorizer(Copy):
         await self._register("app.authorize", self._authorize)
 
     async def _authorize(self, _: Invocation) -> dict[str, bool]:
-        await self._work(self.site.chance.random())  # a question does not identify its request
+        await self.work(self.site.chance.random())  # a question does not identify its request
         return {"allow": True, "cache": self.site.application.cache}
 
 
-SERVICES = {"work": Work, "authenticator": Authenticator, "authorizer": Authorizer}
+class Lookup(Copy):
+    """A copy of the second service behind a gateway."""
+
+    async def _register_all(self) -> None:
+        await self._register("app.lookup", self._look_up)
+
+    async def _look_up(self, invocation: Invocation) -> None:
+        await self.work(Task(*invocation.args).name)
+
+
+class Device(Copy):
+    """A callee with a procedure of its own."""
+
+    async def _register_all(self) -> None:
+        await self._register(f"app.{self.name}", self._write)
+
+    async def _write(self, invocation: Invocation) -> None:
+        await self.work(Task(*invocation.args).name)

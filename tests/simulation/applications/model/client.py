@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable
 from itertools import count
 from typing import Any
 
 from twisted.internet.defer import Deferred
 from twisted.internet.protocol import ClientFactory
 
+from tests.simulation.applications.model.record import Outcome
 from tests.simulation.applications.model.site import REALM, Site
 from tests.simulation.nodes.reactor import DelayedCall, SimReactor
 from tests.simulation.nodes.timeline import Process
@@ -20,9 +22,12 @@ CHALLENGE = 4
 AUTHENTICATE = 5
 GOODBYE = 6
 ERROR = 8
+PUBLISH = 16
+PUBLISHED = 17
 SUBSCRIBE = 32
 SUBSCRIBED = 33
 CALL = 48
+CANCEL = 49
 RESULT = 50
 REGISTER = 64
 REGISTERED = 65
@@ -35,10 +40,12 @@ _UNREAD_BYTES_MAX = 1_000_000  # the kernel accepts this much for a blocked clie
 _FIRST_FRAGMENT = b"\x01"  # the first byte of a WebSocket frame
 _FURTHER_FRAGMENT = b"\x00"
 _LAST_FRAGMENT = b"\x80"
+_PING = 0x89
+_PONG = b"\x8a\x04"  # the header of the answer to a ping with a request id
 _HEADER_BYTES = {126: 4, 127: 10}  # a frame's second byte -> the size of its header, if the length follows
 _LOGIN = 0  # stands for the request id that HELLO lacks
 _FEATURES = {"features": {"progressive_call_results": True, "call_canceling": True, "shared_registration": True}}
-_ROLES = {"subscriber": {}, "caller": _FEATURES, "callee": _FEATURES}
+_ROLES = {"publisher": {}, "subscriber": {}, "caller": _FEATURES, "callee": _FEATURES}
 
 Message = list[Any]
 spawn = Deferred.fromCoroutine
@@ -87,14 +94,33 @@ class Client:
     def leave(self) -> None:
         self.session.end()
 
-    async def ask(self, code: int, *fields: Any) -> Message:
+    async def ask(self, code: int, *fields: Any, cancel_after_s: float = 0) -> Message:
         """Send a request, and return its answer or raise `Failed`."""
         if not self.is_joined:
             raise Failed("no_session")
-        return await self.session.ask(code, *fields)
+        return await self.session.ask(code, *fields, cancel_after_s=cancel_after_s)
+
+    async def ping(self) -> None:
+        """Send a WebSocket ping, and wait for its answer or raise `Failed`."""
+        if not self.is_joined:
+            raise Failed("no_session")
+        await self.session.ping()
+
+    async def measure(self, outcome: Outcome, request: Awaitable[object]) -> None:
+        began_s = self.site.now()
+        outcome.began_s = round(began_s, 3)
+        try:
+            await request
+            outcome.error = None
+        except Failed as error:
+            outcome.error = str(error)
+        outcome.took_s = round(self.site.now() - began_s, 3)
 
     def on_invocation(self, message: Message) -> None:
         raise AssertionError(f"{self.name} has registered nothing, but got {message}")
+
+    def on_progress(self) -> None:
+        raise AssertionError(f"{self.name} follows no stream, but got a progressive result")
 
 
 class Session(ClientProtocol):
@@ -105,16 +131,29 @@ class Session(ClientProtocol):
         self._awaited: dict[int, tuple[Deferred[Message], DelayedCall]] = {}  # request id -> answer, timeout
         self._unanswered: set[int] = set()  # includes the requests that the client has given up
         self._fragments: list[bytes] = []  # of an unfinished WebSocket message
+        self._buffer = bytearray()  # it grows without a copy
         self._ids = count(1)
+        self._ping_ids = count(-1, -1)
         self._client = client
         self._details = details
         self.is_joined = False
         self.ended: Deferred[None] = Deferred()
 
-    def ask(self, code: int, *fields: Any) -> Deferred[Message]:
+    def ask(self, code: int, *fields: Any, cancel_after_s: float) -> Deferred[Message]:
         request = next(self._ids)
         self.send([code, request, *fields])
+        if cancel_after_s:
+            self._client.reactor.callLater(cancel_after_s, self._cancel, request)
         return self.answer_to(request)
+
+    def ping(self) -> Deferred[Message]:
+        request = next(self._ping_ids)
+        self._frame(_PING, request.to_bytes(4, "big", signed=True))
+        return self.answer_to(request)
+
+    def _cancel(self, request: int) -> None:
+        if request in self._awaited:
+            self.send([CANCEL, request, {"mode": "killnowait"}])
 
     def answer_to(self, request: int) -> Deferred[Message]:
         answer: Deferred[Message] = Deferred()
@@ -147,7 +186,9 @@ class Session(ClientProtocol):
             self.transport.resumeProducing()
 
     def _web(self) -> bool:
-        """Read a frame. Join the fragments of a large message, which the base class cannot."""
+        """Read a frame. Note a pong, and join the fragments of a large message, which the base class cannot."""
+        if self._buffer.startswith(_PONG) and len(self._buffer) >= 6:
+            self._on_pong(int.from_bytes(self._buffer[2:6], "big", signed=True))
         kind = self._buffer[:1]
         if kind not in (_FIRST_FRAGMENT, _FURTHER_FRAGMENT, _LAST_FRAGMENT) or len(self._buffer) < 2:
             return super()._web()
@@ -176,6 +217,11 @@ class Session(ClientProtocol):
     def _on_message(self, message: Message) -> None:
         _HANDLERS[message[0]](self, message)
 
+    def _on_pong(self, request: int) -> None:
+        """Settle this ping and all earlier ones, because a node may answer only the last (RFC 6455, section 5.5.3)."""
+        for each in range(request, 0):
+            self._settle(each, [])
+
     def _on_challenge(self, _: Message) -> None:
         self.send([AUTHENTICATE, "ticket", {}])
 
@@ -192,6 +238,7 @@ class Session(ClientProtocol):
     def _on_result(self, message: Message) -> None:
         if message[2].get("progress"):
             self._check_unanswered(message[1], message)
+            self._client.on_progress()
         else:
             self._answered(message[1], message)
 
@@ -232,6 +279,7 @@ _HANDLERS = {
     CHALLENGE: Session._on_challenge,
     GOODBYE: Session._on_end,
     ERROR: Session._on_error,
+    PUBLISHED: Session._on_acknowledgement,
     SUBSCRIBED: Session._on_acknowledgement,
     RESULT: Session._on_result,
     REGISTERED: Session._on_acknowledgement,

@@ -18,6 +18,7 @@ class Record(msgspec.Struct):
 
     outcomes: dict[str, list[Outcome]] = msgspec.field(default_factory=dict)  # kind of request -> outcomes
     invocations: dict[str, int] = msgspec.field(default_factory=dict)  # copy -> the calls that it received
+    unread_bytes: int = 0  # the most that a node has queued for slow clients; measured only if it has a budget
     violations: list[str] = msgspec.field(default_factory=list)
     log: list[str] = msgspec.field(default_factory=list)
 

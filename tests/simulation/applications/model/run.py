@@ -2,40 +2,81 @@
 
 from __future__ import annotations
 
+from collections.abc import Coroutine, Iterator
+from dataclasses import replace
 from typing import Any
 
 from twisted.internet.defer import gatherResults
 
 from tests.simulation.applications.model import incidents
 from tests.simulation.applications.model.application import LOAD_S, Application
-from tests.simulation.applications.model.backends import SERVICES, Copy
+from tests.simulation.applications.model.backends import Authenticator, Authorizer, Copy, Device, Lookup, Work
+from tests.simulation.applications.model.changes import Changes
 from tests.simulation.applications.model.client import PATIENCE_S, spawn
+from tests.simulation.applications.model.jobs import Publisher, Worker
+from tests.simulation.applications.model.package import simulated_package
 from tests.simulation.applications.model.record import Record
 from tests.simulation.applications.model.site import Site
-from tests.simulation.applications.model.users import Greedy, User, Viewer
+from tests.simulation.applications.model.transfers import send_transfer
+from tests.simulation.applications.model.users import GatewaySession, Greedy, LongCaller, User, Viewer
 
 REGISTERING_S = 3
 RUN_S_MAX = LOAD_S + 2 * PATIENCE_S
+SERVICES = {
+    "work": Work,
+    "authenticator": Authenticator,
+    "authorizer": Authorizer,
+    "lookup": Lookup,
+    "device": Device,
+    "worker": Worker,
+}
 
 
-def run(application: Application, repetition: int, realm: dict[str, Any]) -> Record:
-    """Run until the last user has left. Each repetition has the same users, but other noise in network and nodes."""
-    with Site(application, 100 * application.seed + repetition, realm) as site:
+def run(application: Application, repetition: int, changes: Changes) -> Record:
+    """Run until the last client is done. Each repetition has the same clients, but other noise in network and nodes."""
+    if changes.has_second_instance:
+        application = _with_second_instance(application)
+    with Site(application, 100 * application.seed + repetition, changes) as site, simulated_package(site):
         site.start_all()
         site.until_serving()
         copies = _start_backends(site)
         site.opened_at = site.timeline.time
-        visits = [spawn(User(site, number).run()) for number in range(application.load.users)]
-        if greed := application.greed:
-            visits += [spawn(Greedy(site, greed, number).run()) for number in range(greed.sessions)]
-        users = gatherResults(visits)
-        if application.stream:
-            spawn(Viewer(site, "viewer", application.seed).run())
+        done = gatherResults([spawn(activity) for activity in _activities(site, copies)])
         incident = application.incident
         site.timeline.after(incident.at_s, incidents.begin, incident, copies[incident.service])
-        while not users.called and site.now() < RUN_S_MAX:
+        while not done.called and site.now() < RUN_S_MAX:
             site.run(1)
+            if application.budget_bytes:
+                site.record.unread_bytes = max(site.record.unread_bytes, site.unread_bytes())
     return site.record
+
+
+def _with_second_instance(application: Application) -> Application:
+    """Spread the copies of each service over at least two nodes."""
+    backends = dict(application.backends)
+    for service, backend in backends.items():
+        if service != "device" and backend.is_on_one_node:
+            backends[service] = replace(backend, copies=max(backend.copies, 2), invoke="roundrobin", one_node=False)
+    return replace(application, backends=backends)
+
+
+def _activities(site: Site, copies: dict[str, list[Copy]]) -> Iterator[Coroutine[Any, Any, None]]:
+    application = site.application
+    for number in range(application.load.users):
+        yield User(site, number).run()
+    if application.greed:
+        for number in range(application.greed.sessions):
+            yield Greedy(site, application.greed, number).run()
+    if application.stream:
+        yield Viewer(site).run()
+    if application.long_call_s:
+        yield LongCaller(site, "long", 0).run()
+    if application.gateway:
+        yield GatewaySession(site, application.gateway).run()
+    if application.transfer:
+        yield send_transfer(site, application.transfer, copies)
+    if application.jobs:
+        yield Publisher(site, application.jobs, copies["worker"]).run()
 
 
 def _start_backends(site: Site) -> dict[str, list[Copy]]:

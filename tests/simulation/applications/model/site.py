@@ -1,4 +1,4 @@
-"""The nodes of an application. They have the default limits, and none of the costly checks of cluster invariants.
+"""The nodes of an application. They have none of the costly checks of cluster invariants.
 
 `tests.simulation.nodes` comes from the commit under test. Use only what each compared release has.
 """
@@ -10,17 +10,35 @@ from collections import Counter
 from typing import Any
 from unittest.mock import patch
 
+from websockets.speedups import apply_mask
+
 from tests.simulation.applications.model.application import Application
+from tests.simulation.applications.model.changes import Changes
 from tests.simulation.applications.model.record import Record
-from tests.simulation.nodes import world
+from tests.simulation.nodes import wire, world
+from tests.simulation.nodes.sockets import BUFFER_BYTES, Socket
 from wampha.config.schema import Settings
+from wampha.limits import Limits
 from wampha.state.machine import Machine
 
 REALM = "app"
 BACKEND_PORT = 8080
 USER_PORT = 8081
 LINES_MAX = 10  # of each kind in a record's log, and of its violations
-_ALLOW_ALL = {"permissions": [{"uri": "*", "allow": {"call": True, "register": True, "subscribe": True}}]}
+PACKAGE_LOGIN = "package"  # both name and ticket; only a client with a name repeats its publications
+_BACKEND_LOGINS = {
+    "anonymous": {"role": "backend"},
+    "ticket": {"principals": {PACKAGE_LOGIN: {"ticket": PACKAGE_LOGIN, "role": "backend"}}},
+}
+_ACTIONS = ("call", "register", "publish", "subscribe")
+_ALLOW_ALL = {"permissions": [{"uri": "*", "allow": dict.fromkeys(_ACTIONS, True)}]}
+_write = Socket.write
+
+
+def _write_in_pieces(socket: Socket, data: bytes) -> None:
+    """Save CPU time, because a socket copies the rest of a large piece for each segment."""
+    for start in range(0, len(data), BUFFER_BYTES):
+        _write(socket, data[start : start + BUFFER_BYTES])
 
 
 class _NoWatch:
@@ -31,9 +49,9 @@ class _NoWatch:
 
 
 class Site(world.World):
-    """The world of one run. `noise` seeds its network and nodes, and `realm` has further settings of the realm."""
+    """The world of one run. `noise` seeds its network and nodes."""
 
-    def __init__(self, application: Application, noise: int, realm: dict[str, Any]) -> None:
+    def __init__(self, application: Application, noise: int, changes: Changes) -> None:
         super().__init__(noise, voters=application.nodes, observers=0)
         self._lines: Counter[tuple[str, ...]] = Counter()  # the first words of a log line -> lines so far
         self.application = application
@@ -41,31 +59,56 @@ class Site(world.World):
         self.opened_at = math.inf
         self.network.split = 0
         self.watch = _NoWatch()
-        self._realm = realm
+        self._changes = changes
         self._looking = False
         self._systems.enter_context(patch.object(world, "WatchedMachine", lambda counters, *_: Machine(counters)))
+        self._systems.enter_context(patch.object(Socket, "write", _write_in_pieces))
+        self._systems.enter_context(patch.object(wire, "apply_mask", apply_mask))
 
     def now(self) -> float:
         """Return the seconds since the site opened for users."""
         return self.timeline.time - self.opened_at
 
     def settings(self, name: str, certified: bool) -> Settings:
-        application = self.application
-        rights = {"authorizer": "app.authorize"} if "authorizer" in application.backends else _ALLOW_ALL
-        roles = [{"name": "backend", **_ALLOW_ALL}, {"name": "user", **rights}]
         logins = {"anonymous": {"role": "user"}, "ticket": {"type": "dynamic", "authenticator": "app.authenticate"}}
         return Settings.model_validate(
             {
                 "node": {"name": name},
                 "monitoring": None,
-                "cluster": super().settings(name, certified).cluster if application.nodes > 1 else None,
-                "realms": [{"name": REALM, "roles": roles, "call_queue_max": application.queue, **self._realm}],
+                "cluster": super().settings(name, certified).cluster if self.application.nodes > 1 else None,
+                "limits": self._own_limits() | self._changes.limits,
+                "realms": [self._realm() | self._changes.realm],
                 "listeners": [
-                    {"endpoint": f"tcp:{BACKEND_PORT}", "auth": {"anonymous": {"role": "backend"}}},
+                    {"endpoint": f"tcp:{BACKEND_PORT}", "auth": _BACKEND_LOGINS},
                     {"endpoint": f"tcp:{USER_PORT}", "auth": logins},
                 ],
             }
         )
+
+    def _own_limits(self) -> dict[str, int]:
+        if self.application.budget_bytes and "calls_bytes_max" in Limits.model_fields:  # 0.10.0 lacks it
+            return {"calls_bytes_max": self.application.budget_bytes}
+        return {}
+
+    def _realm(self) -> dict[str, Any]:
+        roles = [{"name": "backend", **_ALLOW_ALL, **self._changes.roles}, self._user_role()]
+        realm = {"name": REALM, "roles": roles, "call_queue_max": self.application.queue}
+        if jobs := self.application.jobs:
+            retries = {"timeout_s": jobs.timeout_s, "retry_s": jobs.retry_s, "attempts": jobs.attempts}
+            realm["queues"] = [{"name": "jobs", "uri": "app.jobs", "call": "app.job", **retries}]
+        return realm
+
+    def _user_role(self) -> dict[str, Any]:
+        role = {"name": "user", **self._changes.roles}
+        if self.application.user_calls_max:
+            role["limits"] = {"session_calls_max": self.application.user_calls_max}
+        if "authorizer" in self.application.backends:
+            return role | {"authorizer": "app.authorize"} | self._changes.authorized_role
+        return role | _ALLOW_ALL
+
+    def unread_bytes(self) -> int:
+        """Return the most that a node has queued for slow clients now."""
+        return max(host.node.status()["slow"]["bytes"] for host in self.running)
 
     def note(self, line: str) -> None:
         if self.now() < 0:

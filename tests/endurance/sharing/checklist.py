@@ -45,6 +45,13 @@ def apply(cluster: FeatureCluster) -> None:
         cluster.use_tls(node)
 
 
+def apply_limits(node: HostNode) -> None:
+    """Give a node with a `data_dir` only the checklist's limits. It keeps its listeners and roles."""
+    page = _example("operate/production.md")
+    node.settings["limits"] |= page["limits"]
+    node.settings["realms"][0]["call_queue_max"] = page["realms"][0]["call_queue_max"]
+
+
 def _example(page: str) -> Section:
     text = re.findall(r"^```yaml\n(.*?)^```$", (_DOCS / page).read_text(), flags=re.MULTILINE | re.DOTALL)[0]
     return dict(yaml.safe_load(text))

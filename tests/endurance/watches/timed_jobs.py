@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple
 from tests.chaos.nodes import CLIENT_PORT
 from tests.endurance.cluster import FeatureCluster
 from tests.endurance.feature import Feature
+from tests.endurance.sharing import checklist
 from tests.endurance.trial import Phase, Stage, Trial, Watching
 from tests.endurance.watches.job_workers import empty_queues, prepare
 from tests.support.nodes import REALM, START_S, eventually
@@ -29,6 +30,7 @@ _PROGRAM: Final = _TESTS / "chaos" / "programs" / "timed_worker"
 _SHORT: Final = "short"  # the queue of the short jobs
 _SHORT_EVERY_S: Final = 0.25
 _BATCH: Final = 6  # long jobs for each library, which fill half of its workers' slots
+_INSTANT: Final = 900  # jobs before the first batch; a worker's share exceeds the room for its claims
 _LONG_SLOTS: Final = 4
 _NOTICE_S: Final = 1.0  # a job may start elsewhere before its former worker has noticed the close
 _PUBLISHERS: Final = 20  # threads
@@ -141,6 +143,7 @@ def _configure(cluster: FeatureCluster, names: Iterable[str], **settings: Any) -
     queues = [{"name": name, "uri": f"jobs.{name}", "call": f"work.{name}", **settings} for name in names]
     for node in cluster:
         prepare(node, cluster.folder)
+        checklist.apply_limits(node)
         node.settings["realms"][0]["queues"] = queues
 
 
@@ -174,12 +177,13 @@ class LongJobs(Feature):
             for library in PACKAGES:
                 clients.start_worker(library, _SHORT, _LONG_SLOTS)
             clients.wait_for_workers()
+            instant = self._run_instant_jobs()
             with self._short_jobs():
                 yield
             clients.wait_for("ended", clients.published, START_S)
             stage.broken(*(f"{each['failed']} jobs failed" for each in empty_queues(stage) if each["failed"]))
         starts = clients.by_job("started")
-        short = clients.published.keys() - self._long.keys()
+        short = clients.published.keys() - self._long.keys() - instant
         stage.times("wait of a short job", *(starts[job][0].at - clients.published[job] for job in short))
         stage.total("faults", len(stage.run.read(stage.cluster.folder).faults))
         for library in self._libraries:
@@ -196,6 +200,13 @@ class LongJobs(Feature):
         if trial.fault.number % self._faults_per_round == 0:
             clients.wait_for("ended", self._long, _END_S)
             empty_queues(trial, [each.queue for each in self._libraries])  # a handler whose call was lost ends earlier
+
+    def _run_instant_jobs(self) -> set[int]:
+        queues = [each.queue for each in self._libraries if not each.is_autobahn] * _INSTANT
+        with ThreadPoolExecutor(_PUBLISHERS) as threads:
+            jobs = set(threads.map(self._clients.publish, queues, itertools.repeat(0.0)))
+        self._clients.wait_for("ended", jobs, _END_S)
+        return jobs
 
     @contextmanager
     def _short_jobs(self) -> Iterator[None]:

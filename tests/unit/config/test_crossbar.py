@@ -286,6 +286,13 @@ def test_the_transport_type_selects_the_protocols(tmp_path: Path) -> None:
     assert [".serializers: is ignored" in line for line in left] == [True, True]
 
 
+def test_a_bridge_can_allow_baggage(tmp_path: Path) -> None:
+    path = {"type": "caller", "realm": "realm1", "role": "anonymous", "options": {"baggage": True}}
+    settings, left = converted(tmp_path, node({**WEB, "paths": {**WEB["paths"], "call": path}}))
+    assert left == []
+    assert settings["listeners"][0]["paths"][-1]["baggage"] is True
+
+
 def test_services_keep_their_paths(tmp_path: Path) -> None:
     bridge = {"realm": "realm1", "role": "anonymous"}
     signed = {"key": "k", "secret": "s", "timestamp_delta_limit": 60, "require_ip": ["10.0.0.0/8"], "require_tls": True}

@@ -336,6 +336,11 @@ class Limits(BaseModel):
         False,
         description="acknowledge a stored event only when a majority of the voters has synced it to `node.data_dir`",
     )
+    expire_removed_histories: Live[Added[bool]] = Field(
+        False,
+        description="let the events of a history that a reload removes expire by its last `age_s`; otherwise they stay "
+        "until you delete them",
+    )
     kept_event_bytes_max: Live[int] = Field(
         64 * KIB,
         ge=1 * KIB,

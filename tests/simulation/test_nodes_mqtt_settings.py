@@ -8,9 +8,9 @@ from hashlib import sha256
 import pytest
 
 from tests.simulation.mqtt_site import KEPT, Site
-from tests.support.mqtt import Message
 from wampha.config.schema import Settings
 from wampha.limits import KIB, MIB
+from wampha.mqtt import withheld
 
 GROUP = "$share/g/new/#"
 _ALLOWED = {"subscribe": True, "publish": True, "register": True}
@@ -136,22 +136,46 @@ _IN_MEMORY = {"durable_sessions": False}
 
 
 @pytest.mark.parametrize(
+    ("current", "outdated", "wanted"),
+    [
+        (File(), _OLD, "new/#"),
+        (File(options={"extended_queues": True}), _OLD, "new/#"),
+        (File(), _OLD, GROUP),
+        (File(("old.*", "new.*", *_TOO_MANY)), _OLD, "new/#"),
+        (File(), {"role": "former"}, GROUP),
+        (File(), {"limits": {"session_subscriptions_max": 1}}, "new/#"),
+        (File(), {"options": {"dots": "separator"}}, "new/a.b"),
+        (File(patterns="any"), _OLD, "#"),
+        (File(patterns="any"), {"role": "former"}, "#"),
+    ],
+)
+def test_an_outdated_node_withholds_only_the_contested_messages(current, outdated, wanted):
+    with MixedSite(current, **outdated) as site:
+        site.leave("old/a", wanted)
+        for number in (b"1", b"2"):
+            site.send("v0", "new/a.b", number)
+            site.send("v0", "old/a", b"old " + number)
+        assert site.taken("v1", 2) == [b"old 1", b"old 2"]
+        assert "withholds" in site.notes("v1") and "settings of v0 may" in site.notes("v1")
+        device = site.reader("v2")
+        device.subscribe(wanted, options=1)  # as many clients do after each connection
+        site.send("v0", "new/a.b", b"3")
+        site.send("v0", "old/a", b"old 3")
+        assert device.message().payload == b"old 3"
+        device.disconnect()
+        assert site.taken("v0", 3) == [b"1", b"2", b"3"]
+        assert not site.table().events
+
+
+@pytest.mark.parametrize(
     ("current", "outdated", "wanted", "cause"),
     [
-        (File(), _OLD, "new/#", "filter 'new/#'"),
-        (File(), _OLD, GROUP, GROUP),
-        (File(("old.*", "new.*", *_TOO_MANY)), _OLD, "new/#", "filter 'new/#'"),
-        (File(), {"role": "former"}, GROUP, GROUP),
-        (File(), {"limits": {"session_subscriptions_max": 1}}, "new/#", "filter 'new/#'"),
-        (File(), {"options": {"dots": "separator"}}, "new/a.b", "mqtt.dots"),
         (File(), {"options": {"payloads": [_ABSENT_CODEC]}}, "new/#", "codec.encode"),
-        (File(patterns="any"), _OLD, "#", "may not read"),
-        (File(patterns="any"), {"role": "former"}, "#", "may not read"),
         (File(options=_IN_MEMORY), _OLD, "new/#", "filter"),
         (File(options=_IN_MEMORY, patterns="any"), _OLD, "#", "may not read"),
     ],
 )
-def test_an_outdated_node_delivers_and_deletes_nothing(current, outdated, wanted, cause):
+def test_a_node_that_cannot_withhold_a_message_leaves_the_client_to_a_running_one(current, outdated, wanted, cause):
     with MixedSite(current, **outdated) as site:
         site.leave("old/a", wanted)
         site.send("v0", "new/a.b", b"1", b"2")
@@ -180,30 +204,68 @@ def test_an_outdated_role_drops_no_message_for_the_current_one(options, wanted):
         publisher, _ = site.session("v0", roles={"publisher": {}})
         publisher.send([16, 1, {"acknowledge": True, "eligible_authrole": ["reader"]}, "old.a", ["1"]])
         site.run(0.3)
-        assert site.visit("v1") == []
+        can_withhold = not options and wanted == "old/#"
+        assert (site.taken("v1", 0) if can_withhold else site.visit("v1")) == []
         assert site.taken("v0", 1) == [b"1"]
 
 
-def test_the_permitted_messages_before_a_forbidden_one_arrive_once():
-    with MixedSite(File(patterns="any"), **_OLD) as site:
-        site.leave("#")
-        site.send("v0", "old/a", b"old")
+@pytest.mark.parametrize("outdated", [_OLD, {"limits": {"session_subscriptions_max": 1}}])
+def test_a_client_gets_its_withheld_messages_once_its_node_has_the_current_file(outdated):
+    with MixedSite(File(), **outdated) as site:
+        site.leave("old/a", "new/a")
         site.send("v0", "new/a", b"new")
-        assert [site.visit("v1"), site.visit("v1")] == [[b"old"], []]
-        site.reload_with("v1", site.files["v0"])
+        device = site.reader("v1")
+        for name in ("v2", "v1"):
+            site.reload_with(name, File())
+        device.until_closed()
         assert site.taken("v1", 1) == [b"new"]
 
 
-def test_a_client_whose_next_message_is_forbidden_is_refused_without_its_will():
-    with MixedSite(File(patterns="any"), **_OLD) as site:
-        site.leave("#")
-        site.send("v0", "new/a", b"1")
-        watcher = site.device("v0")
-        watcher.subscribe("old/will")
-        with pytest.raises(EOFError):
-            site.reader("v1", will=Message("old/will", b"gone"))
+def test_a_client_can_unsubscribe_from_a_contested_filter():
+    with MixedSite(File(), **_OLD) as site:
+        site.leave("new/#", GROUP)
+        site.reader("v1").unsubscribe("new/#", GROUP)
+        assert not site.table().inboxes["device"].filters
+
+
+@pytest.mark.limit("WITHHELD_RANGES_MAX")
+@pytest.mark.parametrize("is_absent", [False, True])
+def test_a_session_withholds_a_limited_number_of_ranges(is_absent, monkeypatch):
+    monkeypatch.setattr(withheld, "WITHHELD_RANGES_MAX", 1)
+    with MixedSite(File(), **_OLD) as site:
+        site.leave("old/#", "new/#")
+        site.send("v0", "new/a", b"1", b"2")
+        site.send("v0", "old/a", b"old")
+        site.send("v0", "new/a", b"3")
+        if is_absent:
+            site.stop("v0")
+            assert site.taken("v1", 1) == [b"old"] and site.total("inbox_events_forbidden") == 1
+            site.start_with("v0", File())
+            assert site.taken("v0", 2) == [b"1", b"2"]
+        else:
+            assert site.visit("v1") == [b"old"]
+            assert site.taken("v0", 3) == [b"1", b"2", b"3"]
+
+
+def test_an_absent_voter_keeps_queued_messages_but_adds_none():
+    with MixedSite(File(), **_OLD) as site:
+        site.leave("old/#", "new/#")
+        site.send("v0", "new/a", b"earlier")
+        site.stop("v0")
+        site.send("v1", "old/a", b"old")
+        assert site.taken("v1", 1) == [b"old"]
+        site.send("v1", "new/a", b"later")
+        assert site.taken("v2", 0) == []
+        site.start_with("v0", File())
+        assert site.taken("v0", 1) == [b"earlier"]
+
+
+def test_an_absent_voter_locks_out_no_client_whose_role_has_changed():
+    with MixedSite(File(), anonymous_role="former") as site:
+        site.subscriber("v0", "device").disconnect()
         site.run(2)
-        assert not watcher.pending() and site.taken("v0", 1) == [b"1"]
+        site.stop("v0")
+        assert not site.device("v1", "device", **KEPT).connack.present
 
 
 def test_a_user_that_other_nodes_lack_does_not_wait_for_their_anonymous_role():
@@ -247,9 +309,12 @@ def test_a_revocation_stops_the_delivery_at_once_and_deletes_with_the_last_reloa
         device.until_closed()
         site.reload_with("v0", File(**_OLD))
         site.send("v0", "old/a", b"kept")
-        assert site.visit("v1") == [] and "settings of v2 may" in site.notes("v1")
+        device = site.reader("v1")
+        assert device.message().payload == b"kept" and "settings of v2 may" in site.notes("v1")
+        assert not site.total("inbox_events_forbidden")
         site.reload_with("v2", File(**_OLD))
-        assert site.taken("v1", 1) == [b"kept"]
+        site.run(2)
+        assert not device.pending() and not site.table().events
         assert [*site.table().inboxes] == ["device"] and site.total("inbox_events_forbidden") == 1
 
 

@@ -19,7 +19,15 @@ from wampha.routing.pubsub import settings_exchange
 OUTDATED = Setting(outdated=True)
 SEEDS = range(60)  # searched if a change to the router's timing makes the named seed miss its mutant
 # Fewer seeds notice the other mutants, so those get a scene.
-FIRST_SEEDS = {"own-age": 7, "own-order": 7, "own-queues": 5, "own-limits": 5, "own-roles": 5, "former-file-counts": 0}
+FIRST_SEEDS = {
+    "all-queues": 0,
+    "own-age": 7,
+    "own-order": 7,
+    "own-queues": 5,
+    "own-limits": 5,
+    "own-roles": 5,
+    "former-file-counts": 0,
+}
 ABSENT_S = 20.0  # in place of ten minutes
 
 _LARGE = Realm(
@@ -109,6 +117,7 @@ def outdate_two_voters(trial: Trial) -> None:
         write_at(trial, node)
     world.hosts["v2"].stop()
     trial.wait("v2 to stop", lambda: world.hosts["v2"].gone)
+    world.run(1.0)
     write_at(trial, "v0")
     world.start("v2", certified=True)
     trial.settle()
@@ -141,13 +150,13 @@ def test_a_voter_that_never_returns_delays_lower_settings_for_a_limited_time(tri
     before = sizes(trial)
     world.run(ABSENT_S - 2)
     write_at(trial, "v0")
-    assert not not_grown(trial, before)
+    assert not_grown(trial, before) == {"jobs"}  # only the absent voter has that queue
     assert "start v2 with the current file, or wait" in waits(trial, "v0")
 
     del world.tenures["v2"]
     trial.wait("v2 to stop counting", lambda: not waits(trial, "v0"), 10.0)
     trial.check_followed(SMALL)
-    assert sizes(trial)["jobs"] > before["jobs"]
+    assert sizes(trial)["jobs"] == before["jobs"]
 
 
 def test_a_leader_with_the_file_of_another_application_deletes_nothing(trial: Trial) -> None:

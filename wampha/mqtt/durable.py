@@ -10,8 +10,8 @@ from collections import deque
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from hashlib import blake2b
-from itertools import islice
-from typing import Final
+from itertools import filterfalse, islice
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -24,6 +24,8 @@ from wampha.mqtt.subscriber import Stored, Subscriber
 from wampha.mqtt.topics import split_group
 from wampha.mqtt.wamp_side import WampSide
 from wampha.mqtt.wire.packets import EXACTLY_ONCE, NO_RETAINED, Filter, Reason, Refused
+from wampha.mqtt.withheld import Range, Withheld, gaps
+from wampha.names.filters import matches
 from wampha.routing.inboxes.owned import OwnedInbox
 from wampha.routing.ports import Cancellable
 from wampha.routing.runtime.work import Task, in_steps
@@ -32,6 +34,7 @@ from wampha.state.commands import KeptEvent
 
 _SAVE_S: Final = 0.1  # between two saves that nothing waits for
 _ACKNOWLEDGING_S: Final = 1.0  # before a connection closes; otherwise each reconnect could repeat the same messages
+_REVIEW_S: Final = 1.0  # between two looks for changed settings, while a session keeps something for other nodes
 _DIGEST_BITS: Final = 47  # a receipt is a packet identifier and a digest, in 63 bits
 _UNKEPT: Final = "The client has left before it acknowledged a message that its inbox lacks, such as a too large one."
 _NOT_FOR_MEMBER: Final = "The group has dealt the message to a member that may not receive it."
@@ -48,6 +51,14 @@ class _State(msgspec.Struct, frozen=True, array_like=True):
     unfinished: list[tuple[int, int, int]] = []  # (serial or 0, packet identifier or 0, QoS) of unacknowledged messages
     released: list[int] = []  # see `Outgoing`
     owes_retained: bool = False  # the client has not acknowledged all retained messages
+    withheld: list[Range] = []  # undelivered events up to `after`
+
+
+class _Contest(NamedTuple):
+    """A stored filter that this node refuses or reads differently, and the nodes that might serve it."""
+
+    pattern: str
+    nodes: list[str]
 
 
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -69,6 +80,7 @@ class Durable:
         readers: Readers,
     ) -> None:
         self._filters: Final = {_read_filter(each.data).text: each for each in owned.filters}  # by their text
+        self._contests: Final[dict[str, _Contest]] = {}  # by the filter's text
         self._seats: Final[dict[requests.Filter, set[int]]] = {}  # -> the serials that were taken from the seat
         self._receipts: Final = {each >> _DIGEST_BITS: each for each in owned.receipts}  # by packet identifier
         self.inherited: Final = set(self._receipts)  # the identifiers that only earlier sessions have seen
@@ -83,7 +95,11 @@ class Durable:
         self._outgoing: Final = outgoing
         self._subscriber: Final = subscriber
         self._readers: Final = readers
+        self._role: Final = readers.role_of(wamp.session)  # at the login
         self._after = self._state.after
+        self._withheld = Withheld(owned)
+        self._review_timer: Cancellable | None = None
+        self._reviewed_version = readers.version
         self._saved = owned.state
         self._timer: Cancellable | None = None
         self._steps = 0  # since the last save
@@ -97,36 +113,31 @@ class Durable:
         changes = {} if self._state.owes_retained else {"retain_handling": NO_RETAINED}
         return [msgspec.structs.replace(_read_filter(each.data), **changes) for each in self._filters.values()]
 
-    def check_filters(self) -> None:
-        """Raise Refused if `start` would stop or change a filter's queue, while another node might keep it."""
-        session = self._wamp.session
-        for text, stored in self._filters.items():
-            if not (stored.queues or stored.group):
-                continue
-            if self._subscriber.filter(text) is None and (nodes := self._readers.granting_filters(session)):
-                raise self._readers.refusal(session, f"this node refuses the session's filter {text!r}", nodes)
-            if self._pattern(text) != stored.pattern and (nodes := self._readers.with_other_dots()):
-                raise self._readers.refusal(session, f"mqtt.dots changes the session's filter {text!r} here", nodes)
-
     def start(self, done: Stored) -> None:
         """Queue the unfinished messages of earlier sessions, and take the seats. The filters must be subscribed.
 
         A refused filter queues nothing until a later session may subscribe to it. A refused group is left.
+        Both wait while the filter is contested.
         """
+        self._find_contests([*self._filters])
         state = self._state
+        withheld = list(state.withheld)
         copies = list[Copy]()
         released = list(self._state.released)
         for serial, packet_id, qos in state.unfinished:
             found = dict(self.owned.read(serial - 1, 1)).get(serial)
-            if found is not None and self._is_in_doubt(found):
+            must_keep_id = qos == EXACTLY_ONCE and packet_id  # or the client could get the message twice
+            if found is not None and not must_keep_id and self._keepers(found):
+                withheld.append(Range(serial - 1, serial))
+                continue
+            if found is not None and (self._needs_login(found) or self._leaves_message(found)):
                 return  # without a save, since the inbox is not open yet
             if found is not None and (copy := self._copy(None, serial, found, qos if packet_id else 0)):
                 copy.id = packet_id
                 copies.append(copy)
             elif qos == EXACTLY_ONCE and packet_id:  # or the client would ignore the next message with this identifier
                 released.append(packet_id)
-        if not copies and any(self._is_in_doubt(event) for _, event in self.owned.read(self._after, 1)):
-            return  # after CONNACK, each attempt would publish the will, and reset the client's backoff
+        self._withheld = Withheld(self.owned, withheld)
         self._outgoing.prepend(copies, released)
         self._is_open = True
         self.listen([*self._filters], done, keeps_refused=True)  # also for another value of `mqtt.dots`
@@ -144,6 +155,9 @@ class Durable:
         if expiry_s != 0:
             self._outgoing.owner.report_dropped([*self._outgoing.unkept()].count(False), _UNKEPT)
         self._is_open = False
+        if self._review_timer is not None:
+            self._review_timer.cancel()
+            self._review_timer = None
         self._outgoing.inbox = None
         self.owned.close(expiry_s, done)
 
@@ -154,11 +168,13 @@ class Durable:
         added = dict[str, requests.Filter]()
         removed = list[requests.Filter]()
         self._save()  # it frees the finished events of the seats that end, and notes the retained messages
-        for text in texts:
+        self._find_contests([text for text in texts if text in self._contests])
+        for text in filterfalse(self._stays_unchanged, texts):
             old = self._filters.pop(text, None)
             wanted = self._subscriber.filter(text)
             new = None if wanted is None else self._stored(wanted, old)
-            if new is None and keeps_refused and old is not None and not old.group:
+            is_kept = keeps_refused or text in self._contests
+            if new is None and is_kept and old is not None and not old.group:
                 new = msgspec.structs.replace(old, queues=False)
             elif keeps_refused and old is not None and new is not None:  # `filters` has changed its Retain Handling
                 new = msgspec.structs.replace(new, data=old.data)
@@ -185,6 +201,7 @@ class Durable:
             refused = [text for text, each in added.items() if (each.pattern, each.group) not in stored]
             for text in refused:
                 self._filters.pop(text, None)
+                self._contests.pop(text, None)
                 self._seats.pop(_seat(added[text]), None)
             done(refused)
 
@@ -238,61 +255,52 @@ class Durable:
         With `until`, read only the session's own events up to that serial.
         """
         if until is None and self._dealt:
-            if self._is_in_doubt(self._dealt[0][2]):
+            seat, serial, event = self._dealt[0]
+            if self._needs_login(event) or self._leaves_message(event):
                 return False
-            seat, serial, event = self._dealt.popleft()
+            self._dealt.popleft()
             copy = self._copy(seat, serial, event) if seat in self._seats else None
-        elif (found := self.owned.read(self._after, 1)) and (until is None or found[0][0] <= until):
-            serial, event = found[0]
-            if self.owned.is_early(serial) or self._is_in_doubt(event):
+        elif (found := self._next_event()) and (until is None or found[0] <= until):
+            serial, event = found
+            if self.owned.is_early(serial) or self._needs_login(event):
                 return False
-            self._after = serial
-            copy = self._copy(None, self._after, event)
+            keepers = self._keepers(event)
+            is_withheld = bool(keepers) and self._withhold(serial, keepers)
+            if keepers and not is_withheld and self._leave_to(keepers, "the session has too many withheld messages"):
+                return False
+            self._move_past(serial)
+            copy = None if is_withheld else self._copy(None, serial, event)
         else:
             return False
         self.progressed()
         return copy or True
 
+    def _next_event(self) -> tuple[int, KeptEvent] | None:
+        return self._withheld.next_unexamined() or next(iter(self.owned.read(self._after, 1)), None)
+
+    def _move_past(self, serial: int) -> None:
+        if serial > self._after:
+            self._after = serial
+        else:
+            self._withheld.mark_examined(serial)
+
     def recall(self) -> None:
         """Close the connection if a reload may permit a refused filter, or forbids a read but unsent message."""
         if self._wamp.session.permissions is self._permissions:
             return
-        has_refused = self._is_open and not all(map(self._subscriber.filter, self._filters))
+        has_refused = self._is_open and (self._withheld or not all(map(self._subscriber.filter, self._filters)))
         if has_refused or not all(self._wamp.may_receive(each.message.uri) for each in self._outgoing.unsent()):
             self._await_login()
 
-    def _is_in_doubt(self, event: KeptEvent) -> bool:
+    def _needs_login(self, event: KeptEvent) -> bool:
         """Return True, and close the connection, if the session may not get an event, but its next login might.
 
         A session whose password has changed has no permissions for a moment, and must not discard its queue.
         """
-        session = self._wamp.session
-        if self._wamp.may_receive(event.topic):
-            if not event.lists or self._wamp.guest.may_receive(event):
-                return False
-            nodes = self._readers.with_other_role(session) if outlives_role(session) else []
-        elif session.permissions is self._permissions:
-            nodes = self._readers.permitting(session, self.owned.name, event.topic)
-        else:
-            self._await_login()
-            return True
-        if nodes:
-            self._leave_to(nodes, f"the session may not read a queued message on {event.topic!r} here")
-        return bool(nodes)
-
-    def keeps_unencoded(self, message: Message) -> bool:
-        """Return True, and close the connection, if a message's encoder is absent, and another node needs none."""
-        encoder = self._wamp.translator.encoder_of(message.uri)
-        nodes = self._readers.without_encoder(encoder) if encoder else []
-        if nodes:
-            self._leave_to(nodes, f"the encoder {encoder!r} is unavailable for a message of the session")
-        return bool(nodes)
-
-    def _leave_to(self, nodes: Collection[str], cause: str) -> None:
-        """Stop sending and close the connection, because these nodes could deliver the next message (rule 177)."""
-        self._outgoing.pauses += 1
-        refused = self._readers.refusal(self._wamp.session, cause, nodes)
-        self._wamp.host.clock.call_later(_ACKNOWLEDGING_S, self._owner.close, refused)
+        if self._wamp.session.permissions is self._permissions or self._wamp.may_receive(event.topic):
+            return False
+        self._await_login()
+        return True
 
     def _await_login(self) -> None:
         self._outgoing.pauses += 1
@@ -320,6 +328,111 @@ class Durable:
 
     def _is_of(self, seat: requests.Filter, text: str) -> bool:
         return text in self._filters and _seat(self._filters[text]) == seat
+
+    # ---- while the nodes' files differ (rule 177)
+
+    def _find_contests(self, texts: Collection[str]) -> None:
+        """Decide for each of these stored filters if other nodes might serve it, although this one does not."""
+        session = self._wamp.session
+        for text in texts:
+            pattern = self._filters[text].pattern
+            nodes = list[str]()
+            if self._subscriber.filter(text) is None:
+                nodes = self._readers.granting_filters(session)
+            elif self._pattern(text) != pattern:
+                nodes = self._readers.with_other_dots()
+            if nodes:
+                self._contests[text] = _Contest(pattern, nodes)
+                self._readers.report_withheld(session, nodes)
+                self._review_later()
+            else:
+                self.end_contests([text])
+
+    def end_contests(self, texts: Collection[str]) -> None:
+        """Stop keeping these filters for other nodes. Call this before `listen` if the client has unsubscribed."""
+        for text in texts:
+            if self._contests.pop(text, None):
+                self._reread_withheld()
+
+    def _stays_unchanged(self, text: str) -> bool:
+        """Return True if a running node contests the filter. Any node suffices for a group, whose queue could end."""
+        contest = self._contests.get(text)
+        return contest is not None and bool(self._filters[text].group or self._readers.running(contest.nodes))
+
+    def _keepers(self, event: KeptEvent) -> list[str]:
+        """Return the nodes that might deliver an event of the session's own queue, unless this node does."""
+        for contest in self._contests.values():
+            if matches(contest.pattern, event.topic) and not self._is_selected(event):
+                return contest.nodes
+        return self._permitting(event)
+
+    def _is_selected(self, event: KeptEvent) -> bool:
+        if not self._wamp.may_receive(event.topic):
+            return False
+        return self._subscriber.select(self._wamp.translator.queued(event)) is not None
+
+    def _permitting(self, event: KeptEvent) -> list[str]:
+        """Return the nodes that might permit an event that the session may not receive here."""
+        session = self._wamp.session
+        if not self._wamp.may_receive(event.topic):
+            return self._readers.permitting(session, self.owned.name, event.topic)
+        if event.lists and not self._wamp.guest.may_receive(event) and outlives_role(session):
+            return self._readers.with_other_role(session)
+        return []
+
+    def _withhold(self, serial: int, nodes: Collection[str]) -> bool:
+        """Keep an event for these nodes. Return False if there is no room to remember it."""
+        self._readers.report_withheld(self._wamp.session, nodes)
+        self._review_later()
+        return self._withheld.keep(serial)
+
+    def _reread_withheld(self) -> None:
+        self._withheld.rewind()
+        self._outgoing.is_behind = True
+        self._outgoing.send_soon()
+
+    def _review_later(self) -> None:
+        if self._review_timer is None:
+            self._review_timer = self._wamp.host.clock.call_later(_REVIEW_S, self._on_review_due)
+
+    def _on_review_due(self) -> None:
+        self._review_timer = None
+        self._wamp.host.work.run(Durable, Task(in_steps((self,), Durable._review)))
+
+    def _review(self) -> None:
+        """Decide again about the contested filters and withheld messages, if some node's settings have changed."""
+        if not (self._is_open and self.owned.is_held and (self._contests or self._withheld)):
+            return
+        self._review_later()
+        if self._reviewed_version == self._readers.version:
+            return
+        self._reviewed_version = self._readers.version
+        session = self._wamp.session
+        if session.permissions is not self._permissions or self._readers.role_of(session) != self._role:
+            self._await_login()  # this node may grant the filters now
+            return
+        self.listen([*self._contests], lambda _: None, keeps_refused=True)
+        self._reread_withheld()
+
+    def _leaves_message(self, event: KeptEvent) -> bool:
+        """Return True, and close the connection, if only other nodes permit a message that cannot be withheld."""
+        nodes = self._permitting(event)
+        return bool(nodes) and self._leave_to(nodes, f"the session may not read a message on {event.topic!r} here")
+
+    def keeps_unencoded(self, message: Message) -> bool:
+        """Return True, and close the connection, if a message's encoder is absent, and another node needs none."""
+        encoder = self._wamp.translator.encoder_of(message.uri)
+        nodes = self._readers.without_encoder(encoder) if encoder else []
+        return self._leave_to(nodes, f"the encoder {encoder!r} is unavailable for a message of the session")
+
+    def _leave_to(self, nodes: Collection[str], cause: str) -> bool:
+        """Return True, and close the connection, if one of the nodes that could deliver the next message runs."""
+        refused = self._readers.refusal(self._wamp.session, cause, nodes)
+        if refused is None:
+            return False
+        self._outgoing.pauses += 1
+        self._wamp.host.clock.call_later(_ACKNOWLEDGING_S, self._owner.close, refused)
+        return True
 
     # ---- the client's messages with QoS 2
 
@@ -385,14 +498,18 @@ class Durable:
                 unfinished.append((serial, copy.id, copy.qos))
         serials = {serial for serial, _, _ in unfinished if serial}
         cursor = min(serials, default=self._after + 1) - 1
+        self._withheld.compact()
+        if withheld := self._withheld.ranges():
+            cursor = min(cursor, withheld[0].after)
         ids = [*islice(outgoing.released, WINDOW_MAX)]  # a session that got its inbox late may exceed a log entry
         epoch = self.owned.epoch if outgoing.is_sure else self._state.epoch
-        state = _encode(_State(epoch, self._after, unfinished, ids, any(outgoing.unkept())))
+        state = _encode(_State(epoch, self._after, unfinished, ids, any(outgoing.unkept()), withheld))
         freed = {seat: [*each] for seat, each in finished.items() if each}
         if waiting or freed or state != self._saved:
             self._saved = state
             done = partial(self._on_saved, freed, waiting)
-            self.owned.free(cursor, self._after, serials)
+            for gap in gaps(Range(cursor, self._after), withheld):
+                self.owned.free(gap.after, gap.last, serials)
             self.owned.save(cursor, state, released=released, finished=freed, done=done)
 
     def _on_saved(self, freed: dict[requests.Filter, list[int]], waiting: Sequence[Callback]) -> None:

@@ -278,9 +278,9 @@ class Opening:
         return True
 
     def _leave_to(self, nodes: Sequence[str], cause: str) -> None:
-        """Refuse the client if there are nodes that would keep what this node is about to drop (protocol rule 177)."""
-        if nodes:
-            raise self._readers.refusal(self._session.session, cause, nodes)
+        """Refuse the client if a running node would keep what this node is about to drop (protocol rule 177)."""
+        if (refused := self._readers.refusal(self._session.session, cause, nodes)) is not None:
+            raise refused
 
     def _check_role(self) -> None:
         self._leave_to(self._readers.with_other_role(self._session.session), "the session has another role here")
@@ -338,7 +338,6 @@ class Opening:
                 await self._subscribe(filters)
         except MoveFailed:
             raise Refused("the session's filters cannot be authorized now", Reason.SERVER_UNAVAILABLE) from None
-        inbox.check_filters()
         await self._wait(self._answer(inbox.start))
         session.is_durable = True
         session.publisher.inbox = inbox

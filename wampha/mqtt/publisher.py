@@ -272,8 +272,7 @@ class Publisher:
         routes = host.ledger.tables.routes.get(realm)
         if (routes is not None and routes.match(uri)) or host.router.inboxes.wants(realm, uri):
             return False
-        stores = host.router.stores.of(realm)
-        return not (stores.queues and stores.queue_index.match(uri))
+        return not host.router.stores.of(realm).queues_of(uri)
 
     def _refuse(self, topic: str, receipt: _Receipt | None, refused: Refused) -> None:
         """Report a message that was not published. Before MQTT 5.0, only a close can make the client repeat it."""

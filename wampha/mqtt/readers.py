@@ -11,6 +11,7 @@ from wampha.extension import Host
 from wampha.mqtt.read_rules import ReadingRole, ReadRules
 from wampha.mqtt.topics import name_in_uris
 from wampha.mqtt.wire.packets import Reason, Refused
+from wampha.names.workers import node_of
 from wampha.routing.rules.permissions import Authorizer, Permissions
 from wampha.routing.sessions.session import Session
 from wampha.state.inbox_table import Inbox
@@ -25,6 +26,7 @@ class Readers:
         self._differing: dict[str, ReadRules] = {}  # node -> its rules, unless they equal this node's
         self._role_changes: dict[str, set[tuple[str, str]]] = {}  # node -> `ReadRules.role_changes` towards it
         self._stores: Final = host.router.stores
+        self._ledger: Final = host.ledger
         self._rules_of: Final = host.router.rules_of
         self._problems: Final = host.counters.problems
         self._own = ReadRules()
@@ -33,6 +35,18 @@ class Readers:
     def adapt(self, own: ReadRules) -> None:
         self._own = own
         self._version = None
+
+    @property
+    def version(self) -> int:
+        """A number that grows whenever a node's settings change, or a node comes or goes."""
+        return self._stores.version
+
+    def role_of(self, session: Session) -> ReadingRole | None:
+        return self._own.roles_in(session.realm).get(session.authrole)
+
+    def running(self, nodes: Collection[str]) -> list[str]:
+        """Return these nodes without the absent ones."""
+        return [node for node in nodes if any(node_of(member.name) == node for member in self._ledger.tables.up)]
 
     def _others(self) -> dict[str, ReadRules]:
         if self._version != self._stores.version:
@@ -48,15 +62,16 @@ class Readers:
     # ---- at the publisher's node
 
     def forbidden(self, realm: str, topic: str, inboxes: Collection[Inbox]) -> list[str]:
-        """Return the names of the inboxes whose last login lacks the static permission for this topic on all nodes.
+        """Return the names of the inboxes whose last login may not read this topic, by the file of any running node.
 
         A group is never among them. Nor is a session whose role is gone, because its user may have another one now.
         If only another node lacks the role, the roles that replace it there count.
         """
         rules = self._rules_of(realm)
         denied = _denied(rules.roles, topic, inboxes) if rules else []
-        for node, other in self._others().items():
-            roles = other.roles_in(realm)
+        others = self._others()
+        for node in self.running(others):
+            roles = others[node].roles_in(realm)
             denied = _not_permitted(roles, topic, denied)
             for role, replacement in self._role_changes[node]:
                 if role not in roles and replacement in roles:
@@ -67,7 +82,7 @@ class Readers:
 
     def granting_filters(self, session: Session) -> list[str]:
         """Return the nodes that might grant the session a filter that this node has refused."""
-        own = self._own.roles_in(session.realm).get(session.authrole)
+        own = self.role_of(session)
 
         def differs(other: ReadRules) -> bool:
             if other.omitted != self._own.omitted:
@@ -110,18 +125,31 @@ class Readers:
         names = replacing or (session.authrole,)
         return [roles[name] for name in names if name in roles]
 
-    def refusal(self, session: Session, cause: str, nodes: Collection[str]) -> Refused:
-        """Show in the status why a client loses its connection, and return the reason. The client will retry."""
-        shown = (f"{each} (not back since the restart)" if each in self._stores.unknown else each for each in nodes)
+    # ---- explanations
+
+    def refusal(self, session: Session, cause: str, nodes: Collection[str]) -> Refused | None:
+        """Return the reason to send a client to these nodes, and show it in the status. Return None if none runs."""
+        running = self.running(nodes)
+        if not running:
+            return None
         message = (
-            f"{cause}, but the settings of {', '.join(sorted(shown))} may let it continue. "
+            f"{cause}, but the settings of {', '.join(sorted(running))} may let it continue. "
             "The session keeps its messages. Run all nodes with the same file"
         )
-        realm = self._stores.public_name(session.realm)
-        clients = f"MQTT clients of role {session.authrole!r} in realm {realm!r}"
-        subject = f"{realm} {session.authrole}"
-        self._problems.report("mqtt_settings_differ", f"disconnects {clients}: {message}", subject, for_s=_NOTE_S)
+        self._report(session, "disconnects", message)
         return Refused(message, Reason.SERVER_UNAVAILABLE)
+
+    def report_withheld(self, session: Session, nodes: Collection[str]) -> None:
+        message = (
+            f"this node's file does not let them read these, but the settings of {', '.join(sorted(nodes))} may. "
+            "The clients get their other messages. Run all nodes with the same file"
+        )
+        self._report(session, "withholds filters or queued messages from", message)
+
+    def _report(self, session: Session, action: str, message: str) -> None:
+        realm = self._stores.public_name(session.realm)
+        subject = f"{action} MQTT clients of role {session.authrole!r} in realm {realm!r}"
+        self._problems.report("mqtt_settings_differ", f"{subject}: {message}", subject, for_s=_NOTE_S)
 
 
 def outlives_role(session: Session) -> bool:

@@ -362,6 +362,8 @@ class MqttSession(RouterClient, metaclass=_SessionType):
         if self._begun is not packet:
             self._begun = packet
             reasons = self.subscriber.unsubscribe(packet.filters)
+            if self.inbox is not None:
+                self.inbox.end_contests(packet.filters)
             self.store_filters(packet.filters, lambda _: self._answer(writing.unsuback, packet.id, reasons))
         self.subscriber.send_requests()
         self._begun = None

@@ -1,11 +1,18 @@
-"""Combine the nodes' settings for stored data: while they differ, the one that keeps the most wins (G23)."""
+"""Combine the nodes' settings for stored data (G23).
+
+The files of the running nodes decide which histories and queues exist. Each of those gets the limits that keep the
+most, and only here does an absent voter's file count too.
+"""
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cache, cached_property, partial
 from typing import Final, NamedTuple
+
+import msgspec
 
 from wampha.limits import Limits, LiveLimits
 from wampha.names.patterns import PatternIndex, overlap
@@ -14,6 +21,8 @@ from wampha.state.commands import JOBS, ExtendedHistorySpec, HistorySpec
 from wampha.state.stored_event import NUMBER_BYTES
 
 _SHARED_LIMITS: Final = ("cookies_max", "kept_event_bytes_max", "retained_bytes_max", "retained_topics_max")
+_EXPIRES_REMOVED: Final = "limits.expire_removed_histories"  # declared only if true, and applies once all nodes have it
+_REMEMBERED_CHANGES: Final = 32  # of the counted files' histories and queues; a rolling reload makes two
 
 
 class OtherNode(NamedTuple):
@@ -21,17 +30,20 @@ class OtherNode(NamedTuple):
 
     name: str
     settings: StoreSettings
+    is_running: bool
 
 
 class RealmStores:
     """The histories and job queues in effect in a realm. The realms of a template share this object."""
 
-    def __init__(self, sections: Mapping[StoreSettings, Section | None]) -> None:
-        """`sections` has the realm's section in each file, or None. This node's comes first."""
-        files = {file: section for file, section in sections.items() if section}
+    def __init__(self, sections: Mapping[StoreSettings, Section | None], running: Sequence[StoreSettings]) -> None:
+        """`sections` has the realm's section in each counted file, or None. `running` begins with this node's file."""
+        counted = [section for section in sections.values() if section]
+        files = {file: section for file in running if (section := sections[file])}
+        self._running: Final = list(files.values())
         self.histories_by_file: Final = frozenset(each.histories if each else () for each in sections.values())
-        self.histories: Final = _widest_histories(files.values())
-        self.queues: Final = _widest_queues(files.values())
+        self.histories: Final = _histories_in_effect(self._running, counted)
+        self.queues: Final = _queues_in_effect(self._running, counted)
         self.has_extended: Final = ExtendedHistorySpec in map(type, self.histories)
         self.event_limits: Final = _widest_event_limits(files.values())  # by history, if it has one
         self.event_bytes_max: Final = cache(partial(_event_bytes_max, self.event_limits))  # each ordered event asks
@@ -57,17 +69,17 @@ class RealmStores:
                 found += (spec for spec in specs if overlap(spec.match, spec.topic, *pattern))
         return found
 
+    def queues_of(self, topic: str) -> tuple[HistorySpec, ...]:
+        """Return a topic's job queues in the first file that has some. Those of two files would run a job twice."""
+        for index in self._queue_indexes:
+            if found := index.match(topic):
+                return found[0] if len(found) == 1 else sum(found, ())
+        return ()
+
     @cached_property
-    def queue_index(self) -> PatternIndex[tuple[HistorySpec, ...]]:
-        """The job queues of each pattern. Only its bytes limit a queue."""
-        by_pattern: dict[Pattern, list[HistorySpec]] = {}
-        for queue in self.queues:
-            spec = ExtendedHistorySpec(JOBS, queue.name, queue.bytes_max, queue.bytes_max)
-            by_pattern.setdefault((queue.match, queue.uri), []).append(spec)
-        index: PatternIndex[tuple[HistorySpec, ...]] = PatternIndex()
-        for pattern, specs in by_pattern.items():
-            index.add(*pattern, tuple(specs))
-        return index
+    def _queue_indexes(self) -> list[PatternIndex[tuple[HistorySpec, ...]]]:
+        sizes = {queue.name: queue.bytes_max for queue in self.queues}
+        return [_queue_index(section.queues, sizes) for section in self._running if section.queues]
 
 
 class Stores:
@@ -80,10 +92,12 @@ class Stores:
         self._own_limits = Limits()
         self.limits: Final = LiveLimits.of(self._own_limits)  # with the highest value for each of `_SHARED_LIMITS`
         self.version = 0  # grows with each change
-        self.has_ages = False  # some history has `age_s`
+        self.has_ages = False  # some history has `age_s`, perhaps a removed one
         self.has_extended = False  # some history has a setting of `ExtendedHistorySpec`
         self.ordered = frozenset[bytes]()  # the names of all ordered histories
-        self.files = [self.own]  # the different settings
+        self.files = [self.own]  # the different settings that count
+        self.running = [self.own]  # those of them that a running node has
+        self._earlier: Final = deque[list[StoreSettings]](maxlen=_REMEMBERED_CHANGES)  # `files`, newest first
         self._realms: Final[dict[tuple[Section | None, ...], RealmStores]] = {}  # by the section in each file
 
     # ---- changing
@@ -92,7 +106,11 @@ class Stores:
         """Take this node's settings from its configuration."""
         self._own_limits = limits
         shared = {f"limits.{name}": getattr(limits, name) for name in _SHARED_LIMITS}
-        self._set_own(StoreSettings(sections, self.own.limits | shared, self.own.readers))
+        declared = self.own.limits | shared
+        declared.pop(_EXPIRES_REMOVED, None)
+        if limits.expire_removed_histories:
+            declared[_EXPIRES_REMOVED] = 0  # any other value would count as a higher limit
+        self._set_own(StoreSettings(sections, declared, self.own.readers))
         self._combine_limits()
 
     def declare(self, limits: Mapping[str, int], readers: bytes = b"") -> None:
@@ -104,6 +122,10 @@ class Stores:
             self.others = others
             self.unknown = unknown
             self._combine()
+
+    def forget_removed(self) -> None:
+        """Forget the removed histories, because this node may have missed a later change of their ages."""
+        self._earlier.clear()
 
     def preview(self, sections: tuple[Section, ...], *, alone: bool = False) -> Stores:
         """Return what would be in effect if this node had these sections, or with `alone` if all nodes had them."""
@@ -123,15 +145,26 @@ class Stores:
         differing = {each.settings.digest: each.settings for each in self.others}
         differing.pop(self.own.digest, None)
         files = [self.own, *differing.values()]
-        if files == self.files:
+        in_use = {each.settings.digest for each in self.others if each.is_running}
+        running = [file for file in files if file is self.own or file.digest in in_use]
+        if (files, running) == (self.files, self.running):
             return
+        self._remember_files(files)
         self.files = files
+        self.running = running
         self._realms.clear()
         specs = {spec for file in files for section in file.sections for spec in section.histories}
-        self.has_ages = any(spec.age_ms for spec in specs)
+        self.has_ages = any(spec.age_ms for spec in specs) or (self.has_ages and bool(self._earlier))
         self.has_extended = any(map(_is_extended, specs))
-        self.ordered = frozenset(name for file in files for names in file.ordered.values() for name in names)
+        self.ordered = frozenset(name for file in running for names in file.ordered.values() for name in names)
         self._combine_limits()
+
+    def _remember_files(self, following: Sequence[StoreSettings]) -> None:
+        """Keep the counted files for `last_history`, before the following ones replace them."""
+        if not all(_EXPIRES_REMOVED in file.limits for file in following):
+            self._earlier.clear()
+        elif {file.sections for file in following} != {file.sections for file in self.files}:
+            self._earlier.appendleft(self.files)
 
     def _combine_limits(self) -> None:
         highest = {name: self.highest(f"limits.{name}") for name in _SHARED_LIMITS}
@@ -144,8 +177,19 @@ class Stores:
         sections = tuple([file.section_of(realm) for file in self.files])
         stores = self._realms.get(sections)
         if stores is None:
-            stores = self._realms[sections] = RealmStores(dict(zip(self.files, sections, strict=True)))
+            stores = self._realms[sections] = RealmStores(dict(zip(self.files, sections, strict=True)), self.running)
         return stores
+
+    def last_history(self, realm: str, pattern: Pattern) -> HistorySpec | None:
+        """Return the settings of a history that is not in effect anymore, if an absent voter still has it.
+
+        With `limits.expire_removed_histories`, it suffices that this process has seen its removal.
+        """
+        for files in (self.files, *self._earlier):
+            sections = filter(None, (file.section_of(realm) for file in files))
+            if spec := _widest_histories(sections).get(pattern):
+                return spec
+        return None
 
     def public_name(self, realm: str) -> str:
         """Return the name under which a realm may appear without a login: its own, or that of its template."""
@@ -158,18 +202,18 @@ class Stores:
 
     def other_readers(self) -> dict[str, bytes]:
         """Return the `readers` of each other node that has declared some."""
-        return {node: settings.readers for node, settings in self.others if settings.readers}
+        return {node: settings.readers for node, settings, _ in self.others if settings.readers}
 
     def other_queues(self, realm: str) -> dict[str, tuple[QueueRule, ...]]:
         """Return the job queues that each other node's own file gives this realm."""
         queues: dict[str, tuple[QueueRule, ...]] = {}
-        for node, settings in self.others:
+        for node, settings, _ in self.others:
             section = settings.section_of(realm)
             queues[node] = queues.get(node, ()) + (section.queues if section else ())
         return queues
 
 
-def keys_that_keep_more(other: StoreSettings, own: StoreSettings) -> Iterator[str]:
+def keys_that_keep_more(other: StoreSettings, own: StoreSettings, *, is_running: bool) -> Iterator[str]:
     """Yield the configuration keys with which another file keeps more than this node's."""
     if other.digest == own.digest:
         return
@@ -182,22 +226,31 @@ def keys_that_keep_more(other: StoreSettings, own: StoreSettings) -> Iterator[st
             continue
         alone = [ours] if ours else []
         path = f"{'realm_templates' if theirs.pattern else 'realms'}[{theirs.name}]"
-        histories = set(_widest_histories([*alone, theirs])).difference(_widest_histories(alone))
+        both = [*alone, theirs]
+        running = both if is_running else alone
+        histories = set(_histories_in_effect(running, both)).difference(_histories_in_effect(alone, alone))
         topics = {spec.topic for spec in histories}
-        in_effect = _widest_event_limits([*alone, theirs])
+        in_effect = _widest_event_limits(running)
         topics.update(pattern[1] for pattern, _ in _widest_event_limits(alone).items() - in_effect.items())
         yield from sorted(f"{path}.history[{topic}]" for topic in topics)
-        queues = set(_widest_queues([*alone, theirs])).difference(_widest_queues(alone))
+        queues = set(_queues_in_effect(running, both)).difference(_queues_in_effect(alone, alone))
         yield from sorted({f"{path}.queues[{queue.name}]" for queue in queues})
 
 
-def _widest_histories(sections: Iterable[Section]) -> tuple[HistorySpec, ...]:
+def _histories_in_effect(running: Iterable[Section], counted: Iterable[Section]) -> tuple[HistorySpec, ...]:
+    """Return the running nodes' histories with the highest limits. `ordered` refuses events, so it is no such limit."""
+    widest = _widest_histories(counted)
+    wanted = _widest_histories(running).items()
+    return tuple(_simplest(msgspec.structs.replace(widest[pattern], ordered=spec.ordered)) for pattern, spec in wanted)
+
+
+def _widest_histories(sections: Iterable[Section]) -> dict[Pattern, ExtendedHistorySpec]:
     specs: dict[Pattern, ExtendedHistorySpec] = {}
     for section in sections:
         for spec in section.histories:
             known = specs.get((spec.match, spec.topic))
             specs[spec.match, spec.topic] = spec if known is None else _wider(known, spec)
-    return tuple(map(_simplest, specs.values()))
+    return specs
 
 
 def _wider(first: ExtendedHistorySpec, second: ExtendedHistorySpec) -> ExtendedHistorySpec:
@@ -245,18 +298,26 @@ def _simplest(spec: ExtendedHistorySpec) -> HistorySpec:
     return spec if _is_extended(spec) else HistorySpec(spec.match, spec.topic, spec.events_max, spec.bytes_max)
 
 
-def _widest_queues(sections: Iterable[Section]) -> tuple[QueueRule, ...]:
-    """Return each queue with its highest limit, once for each pattern that some section gives it.
-
-    A renamed queue keeps the name in the first section, or its jobs would run twice.
-    """
-    queues: dict[tuple[str, str, str], QueueRule] = {}
+def _queues_in_effect(running: Iterable[Section], counted: Iterable[Section]) -> tuple[QueueRule, ...]:
+    """Return each queue of the running nodes with its highest limit, once for each pattern that they give it."""
     sizes: dict[str, int] = {}
-    for section in sections:
-        keys = {(queue.name, queue.match, queue.uri) for queue in section.queues}
-        renamed = {(each.match, each.uri, each.call) for key, each in queues.items() if key not in keys}
+    for section in counted:
         for queue in section.queues:
-            if (queue.match, queue.uri, queue.call) not in renamed:
-                queues.setdefault((queue.name, queue.match, queue.uri), queue)
             sizes[queue.name] = max(queue.bytes_max, sizes.get(queue.name, 0))
+    queues: dict[tuple[str, str, str], QueueRule] = {}
+    for section in running:
+        for queue in section.queues:
+            queues.setdefault((queue.name, queue.match, queue.uri), queue)
     return tuple(replace(queue, bytes_max=sizes[queue.name]) for queue in queues.values())
+
+
+def _queue_index(queues: Iterable[QueueRule], sizes: Mapping[str, int]) -> PatternIndex[tuple[HistorySpec, ...]]:
+    """Return the job queues of each pattern. Only its bytes limit a queue."""
+    by_pattern: dict[Pattern, list[HistorySpec]] = {}
+    for queue in queues:
+        size = sizes[queue.name]
+        by_pattern.setdefault((queue.match, queue.uri), []).append(ExtendedHistorySpec(JOBS, queue.name, size, size))
+    index: PatternIndex[tuple[HistorySpec, ...]] = PatternIndex()
+    for pattern, specs in by_pattern.items():
+        index.add(*pattern, tuple(specs))
+    return index

@@ -13,15 +13,16 @@ from tests.simulation.liveness.cluster import MQTT_PORT
 from tests.simulation.nodes.client import _ROLES, ERROR, REALM
 from tests.simulation.nodes.wire import ClientProtocol, Speech
 from tests.simulation.outdated.cluster import MixedCluster, Tenure
-from tests.simulation.outdated.files import LETTERS, PROBE, REALMS
+from tests.simulation.outdated.files import LETTERS, MOVED, PROBE, REALMS
 from tests.simulation.outdated.oracle import Oracle, Sent
-from tests.simulation.outdated.stores import DEVICE, LARGE_BYTES
+from tests.simulation.outdated.stores import DEVICE, LARGE_BYTES, LISTED
 from tests.support import mqtt
 from tests.support.wampclient import CALL, PUBLISH, REGISTER, SUBSCRIBE
 
 FOLLOWED = "a."  # the prefix to which all residents subscribe
 TOPICS = {"a.x": 5, "a.y": 2, "b.x": 3, "b.y": 1, "quick.x": 1, "quick.y": 1, "slow.x": 2, "slow.y": 1, "retained.": 3}
-_MAIN_TOPICS = {**TOPICS, **dict.fromkeys(LETTERS, 3)}  # topic -> its weight
+TOPICS[f"{MOVED}x"] = 3
+_MAIN_TOPICS = {**TOPICS, LISTED: 2, **dict.fromkeys(LETTERS, 3)}  # topic -> its weight
 _VISITS_PER_S = 1.5
 _PROBES_PER_S = 20.0
 _MQTT_VERSION = 4
@@ -45,6 +46,8 @@ class Resident(WampVisitor):
     def publish(self, topic: str, filler_bytes: int = 0) -> Sent:
         sent = self._oracle.record(self.realm, topic, self.node)
         options = {"acknowledge": True, "exclude_me": False, "retain": topic.startswith("retained.")}
+        if topic == LISTED:
+            options["exclude"] = [1]
         self.ask(PUBLISH, options, topic, [sent.number, "x" * filler_bytes])
         self._answers[self._request] = partial(self._on_published, sent)
         return sent
@@ -86,7 +89,7 @@ class Resident(WampVisitor):
 
     def _on_published(self, sent: Sent, message: list[Any]) -> None:
         if message[0] == ERROR:
-            sent.answer = str(message[4:])
+            self._oracle.on_refused(sent, message[4:])
         else:
             self._oracle.on_published(sent)
 

@@ -19,6 +19,7 @@ class Tenure:
     """The time in which one node runs one file. For a voter, it includes restarts and absences.
 
     The file *binds* once its node has stored an event, and each other member has then stored a later one (G23b).
+    From a voter's absence until it binds again, its file only *protects* the data that is stored.
     """
 
     file: File
@@ -27,10 +28,15 @@ class Tenure:
     index: int = 0  # of that event's log entry
     awaited: set[Incarnation] = field(default_factory=set)  # members that may still have writes from before that entry
     has_bound: bool = False  # perhaps before the cluster was founded again
+    was_absent: bool = False  # as a voter of the present cluster, after its file had bound
 
     @property
     def binds(self) -> bool:
         return self.incarnation is not None and not self.awaited
+
+    @property
+    def protects(self) -> bool:
+        return self.binds or self.was_absent
 
 
 class MixedCluster(Cluster):
@@ -43,6 +49,7 @@ class MixedCluster(Cluster):
         self.files = dict.fromkeys(self.names, file)  # node -> the file on its disk
         self.tenures: dict[str, Tenure] = {}  # node -> the settings that it runs, or ran last
         self.used: list[File] = []  # all settings that a node has ever run
+        self.visible = {name: set[File]() for name in self.names}  # node -> the files that others may know it by
         self.operated = True
 
     def settings(self, name: str, certified: bool) -> Settings:
@@ -85,6 +92,7 @@ class MixedCluster(Cluster):
         if name not in self.tenures or self.tenures[name].file != file:
             self.tenures[name] = Tenure(file, is_loaded=False)
             self.note(f"{name} runs file {file.name} with {file.at_start}")
+        self.visible[name].add(file)
         if file not in self.used:
             self.used.append(file)
         return self.tenures[name]
@@ -92,7 +100,10 @@ class MixedCluster(Cluster):
     def binding(self) -> dict[str, Tenure]:
         return {name: tenure for name, tenure in self.tenures.items() if tenure.binds}
 
+    def protecting(self) -> dict[str, Tenure]:
+        return {name: tenure for name, tenure in self.tenures.items() if tenure.protects}
+
     def unknown(self) -> dict[str, Tenure]:
         """Return the voters whose files were binding until the cluster was founded again."""
         tenures = {name: self.tenures[name] for name in self.voters if name in self.tenures}
-        return {name: tenure for name, tenure in tenures.items() if tenure.has_bound and not tenure.binds}
+        return {name: tenure for name, tenure in tenures.items() if tenure.has_bound and not tenure.protects}

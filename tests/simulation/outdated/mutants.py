@@ -8,10 +8,9 @@ from msgspec.structs import replace
 
 from wampha.routing import stores
 from wampha.routing.pubsub import settings_exchange
-from wampha.routing.stores import Stores
+from wampha.routing.stores import RealmStores, Stores
 
 _wider = stores._wider
-_widest_queues = stores._widest_queues
 _set_others = Stores.set_others
 
 
@@ -33,8 +32,16 @@ def _own(field: str, *rules: str) -> Mutant:
     return Mutant(stores, "_wider", wider, rules)
 
 
-def _own_queues(sections: Any) -> Any:
-    return _widest_queues(list(sections)[:1])
+def _own_queues(self: RealmStores, topic: str) -> Any:
+    return tuple(spec for index in self._queue_indexes[:1] for specs in index.match(topic) for spec in specs)
+
+
+def _all_queues(self: RealmStores, topic: str) -> Any:
+    return tuple(dict.fromkeys(spec for index in self._queue_indexes for specs in index.match(topic) for spec in specs))
+
+
+def _takes_all_for_running(self: Stores, others: Any, unknown: Any) -> None:
+    _set_others(self, [each._replace(is_running=True) for each in others], unknown)
 
 
 def _own_limit(self: Stores, name: str) -> int:
@@ -56,10 +63,12 @@ MUTANTS = {
     "own-topic-limit": _own("topic_events_max", "lost"),
     "own-age": _own("age_ms", "lost"),
     "own-order": _own("ordered", "unordered"),
-    "own-queues": Mutant(stores, "_widest_queues", _own_queues, _LOSSES),
+    "own-queues": Mutant(RealmStores, "queues_of", _own_queues, _LOSSES),
+    "all-queues": Mutant(RealmStores, "queues_of", _all_queues, ("doubled",)),
+    "absent-voter-adds-stores": Mutant(Stores, "set_others", _takes_all_for_running, ("unasked",)),
     "own-limits": Mutant(Stores, "highest", _own_limit, _LOSSES),
     "own-roles": Mutant(Stores, "other_readers", lambda _: {}, _LOSSES),
     "absent-voter-is-ignored": Mutant(settings_exchange, "ABSENT_S", 0.0, _LOSSES),
     "unknown-voter-is-ignored": Mutant(Stores, "set_others", _ignores_unknown, ("cut",)),
-    "former-file-counts": Mutant(Stores, "set_others", _forgets_nothing, ("followed",)),
+    "former-file-counts": Mutant(Stores, "set_others", _forgets_nothing, ("followed", "unasked")),
 }

@@ -2,6 +2,7 @@
 
 The oracle reads no declaration, and merges no settings. It compares the stores before and after an entry, and asks each
 file alone if it would have kept the missing data. It counts the losses that the guarantee excepts.
+It also checks that some running node's file asks for each store that an event enters, and for each refusal.
 """
 
 from __future__ import annotations
@@ -9,27 +10,32 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
+from typing import Any
 
 from tests.simulation.outdated.cluster import MixedCluster, Tenure
 from tests.simulation.outdated.files import KIB, File
 from tests.simulation.outdated.stores import (
     INBOX,
     LARGE_BYTES,
+    LISTED,
     Contents,
     Store,
     fits,
     is_ordered,
+    queues_in,
     size_of,
     stores_for,
     would_keep,
 )
+from wampha.errors import InvalidArgument
 from wampha.routing.pubsub.retention import payload_of
 from wampha.state.changes import EventsStored
-from wampha.state.commands import Incarnation, StoreBatch, decode
+from wampha.state.commands import JOBS, Incarnation, StoreBatch, decode
 from wampha.state.stored_event import StoredEvent, position_at
 from wampha.state.tables import Tables
 
 _UNSAVED_S = 2.0  # G7b
+_NOTICE_S = 0.3  # a node follows the entries that it has applied within this time
 _CLOCK_ERROR_S = 0.1  # between the cluster's time and the simulated time
 
 
@@ -44,7 +50,8 @@ class Sent:
     time: float
     tenure: Tenure | None  # None during a reload
     applied: int
-    binding: dict[str, Tenure]
+    informed_at: float  # its node knew which nodes ran at that time
+    binding: dict[Tenure, Incarnation | None]
     answer: str = ""  # "published", or an error message
     logged_at: float | None = None
     stores: list[Store] = field(default_factory=list)  # that it has entered
@@ -59,6 +66,9 @@ class Sent:
 class Oracle:
     def __init__(self, world: MixedCluster) -> None:
         self._indexes: dict[int | None, int] = {}  # cluster -> its last checked entry
+        self._times: dict[int, float] = {}  # entry of the present cluster -> when it was checked
+        self._ran_until: dict[File, float] = {}  # file -> the last time at which a member may have had it
+        self._members = set[str]()  # before the entry
         self._world = world
         self._cluster: int | None = None
         self._batch: EventsStored | None = None  # of the entry that a node is applying
@@ -83,10 +93,28 @@ class Oracle:
             time=world.timeline.time,
             tenure=tenure if tenure.is_loaded else None,
             applied=world.hosts[node].node.ledger.applied,
-            binding=world.binding(),
+            informed_at=self._informed_at(node),
+            binding={each: each.incarnation for each in world.binding().values()},
         )
         self.sent.append(sent)
         return sent
+
+    def _informed_at(self, node: str) -> float:
+        host = self._world.hosts[node]
+        return self._times.get(host.node.ledger.applied, 0.0) - _NOTICE_S if host.serves() else 0.0
+
+    def _running_files(self, sent: Sent) -> list[File]:
+        """Return the files that an event's node may have taken for those of running nodes."""
+        recent = [file for file, until in self._ran_until.items() if until >= sent.informed_at]
+        return [*recent, *self._world.visible[sent.node]]
+
+    def on_refused(self, sent: Sent, error: list[Any]) -> None:
+        """Check that only a running node's ordered history refuses a list of sessions."""
+        sent.answer = str(error)
+        if sent.topic == LISTED and error[0] == InvalidArgument.uri:
+            self.counts["refused lists"] += 1
+            if not any(is_ordered(file, sent.realm, sent.topic) for file in self._running_files(sent)):
+                self._world.violated("unasked", f"{sent} was refused, but no running node keeps its topic in order")
 
     def on_published(self, sent: Sent) -> None:
         """Check that an acknowledged event took the log if some file stores it."""
@@ -104,7 +132,8 @@ class Oracle:
         return self.sent[payload_of(stored.event).args()[0]]
 
     def _binding_since(self, sent: Sent) -> dict[str, File]:
-        return {name: each.file for name, each in self._world.binding().items() if sent.binding.get(name) is each}
+        binding = self._world.binding().items()
+        return {name: each.file for name, each in binding if sent.binding.get(each) == each.incarnation}
 
     # ---- the log
 
@@ -121,6 +150,7 @@ class Oracle:
             return
         self._indexes[cluster] = index
         self._checked_at = self._world.timeline.time
+        self._note_running(index, tables)
         command = decode(data)
         owner = getattr(command, "owner", None)
         self._author = f"entry {index} ({type(command).__name__} of {owner.name if owner else 'a node'})"
@@ -148,8 +178,20 @@ class Oracle:
                     self._world.violated("lost", f"the new cluster lacks {sent} in the {store}")
         self._cluster = cluster
         self.contents = restored
+        self._times = {}
         for tenure in self._world.tenures.values():
             tenure.incarnation = None
+            tenure.was_absent = False
+
+    def _note_running(self, index: int, tables: Tables) -> None:
+        world = self._world
+        self._times[index] = world.timeline.time
+        members = {each.name for each in tables.up}
+        for name in members | self._members:
+            self._ran_until.update(dict.fromkeys(world.visible[name], world.timeline.time))
+        self._members = members
+        for name, tenure in world.binding().items():
+            world.visible[name] = {tenure.file}
 
     def _advance_tenures(self, sent: Sent, owner: Incarnation, index: int, tables: Tables) -> None:
         if sent.tenure is not None and sent.tenure.incarnation is None:
@@ -163,7 +205,8 @@ class Oracle:
     def _follow_members(self, tables: Tables) -> None:
         for name, tenure in self._world.tenures.items():
             tenure.awaited.intersection_update(tables.up)
-            if name not in self._world.voters and tenure.incarnation not in tables.up:
+            if tenure.incarnation not in tables.up:
+                tenure.was_absent = tenure.protects and name in self._world.voters
                 tenure.incarnation = None
             tenure.has_bound = tenure.has_bound or tenure.binds
 
@@ -176,23 +219,51 @@ class Oracle:
             sent = self.sent_of(stored)
             sent.logged_at = self._world.timeline.time
             sent.stores = [store for store, events in self.contents.events.items() if stored in events]
+            self._check_asked_for(sent, stored)
+            self._check_job(sent)
             wanted = list(sent.stores)
             for name, file in self._binding_since(sent).items():
-                wanted += stores_for(file, realm, sent.topic, filters)
+                wanted += (each for each in stores_for(file, realm, sent.topic, filters) if each.kind != "queue")
                 if is_ordered(file, realm, sent.topic) and not is_numbered(stored):
                     self._world.violated("unordered", f"{sent} has no position, but {name} keeps it in order")
             for store in dict.fromkeys(wanted):
                 before.events[store].append(stored)
+
+    def _check_asked_for(self, sent: Sent, stored: StoredEvent) -> None:
+        files = self._running_files(sent)
+        asked = {store for file in files for store in stores_for(file, sent.realm, sent.topic, ())}
+        for store in sent.stores:
+            if store.kind in ("history", "queue") and store not in asked:
+                self._world.violated("unasked", f"{sent} entered the {store}, which no running node has")
+        if is_numbered(stored) and not any(is_ordered(file, sent.realm, sent.topic) for file in files):
+            self._world.violated("unasked", f"{sent} has a position, but no running node keeps it in order")
+
+    def _check_job(self, sent: Sent) -> None:
+        """Check that a job enters the queues of one file, which is its node's own if that has some."""
+        world = self._world
+        entered = queues_in(sent.stores)
+        queues = {file: queues_in(stores_for(file, sent.realm, sent.topic, ())) for file in world.used}
+        own = queues[sent.tenure.file] if sent.tenure is world.tenures[sent.node] else None
+        if not entered and any(queues[file] for file in self._binding_since(sent).values()):
+            world.violated("unstored", f"{sent} entered no queue")
+        if entered and entered not in ([own] if own else queues.values()):
+            world.violated("doubled", f"{sent} entered {sorted(map(str, entered))}")
 
     def _check_refusals(self, before: Contents, batch: EventsStored, command: StoreBatch) -> None:
         for place in batch.refused:
             refused = StoredEvent(batch.index, place, command.requests[place].event)
             sent = self.sent_of(refused)
             self.counts["refused"] += 1
+            names = [spec.topic for spec in command.requests[place].specs if spec.match == JOBS]
+            stores = [Store("queue", sent.realm, name) for name in names] or [Store("retained", sent.realm)]
             for name, file in self._binding_since(sent).items():
-                for store in stores_for(file, sent.realm, sent.topic, ()):
-                    if fits(file, store, [*before.events[store], refused]):
-                        self._world.violated("refused", f"{sent} was refused, but {name} has room in the {store}")
+                if all(fits(file, store, [*before.events[store], refused]) for store in stores):
+                    self._world.violated("refused", f"{sent} was refused, but {name} has room for it")
+            asked = {
+                each for file in self._running_files(sent) for each in stores_for(file, sent.realm, sent.topic, ())
+            }
+            if not asked.issuperset(stores):
+                self._world.violated("unasked", f"{sent} was refused by a queue that no running node has")
 
     def _check_store(self, store: Store, events: list[StoredEvent], index: int) -> None:
         left = self.contents.events[store]
@@ -218,12 +289,15 @@ class Oracle:
         return True
 
     def _check_filters(self, before: Contents) -> None:
-        for topic in before.filters:
-            if topic not in self.contents.filters:
-                keeps = partial(File.lets_devices_read, topic=topic)
-                self._check_loss(f"the device's filter {topic}", keeps, has_shrunk=True)
+        """Check that a filter queues while a running node permits it. Its messages also wait for absent voters."""
+        world = self._world
+        for topic in set(before.filters).difference(self.contents.filters):
+            if nodes := [name for name, each in world.binding().items() if each.file.lets_devices_read(topic)]:
+                world.violated("lost", f"{self._author} stops the device's filter {topic}, which {nodes} permit")
+        files = [each.file for each in (world.protecting() | world.unknown()).values()]
         for stored in self.contents.events[INBOX]:
-            if stored.event.topic not in self.contents.filters:
+            topic = stored.event.topic
+            if topic not in self.contents.filters and not any(file.lets_devices_read(topic) for file in files):
                 self.sent_of(stored).has_lost_filter = True
 
     def _check_cookies(self, before: Contents) -> None:
@@ -236,7 +310,7 @@ class Oracle:
         world = self._world
         self.counts["deletions"] += 1
         keepers = list(filter(keeps, world.used))
-        binding = [name for name, tenure in world.binding().items() if tenure.file in keepers]
+        binding = [name for name, tenure in world.protecting().items() if tenure.file in keepers]
         unknown = [name for name, tenure in world.unknown().items() if tenure.file in keepers]
         if binding or keepers == world.used:
             world.violated("lost", f"{self._author} loses {what}, which {binding or 'all files'} would keep")

@@ -23,6 +23,7 @@ RECOVERY_S = 40.0
 LIVE_S = 0.25  # without faults, an event reaches all subscribers within this time
 FOLLOW_S = 1.5  # after the last node's change, the lower settings apply within this time
 _CHANGE_S = (0.1, 1.6)  # between two changes of a file
+_CONNECT_S = 3.0
 _STEP_S = 0.25
 _SHARE = 0.4  # of a plain run's seconds and rate, because nearly every operation takes the log
 
@@ -150,6 +151,12 @@ class Trial:
             if missed or sent.answer != "published":
                 world.violated("live", f"{sent} got the answer {sent.answer!r}, and did not reach {missed}")
 
+    def check_device_connects(self) -> None:
+        """Check that each running node serves the device, whichever of its filters the files disagree on."""
+        for host in self.world.running:
+            self.load.move(self.load.device, host.name)
+            self.wait(f"{host.name} to serve the device", lambda: self.load.device.is_joined, _CONNECT_S)
+
     # ---- the end
 
     def agree(self, file: File) -> None:
@@ -267,5 +274,6 @@ def _play(world: MixedCluster, files: tuple[File, File], setting: Setting) -> No
         trial.restart_all(late=world.chance.choice(world.voters))
     last = world.chance.choice(files)
     trial.load.is_active = False
+    trial.check_device_connects()
     trial.agree(last)
     trial.check_followed(last)

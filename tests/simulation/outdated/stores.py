@@ -13,6 +13,7 @@ from wampha.state.stored_event import StoredEvent, weight
 from wampha.state.tables import Tables
 
 DEVICE = "device"  # the client id of the durable session
+LISTED = "b.listed"  # its events exclude a session, so no history stores them, and an ordered one refuses them
 LARGE_BYTES = 30 * KIB  # of the largest payload
 _RECORD_BYTES = 4 * KIB  # the session's filters and references also count toward its realm's limit
 
@@ -53,6 +54,8 @@ def size_of(events: Sequence[StoredEvent]) -> int:
 
 def stores_for(file: File, realm: str, topic: str, filters: Sequence[str]) -> list[Store]:
     """Return the stores into which the file puts an event. `filters` are those of the durable session."""
+    if topic == LISTED:
+        return []
     stores = [Store("history", realm, uri) for uri in file.histories(realm) if topic.startswith(uri)]
     stores += [Store("queue", realm, name) for name, each in file.queues(realm).items() if topic.startswith(each.uri)]
     if topic.startswith("retained.") and file.realm(realm):
@@ -60,6 +63,10 @@ def stores_for(file: File, realm: str, topic: str, filters: Sequence[str]) -> li
     if realm == REALM and topic in filters and file.lets_devices_read(topic):
         stores.append(INBOX)
     return stores
+
+
+def queues_in(stores: Sequence[Store]) -> set[Store]:
+    return {store for store in stores if store.kind == "queue"}
 
 
 def is_ordered(file: File, realm: str, topic: str) -> bool:

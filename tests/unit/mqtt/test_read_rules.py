@@ -49,6 +49,7 @@ def test_nothing_shrinks_while_the_settings_of_a_node_are_unknown(monkeypatch):
     subscriber(node).disconnect()
     subscriber(node, "secret", name="refused").disconnect()
     publish(node, *40 * ["x" * 3000])
+    publish(node, "withheld", topic="secret")
     node.core.limits = Limits(client_queue_bytes_max=64 * KIB)
     node = successor(node, options={**ON, "session_expiry_max_s": 1}, permissions=allowing("cmd"))
     node.core.router.stores.set_others((), ("c",))
@@ -57,6 +58,6 @@ def test_nothing_shrinks_while_the_settings_of_a_node_are_unknown(monkeypatch):
     node.pass_time(1)
     publish(node, "last")
     assert (inboxes(node)["device"].count, inboxes(node)["device"].expiry_s) == (41, 600)
-    with pytest.raises(EOFError):
-        returned(node, "refused")
-    assert "c (not back since the restart)" in node.audited("mqtt_refused")[-1]["cause"]
+    assert not returned(node, "refused").pending()
+    node.pass_time(1)
+    assert inboxes(node)["refused"].count == 1

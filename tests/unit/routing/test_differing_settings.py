@@ -239,6 +239,62 @@ def test_an_absent_voter_counts_for_a_while_also_after_restarts_of_the_others():
     assert site.stored() == 2
 
 
+def test_a_node_without_a_queue_follows_only_one_of_the_other_files():
+    site = Site()
+    site.reload("a", [realm(queues=(QueueRule("prefix", "job.", "general", 10**6, "run"),))])
+    site.reload("b", [realm(queues=(QueueRule("exact", "job.mail", "mail", 10**6, "send"),))])
+    for name in "bc":
+        site.send(name, topic="job.mail")
+    assert (site.stored((JOBS, "general")), site.stored((JOBS, "mail"))) == (1, 1)
+
+
+def test_an_absent_voter_adds_no_history_or_queue():
+    site = Site()
+    site.reload("c", [realm(DOCS, queues=(QueueRule("prefix", "doc.", "index", 10**6),))])
+    site.send("a", 2)
+    site.stop("c")
+    site.send("a")
+    assert (site.stored(), site.stored((JOBS, "index"))) == (2, 2)
+    assert not site.notes("a")
+
+
+@pytest.mark.parametrize("own", [(), (SHORT,)])
+def test_the_refusals_of_an_ordered_history_end_with_its_only_node(own):
+    site = Site(*own)
+    site.reload("c", [realm(DOCS)])
+    assert isinstance(site.send("a", eligible=[1]), Error)
+    site.stop("c")
+    assert not isinstance(site.send("a", eligible=[1]), Error)
+
+
+def test_a_history_that_only_an_absent_voter_has_still_expires():
+    site = Site(docs(age_ms=20_000))
+    for node in site.cluster.nodes.values():
+        node.ledger.tables.leader = "a"
+    site.send("a", 3)
+    site.stop("c")
+    site.reload("ab", [realm()])
+    site.run(5, 2)
+    assert site.stored() == 3
+    site.run(7, 2)
+    assert site.stored() == 0
+
+
+@pytest.mark.parametrize(("expiring", "left"), [("abc", 0), ("ab", 3), ("", 3)])
+def test_a_removed_history_expires_by_its_last_age_if_all_nodes_ask_for_that(expiring, left):
+    site = Site(docs(age_ms=5000))
+    for node in site.cluster.nodes.values():
+        node.ledger.tables.leader = "a"
+    site.reload("abc", [realm(docs(age_ms=20_000))])
+    site.send("a", 3)
+    for name in "abc":
+        site.reload(name, [realm()], expire_removed_histories=name in expiring)
+    site.run(5, 2)
+    assert site.stored() == 3
+    site.run(7, 2)
+    assert site.stored() == left
+
+
 def test_a_removed_voter_and_an_absent_observer_do_not_count():
     site = Site(LONG)
     site.start("observer", LONG)
@@ -333,10 +389,10 @@ def test_a_full_store_accepts_the_event_that_cuts_a_history_to_its_corrected_lim
 
 @pytest.mark.parametrize(
     ("former_uri", "call", "counts"),
-    [("unused", "send", [2, 1]), ("unused", "print", [3, 3]), ("job.", "send", [3, 3])],
+    [("unused", "send", [2, 1]), ("unused", "print", [2, 1]), ("job.", "send", [3, 1])],
     ids=["renamed", "other procedure", "added"],
 )
-def test_a_job_enters_a_renamed_queue_under_one_name(former_uri, call, counts):
+def test_a_job_enters_only_the_queues_of_its_own_node(former_uri, call, counts):
     site = Site()
     site.reload("bc", [realm(queues=(QueueRule("prefix", "job.", "old", 10**6, "send"),))])
     queues = (QueueRule("prefix", former_uri, "old", 10**6, "send"), QueueRule("prefix", "job.", "new", 10**6, call))

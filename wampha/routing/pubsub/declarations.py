@@ -123,7 +123,7 @@ class Declarations:
     def _set_holds(self, holds: bool) -> None:
         is_released = self.holds and not holds
         self.holds = holds
-        state = (holds, self._stores.files, self._stores.unknown)
+        state = (holds, self._stores.files, self._stores.running, self._stores.unknown)
         if state != self._adapted_to:
             self._adapted_to = state
             self._events.histories_changed()

@@ -91,6 +91,7 @@ class SettingsExchange:
     def reset(self) -> None:
         """Begin as after a start, because the voters may have changed their files while this node was cut off."""
         self.restart_absences()
+        self._stores.forget_removed()
         self._voters = {}
         self._starts_until = None
         self.is_starting = True
@@ -125,7 +126,12 @@ class SettingsExchange:
             self._check_start(voters)
         counted = sorted({(node_of(name), one) for name, each in (members | self._voters).items() for one in each})
         self._decode({digest for _, digest in counted}, encoded)
-        others = [OtherNode(node, self._settings[digest]) for node, digest in counted if digest in self._settings]
+        running = {(node_of(name), one) for name, each in members.items() for one in each}
+        others = [
+            OtherNode(node, self._settings[digest], is_running=(node, digest) in running)
+            for node, digest in counted
+            if digest in self._settings
+        ]
         unknown = [voter for voter in voters if voter not in self._voters]
         unknown += [node for node, digest in counted if digest not in self._settings]
         self._stores.set_others(others, tuple(nodes_in(unknown)))
@@ -179,7 +185,7 @@ class SettingsExchange:
             message = f"lets no stored data shrink or expire, because the settings of node {node} {cause}"
             yield Problem("setting_waits", f"{message}; {self._remedy(node)}", node)
         nodes_by_file: dict[StoreSettings, list[str]] = {}
-        for node, settings in self._stores.others:
+        for node, settings, _ in self._stores.others:
             nodes_by_file.setdefault(settings, []).append(node)
         for settings, nodes in nodes_by_file.items():
             if keys := self._keys_of(settings):
@@ -189,7 +195,8 @@ class SettingsExchange:
 
     def _keys_of(self, settings: StoreSettings) -> list[str]:
         if settings not in self._keys:
-            self._keys[settings] = list(islice(keys_that_keep_more(settings, self._stores.own), _SHOWN_KEYS + 1))
+            keys = keys_that_keep_more(settings, self._stores.own, is_running=settings in self._stores.running)
+            self._keys[settings] = list(islice(keys, _SHOWN_KEYS + 1))
         return self._keys[settings]
 
     def _is_known(self, node: str) -> bool:

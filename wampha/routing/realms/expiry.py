@@ -166,7 +166,7 @@ class HistoryExpiry(_Expiry):
     def _due(self, realm: str, events_left: int) -> Iterator[_Deletion]:
         archive = self._ports.ledger.tables.kept.of(realm)
         stores = self._ports.stores.of(realm)
-        if archive is None or not stores.has_extended:
+        if archive is None:
             return
         for pattern, history in archive.event_histories().items():
             if not history.events or events_left <= 0:
@@ -196,11 +196,12 @@ class HistoryExpiry(_Expiry):
 
     def _former_cutoff_ms(self, realm: str, pattern: tuple[str, str], former: History) -> int:
         """Return the time before which a former history's events can go. Show a note if overdue ones must stay."""
-        ages = Ages(self._ports.stores.of(realm).histories_by_file, self._ports.ledger.time)
+        stores = self._ports.stores
+        ages = Ages(stores.of(realm).histories_by_file, self._ports.ledger.time, stores.last_history(realm, pattern))
         before_ms = ages.deletion_cutoff_ms(former)
         if self._writes_notes and not former.expired(before_ms, 1) and ages.is_blocked(former):
             match, uri = pattern
-            is_public = self._ports.stores.public_name(realm) == realm  # the status must name no tenant
+            is_public = stores.public_name(realm) == realm  # the status must name no tenant
             options = shlex.join(("--realm", realm if is_public else "REALM", "--history", uri, "--match", match))
             message = _BLOCKED.format(options) + ("" if is_public else "; `wampha stored` shows its realm")
             self._ports.counters.problems.report("expiry_blocked", message, options, for_s=3 * _NOTES_S)

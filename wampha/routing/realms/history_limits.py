@@ -2,6 +2,7 @@
 
 The tables store each history under its pattern. After a change of that pattern or a removal, the earlier events remain
 as a *former history*. Each of them follows the longest age of the histories that match its topic now.
+If none does, it follows the last age of its own history, as far as `Stores.last_history` gives one.
 While the nodes' files differ, a history can be a former one in only some of them.
 """
 
@@ -40,15 +41,16 @@ class _Age(NamedTuple):
 class Ages:
     """The age limits that a realm's histories set, at one moment, for the events of former histories."""
 
-    def __init__(self, files: Iterable[Sequence[HistorySpec]], time: Time) -> None:
-        """`files` has the realm's histories in each file."""
+    def __init__(self, files: Iterable[Sequence[HistorySpec]], time: Time, last: HistorySpec | None = None) -> None:
+        """`files` has the realm's histories in each file. `last` applies where a file has none for a topic."""
+        self._last_cutoff_ms: Final = NEVER if last is None else cutoff_ms(last, time)
         self._cutoffs: Final[dict[str, int]] = {}  # topic -> its cached cutoff
         self._files: Final = [
             [_Age(spec, matcher(spec.match, spec.topic), cutoff_ms(spec, time)) for spec in specs] for specs in files
         ]
 
     def is_overdue(self, stored: StoredEvent) -> bool:
-        """Return True if each file has a history that matches the event's topic, and it is too old for all that do."""
+        """Return True if each file has an age for the event's topic, and it is too old for all of them."""
         return stored.event.time_ms < self._cutoff_of(stored.event.topic)
 
     def deletion_cutoff_ms(self, former: History) -> int:
@@ -76,12 +78,11 @@ class Ages:
 
     def _cutoff_of(self, topic: str) -> int:
         if topic not in self._cutoffs:
-            self._cutoffs[topic] = min(_cutoff_in(ages, topic) for ages in self._files)
+            self._cutoffs[topic] = min(self._cutoff_in(ages, topic) for ages in self._files)
         return self._cutoffs[topic]
 
-
-def _cutoff_in(ages: Iterable[_Age], topic: str) -> int:
-    return min((age.cutoff_ms for age in ages if age.matches(topic)), default=NEVER)
+    def _cutoff_in(self, ages: Iterable[_Age], topic: str) -> int:
+        return min((age.cutoff_ms for age in ages if age.matches(topic)), default=self._last_cutoff_ms)
 
 
 def contested_ages(stores: RealmStores, spec: HistorySpec, time: Time) -> Ages | None:

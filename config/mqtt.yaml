@@ -1,5 +1,7 @@
 # A standalone node for WAMP and MQTT clients. Try it with: wampha run -c config/mqtt.yaml
 # yaml-language-server: $schema=../wampha/config/schema.json
+defaults: "0.12"
+
 realms:
   - name: realm1
     roles:
@@ -14,7 +16,6 @@ listeners:
   # MQTT over TCP and WebSocket. Add a login before you remove ":interface=...".
   - endpoint: tcp:1883:interface=127.0.0.1
     protocols: [mqtt]
-    mqtt: {durable_sessions: true}  # with node.data_dir, sessions survive a restart
     auth: {anonymous: {role: guest}}
 
 limits:

@@ -1,5 +1,7 @@
 # Roles and permissions. Anything that is not allowed is denied, and the most specific permission wins.
 # yaml-language-server: $schema=../wampha/config/schema.json
+defaults: "0.12"
+
 realms:
   - name: factory
     uri_check: strict

@@ -1,5 +1,7 @@
 # A standalone node. Try it with: wampha run -c config/single.yaml
 # yaml-language-server: $schema=../wampha/config/schema.json
+defaults: "0.12"
+
 realms:
   - name: realm1
     roles:

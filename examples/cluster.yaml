@@ -1,4 +1,6 @@
 # The configuration of `make cluster` and `make run`. It has an open realm for your own clients, and the example chat.
+defaults: "0.12"
+
 realms:
   - name: realm1
     roles:

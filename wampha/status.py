@@ -100,6 +100,7 @@ class NodeStatus(TypedDict, total=False):
     listening: First[bool]
     waits_for: First[str | None]
     problems: Special[list[dict[str, Any]]]  # each is a `Problem`
+    data_notes: First[list[dict[str, Any]]]  # the same; in `problems`, earlier releases and alerts would see faults
     reasons: Special[list[str]]
     config: Special[ConfigStatus]
     differing_keys: First[dict[str, list[str]]]  # other node -> the keys in which its settings differ

@@ -3,21 +3,23 @@
 It compares retained and plain events. Publisher and subscriber connect to two followers, and the two
 clusters take turns. Only ratios within one run are meaningful. `--start` times a start with that many megabytes.
 `--on-disk` compares acknowledged retained events without and with `limits.acknowledge_on_disk`.
+`--defaults` compares events and calls without and with the recommended defaults.
 """
 
 from __future__ import annotations
 
 import statistics
 import time
+import timeit
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 
 from bench.rig.command import Report, new_parser, run_benchmark
 from bench.rig.process import Server, cpu_s, running, start
 from bench.rig.routers import Wampha, leader_last
 from tests.support.nodes import eventually
-from tests.support.wampclient import EVENT, PUBLISH, PUBLISHED, Session
+from tests.support.wampclient import CALL, EVENT, PUBLISH, PUBLISHED, Session
 
 ROUNDS = 200
 BURSTS = ((16, 5000), (10_000, 500))  # (bytes, events)
@@ -89,6 +91,54 @@ def acknowledged_per_s(cluster: list[Server], window: int, size: int, count: int
         return count / (time.perf_counter() - began)
 
 
+def compare_defaults(turns: int, report: Report) -> None:
+    """Measure two clusters whose files differ only in the key `defaults`. They take turns."""
+    found: dict[str, tuple[list[float], list[float]]] = defaultdict(lambda: ([], []))
+    clusters = [Wampha(log="text").cluster(), Wampha(log="text").cluster()]
+    for cluster, release in zip(clusters, (None, "0.12"), strict=True):
+        for node in cluster:
+            node.settings["defaults"] = release
+            node.settings["realms"][0]["procedures"] = [{"uri": "bench.*"}]
+    with running(clusters[0]), running(clusters[1]):
+        for turn, cluster in enumerate(clusters * turns):
+            for name, value in operation_costs(cluster):
+                found[name][turn % 2].append(value)
+    for name, (without, with_key) in found.items():
+        report.add(name, with_key, "without the key", without)
+
+
+def operation_costs(cluster: list[Server]) -> Iterator[tuple[str, float]]:
+    """Yield the costs of single operations between two followers, and then of many stored events at once."""
+    first, second, _ = leader_last(cluster)
+    with first.session("rawsocket", "msgpack") as client, second.session("rawsocket", "msgpack") as backend:
+        backend.register("bench.echo", invoke="roundrobin", concurrency=10)
+        backend.subscribe("bench.topic")
+
+        def call() -> None:
+            request = client.start(CALL, {}, "bench.echo")
+            backend.answer_invocation()
+            client.answer(request)
+
+        def publish(**options: bool) -> None:
+            client.publish("bench.topic", ["x"], **options)
+            backend.next(EVENT)
+
+        yield from one_by_one(cluster, "call", call)
+        yield from one_by_one(cluster, "plain event", publish)
+        yield from one_by_one(cluster, "stored event", lambda: publish(retain=True))
+    window, size, count = WINDOWS[1]
+    used_s = cpu_s(node.pid for node in cluster)
+    yield f"{window} stored events in flight, events/s", acknowledged_per_s(cluster, window, size, count)
+    yield f"{window} stored events in flight, CPU, µs", (cpu_s(node.pid for node in cluster) - used_s) / count * 1e6
+
+
+def one_by_one(cluster: list[Server], name: str, operation: Callable[[], None]) -> Iterator[tuple[str, float]]:
+    used_s = cpu_s(node.pid for node in cluster)
+    taken = timeit.repeat(operation, repeat=ROUNDS, number=1)
+    yield f"{name}, CPU, µs", (cpu_s(node.pid for node in cluster) - used_s) / ROUNDS * 1e6
+    yield f"{name}, latency, ms", statistics.median(taken) * 1000
+
+
 def time_start(megabytes: int, report: Report) -> None:
     """Store a history, kill all voters, and time their start."""
     cluster = three_voters(data_dir=True)
@@ -115,10 +165,13 @@ def run(argv: Sequence[str], report: Report) -> int:
     parser = new_parser(__doc__)
     parser.add_argument("--start", type=int, nargs="+", metavar="MB", help="time a start with this much stored data")
     parser.add_argument("--on-disk", action="store_true", help="measure the cost of limits.acknowledge_on_disk")
+    parser.add_argument("--defaults", action="store_true", help="measure the cost of the recommended defaults")
     parser.add_argument("--turns", type=int, default=5, help="of each cluster")
     options = parser.parse_args(argv)
     if options.on_disk:
         compare_on_disk(options.turns, report)
+    elif options.defaults:
+        compare_defaults(options.turns, report)
     elif options.start is None:
         compare(options.turns, report)
     for megabytes in options.start or ():

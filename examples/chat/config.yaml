@@ -1,3 +1,5 @@
+defaults: "0.12"
+
 realms:
   - name: chat
     roles:                                  # a role may do only what it lists

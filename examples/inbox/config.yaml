@@ -1,3 +1,5 @@
+defaults: "0.12"
+
 tokens:
   users:
     issuer: http://127.0.0.1:8090           # the development provider; the nodes get its keys by discovery

@@ -85,6 +85,8 @@ class FeatureCluster(HostCluster):
             realm["name"], settings["realm_templates"] = "tenants.*", [realm]
         else:
             settings["realms"].append(realm)
+        if self.setup.defaults:
+            settings["defaults"] = self.setup.defaults
         settings["node"] |= {"data_dir": f"{name}.data", "run_dir": f"{name}.run", "drain": {"spread_s": 1}}
         settings["monitoring"] = {"endpoint": f"tcp:{MONITORING_PORT}"}
         settings["limits"]["order_wait_s"] = 2 * self._timeout_s  # as the manual advises

@@ -31,6 +31,7 @@ class Setup:
     # The nodes have `run_dir`, `data_dir`, TLS, monitoring and token logins, and the load's clients have a realm.
     # Faults then hit all processes of a host, and the status and the logs may show no problem without a cause.
     full: bool = False
+    defaults: str = ""  # with `full`: the value of that key
 
 
 @dataclass(frozen=True)

@@ -675,6 +675,8 @@ def test_the_notes_do_not_warn_without_reason() -> None:
     values = CASES["tls"] | {"listeners": {"wamp": CASES["tls"]["listeners"]["wamp"]}}
     assert "A drain can leave two voters on one machine" in notes(values)
     assert "A drain can" in notes({"antiAffinity": "none", "topologySpread": {"zone": "DoNotSchedule"}})
+    assert "Set persistence.enabled" in notes(values) and "Set config.defaults" in notes(values)
+    values |= {"persistence": {"enabled": True}, "config": values.get("config", {}) | {"defaults": "0.12"}}
     told = notes(values | {"topologySpread": {"host": "DoNotSchedule"}})
     assert "Before you use it in production" not in told
     assert "wss://router-wampha.infra.svc.cluster.local:8443/ws" in told and "wss://wamp.example.org/ws" in told

@@ -61,6 +61,17 @@ def test_an_unsafe_change_of_the_voters_is_refused(
         upgrade(after, running(with_voters(before), ready))
 
 
+@pytest.mark.parametrize(("has_volumes", "data_dir"), [(True, "/var/lib/wampha"), (False, None)])
+def test_only_the_values_turn_on_the_recommended_defaults(has_volumes: bool, data_dir: str | None) -> None:
+    values = {"persistence": {"enabled": has_volumes}}
+    before = render(values)
+    after = render(values | {"config": {"defaults": "0.12"}})
+    assert "defaults" not in configuration(before)
+    assert (configuration(after)["defaults"], configuration(after)["node"]["data_dir"]) == ("0.12", data_dir)
+    old, new = (find(each, "StatefulSet", "router-wampha")["spec"]["template"]["metadata"] for each in (before, after))
+    assert old != new, "the pods must restart"
+
+
 def test_a_single_voter_restarts_if_the_checks_are_skipped() -> None:
     one, three = (find(render(with_voters(count)), "StatefulSet", "router-wampha") for count in (1, 3))
     assert one["spec"]["template"]["metadata"] != three["spec"]["template"]["metadata"]

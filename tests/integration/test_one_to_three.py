@@ -133,7 +133,7 @@ def test_check_names_the_next_step(cluster: Cluster, tmp_path: Path) -> None:
         file.write_text(json.dumps({**a.settings, "node": node, "cluster": cluster.cluster_settings(name)}))
         return CliRunner().invoke(check_command, [str(file)]).output
 
-    assert "note" not in check("a")
+    assert "standalone node" not in check("a")
     with a.serving():
         assert "Run `wampha reload` first" in check("a")
         assert 'runs here as "a"' in check("b")

@@ -1,4 +1,4 @@
-"""Three nodes run the configuration of docs/operate/production.md, with other addresses and directories."""
+"""Three nodes run the configuration of docs/operate/production.md, with other addresses."""
 
 from __future__ import annotations
 
@@ -33,6 +33,8 @@ def output_of(line: str, given: str = "") -> str:
 def create_files() -> None:
     for line in re.findall(r"^\$ wampha ((?:certs|keygen) .*)$", PAGE, flags=re.MULTILINE):
         output_of(line)
+    Path("token.secret").write_text(2 * PASSWORD)
+    Path("token.secret").chmod(0o640)
     output_of("certs public router")
     Path("public/router.pem").rename("fullchain.pem")
     Path("public/router.key").rename("privkey.pem")
@@ -47,10 +49,13 @@ def settings_of(name: str, ports: dict[str, dict[str, int]]) -> Any:
     text = re.sub(r"node-0(?=.*# per node)", name, text)
     text = re.sub(r"(node-\d)\.example\.net:(\d+)", lambda found: f"127.0.0.1:{ports[found[1]][found[2]]}", text)
     text = re.sub(r"tcp:(\d+)", lambda found: f"tcp:{ports[name][found[1]]}:interface=127.0.0.1", text)
-    return yaml.safe_load(re.sub(r"(\w+)_dir: .*", rf"\1_dir: {name}/\1", text))
+    return yaml.safe_load(text)
 
 
-def test_the_cluster_is_healthy_and_stores_an_event(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_cluster_is_healthy_and_serves_events_jobs_tokens_and_backups(
+    tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    tmp_path = tmp_path_factory.mktemp("page")  # short enough for the admin sockets
     monkeypatch.chdir(tmp_path)
     create_files()
     free = iter(free_ports(len(NAMES) * len(PORTS)))
@@ -65,6 +70,12 @@ def test_the_cluster_is_healthy_and_stores_an_event(tmp_path: Path, monkeypatch:
         urls, tls = [f"wss://127.0.0.1:{nodes[0].port}/ws"], ssl.create_default_context(cafile="public/ca.pem")
         with Client(urls, realm="app", authid="backend", ticket=PASSWORD, tls=tls, proxy=False) as backend:
             assert backend.publish("user.ann.inbox", key="1") == backend.publish("user.ann.inbox", key="1")
+            backend.publish("jobs.report", "monthly")
+        assert "jobs.report" in run("jobs", "reports", "--json", "-c", str(tmp_path / "node-0.yaml")).out
+        token = output_of("token -c node-0.yaml --sign ann").strip()
+        with Client(urls, realm="app", token=lambda: token, tls=tls, proxy=False) as user:
+            assert user.call("wampha.session.renew", token)["expires_in_s"] > 0
+        assert run("backup", str(tmp_path / "Mon.backup"), "-c", str(tmp_path / "node-0.yaml")).code == 0
         status = ("status", "--strict", "-c", str(tmp_path / "node-0.yaml"))
         eventually(lambda: run(*status).code == 0, LIMIT_S, "a healthy cluster", nodes[0].log)
         for node in nodes:

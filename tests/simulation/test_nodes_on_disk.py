@@ -108,7 +108,9 @@ def test_a_rewrite_that_lags_pauses_the_publishers_of_all_nodes() -> None:
 
 def test_the_setting_needs_a_directory(tmp_path: Path) -> None:
     path = tmp_path / "wampha.yaml"
-    path.write_text(Path("config/single.yaml").read_text() + "\nlimits: {acknowledge_on_disk: true}\n")
+    path.write_text(
+        Path("config/single.yaml").read_text() + "\nnode: {data_dir: null}\nlimits: {acknowledge_on_disk: true}\n"
+    )
     with pytest.raises(ConfigError, match=r"acknowledge_on_disk.*needs node\.data_dir"):
         load(str(path))
 

@@ -53,7 +53,7 @@ CORE_IMPORTS = {
     "routing.ports routing.rules.slow_policy routing.runtime.empty state.inbox_requests "
     "routing.runtime.work routing.sessions.end_reasons state.commands state.session_table state.stored_event "
     "state.tables routing.rules.permissions routing.rules.named_permissions state.inbox_table "
-    "routing.rules.inbox_limits routing.sessions.session",
+    "routing.rules.inbox_limits routing.rules.realm_rules routing.sessions.session",
     "plugins": "routing.access.local_procedures routing.ports",
     "presence": "routing.cluster_queries routing.ports routing.pubsub.subscription routing.pubsub.subscriptions "
     "routing.realms.realm routing.reconciler routing.rpc.meta_procedures routing.rules.feeds routing.runtime.work "

@@ -96,6 +96,7 @@ def check_run(words: list[str], page: str) -> None:
     target = "crossbar" if image == "crossbar" else "router"
     stage = read("Dockerfile").partition(f" AS {target}\n")[2].partition("\nFROM ")[0]
     used = re.findall(r"(?m)^(?:CMD|VOLUME) .*?(/[^\"\s]+)", stage) + [word.rpartition("/")[0] for word in arguments]
+    used += [f"/{path}" for path in re.findall(r'"(var/[^"]+)"', read("packaging/image/assemble.py"))]
     for option, value in options:
         if option == "-p":
             port = value.split(":")[-1].partition("-")[0]
@@ -128,9 +129,13 @@ def check_kubectl(words: list[str], page: str) -> None:
 
 
 def check_systemctl(words: list[str], _: str) -> None:
-    assert words[1:] in ([], ["wampha"]), f"the service is {UNIT}"
-    setting = {"reload": "ExecReload"}.get(words[0], "ExecStart")
-    assert words[0] in ("start", "restart", "reload", "status") and f"\n{setting}=" in read(UNIT), "unknown action"
+    _, names = split_options(words[1:], ("--now",), ())
+    (name,) = names or ["wampha"]
+    unit = (ROOT / UNIT).with_name(name if "." in name else f"{name}.service")
+    assert unit.is_file(), f"there is no unit {unit.name}"
+    assert words[0] in ("start", "restart", "reload", "status", "enable"), "unknown action"
+    setting = {"reload": "ExecReload", "enable": "WantedBy"}.get(words[0], "ExecStart")
+    assert f"\n{setting}=" in unit.read_text(), f"the unit lacks {setting}"
 
 
 def check_pip(words: list[str], _: str) -> None:
@@ -292,7 +297,7 @@ def test_the_pytest_settings_name_the_real_plugin_and_valid_arguments() -> None:
         ("docker compose kill node-3", "no service node-3"),
         ("docker compose exec node-0 wampha stats", "no command stats"),
         ("kubectl port-forward POD 9999", "no port 9999"),
-        ("systemctl reload wampha-node", "the service is"),
+        ("systemctl reload wampha-node", "there is no unit"),
         ("pip install ./clients/js", "no Python project"),
         ("python3 -m venv /opt/other", "another environment"),
         ("curl http://127.0.0.1:9180/ready", "no route /ready"),

@@ -14,9 +14,11 @@ from wampha.problems import ADVICE, NOTES
 ROOT: Final = Path(__file__).parents[2]
 PAGE: Final = ROOT / "docs" / "reference" / "problem-kinds.md"
 MEANINGS: Final[dict[str, str]] = tomllib.loads(Path(__file__).with_suffix(".toml").read_text())
-# `health.cluster_notes` derives these notes from the nodes' status. No node reports them, so `NOTES` lacks them.
+# `health.cluster_notes` derives these notes from the nodes' status. No node reports them as problems, so
+# `NOTES` lacks them.
 _DERIVED_NOTES: Final = frozenset(
     {"call_backlog", "clock_differs", "clock_jumped", "restart_pending", "settings_differ"}
+    | {"history_removed", "memory_only", "store_over_limit"}
 )
 _KIND: Final = re.compile(r"[a-z]+(_[a-z]+)+")
 _INTRODUCTION: Final = """\

@@ -11,6 +11,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final, NamedTuple, get_args
 
+from tools.docs.guide_settings import keys_in_guides
+from wampha.config.defaults import NEWEST, TABLES, Computed
 from wampha.config.paths import AnyPath
 from wampha.config.schema import Settings
 
@@ -27,6 +29,9 @@ Without `env`, `$NAME` is used literally, and `wampha check` warns about it.
 
 Durations (`_s`) are in seconds, and sizes are in bytes unless a row names another unit. An empty default means that
 the key is not set. The file may use UTF-16, merge keys (`<<: *name`), and quoted numbers and booleans.
+
+Begin each new file with `defaults: "0.12"`, which selects the [recommended defaults](defaults.md). Where those
+differ, a row shows both.
 
 `make reference` generates this page from the schema.
 """
@@ -100,6 +105,7 @@ class _Reference:
         self._described: Final[dict[str, set[tuple[str, str]]]] = {}  # chapter -> the contents of its rows
 
     def paragraphs(self) -> Iterator[str]:
+        yield from self._guide_settings()
         yield "## The file"
         yield from _tables(list(self._rows(self._schema)))
         yield from self._links(self._schema)
@@ -108,6 +114,27 @@ class _Reference:
                 yield from self._paths()
             if name not in _INLINED:
                 yield from self._chapter(name)
+
+    def _guide_settings(self) -> Iterator[str]:
+        used = keys_in_guides(self._schema)
+        lines = ["| section | keys |", "| --- | --- |", f"| [the file](#the-file) | {_listed(used['Settings'])} |"]
+        chapters = [place for name, place in self._anchors.items() if name not in _INLINED]
+        for name, place in self._anchors.items():
+            if name in used:
+                chapter = max(filter(place.startswith, chapters), key=len)
+                lines.append(f"| [`{place}`](#{_anchor(chapter)}) | {_listed(used[name])} |")
+        yield "## The settings that the guides use"
+        yield "The quickstart, the guides and the production checklist need only these keys."
+        yield "\n".join(lines)
+
+    def _recommended(self, section: Schema, key: str) -> str:
+        """Return the default that the newest table of `defaults` gives a key, or an empty string."""
+        place = self._anchors.get(section["title"], "").replace("realm_templates", "realms")
+        value = TABLES[NEWEST].get(f"{place}.{key}")
+        if value is None:
+            return ""
+        shown = value.description if isinstance(value, Computed) else _default(value)
+        return f"with [`defaults`](defaults.md): {shown}"
 
     def _paths(self) -> Iterator[str]:
         types = sorted(self._anchors[name] for name in _PATH_TYPES)
@@ -161,6 +188,8 @@ class _Reference:
             inlined = [(name, listed) for name, listed in _sections(value) if name in _INLINED]
             if not inlined or "$ref" not in value:  # the rows below a plain section say everything
                 default = "required" if key in section.get("required", ()) else _default(value.get("default"))
+                if recommended := self._recommended(section, key):
+                    default = f"{default or 'none'}; {recommended}"
                 yield _Row(prefix + key, f"{self._value(value)} | {default} | {_meaning(value)}")
             for name, listed in inlined:
                 yield from self._rows(self._definitions[name], f"{prefix}{key}{listed}.")

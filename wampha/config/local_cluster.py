@@ -15,8 +15,7 @@ import yaml
 from wampha.config import load
 from wampha.config.crossbar.file import is_node
 from wampha.config.endpoints import bind_address
-from wampha.config.operators import DEV_OPERATOR
-from wampha.config.schema import Settings
+from wampha.config.operators import DEV_OPERATOR, NODE_LIST
 from wampha.config.yaml_document import read
 from wampha.errors import ConfigError
 from wampha.system.supported import CAN_RESERVE_PORTS
@@ -48,7 +47,7 @@ class LocalCluster:
     def write(self) -> tuple[str, ...]:
         """Read the configuration, write each node's file, and return the warnings. Raises ConfigError."""
         loaded, data = self._read()
-        files = {name: self._derive(name, loaded.settings, json.loads(data)) for name in self.names}
+        files = {name: self._derive(name, loaded, json.loads(data)) for name in self.names}
         if not CAN_RESERVE_PORTS:
             self.close()  # only now, so that all free ports differ
         for name, content in files.items():
@@ -80,9 +79,10 @@ class LocalCluster:
         self.sources = loaded.files
         return loaded, json.dumps(document.data)
 
-    def _derive(self, name: str, settings: Settings, data: dict[str, Any]) -> dict[str, Any]:
+    def _derive(self, name: str, loaded: load.Loaded, data: dict[str, Any]) -> dict[str, Any]:
         """Change a copy of the configuration's `data` into one node's file, and record the node's addresses."""
-        self._adapt_node_section(name, settings, data.setdefault("node", {}))
+        settings = loaded.settings
+        self._adapt_node_section(name, loaded, data.setdefault("node", {}))
         data["cluster"] = self._cluster_section(name)
         data["log"] = {**data.get("log", {}), "format": "json"}
 
@@ -102,7 +102,9 @@ class LocalCluster:
         self.nodes[name] = {"urls": urls, "ports": ports, "dashboard": dashboard, "config": config}
         return data
 
-    def _adapt_node_section(self, name: str, settings: Settings, node: dict[str, Any]) -> None:
+    def _adapt_node_section(self, name: str, loaded: load.Loaded, node: dict[str, Any]) -> None:
+        """Only a `data_dir` that the file itself states outlasts the cluster."""
+        settings = loaded.settings
         run_dir = str(self._directory / name)
         node.update(name=name, workers=1, watch_files_s=0.5)
         node["run_dir"] = run_dir if len(run_dir.encode()) <= _RUN_DIR_LENGTH else None
@@ -110,7 +112,8 @@ class LocalCluster:
             if directory:
                 self.private.add(Path(directory))
         if settings.node.data_dir:
-            parent = self._directory if self._isolated else Path(settings.node.data_dir)
+            is_temporary = self._isolated or "node.data_dir" in loaded.defaults.values
+            parent = self._directory if is_temporary else Path(settings.node.data_dir)
             node["data_dir"] = str(parent / f"{name}-of-{len(self.names)}")  # other voters would not accept the data
 
     def _cluster_section(self, name: str) -> dict[str, Any]:
@@ -203,7 +206,7 @@ def _list_other_nodes(data: dict[str, Any], others: list[dict[str, Any]]) -> Non
         if listener["endpoint"].startswith("unix:"):
             continue
         for path in listener.get("paths", ()):
-            if path["path"].endswith("/nodes.json") and isinstance(path.get("value"), list):
+            if path["path"].endswith(NODE_LIST) and isinstance(path.get("value"), list):
                 relative = [each for each in path["value"] if isinstance(each, str) and "//" not in each]
                 bases = [_base(other["listeners"][index]) + path["path"] for other in others]
                 path["value"] += [urljoin(base, each) for base in bases for each in relative]

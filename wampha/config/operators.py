@@ -13,6 +13,7 @@ from wampha.marks import Live, Restart
 
 DEV_OPERATOR: Final = "wampha-dev"  # the name and role of the operator that `wampha dev` adds
 DEV_VARIABLE: Final = "WAMPHA_DEV"  # in a node's environment, it lets local requests act as that operator
+NODE_LIST: Final = "/nodes.json"  # `wampha dev` adds the other nodes' URLs to each path with this ending
 
 
 class OperatorSettings(Section):

@@ -73,6 +73,11 @@ class LogSettings(Section):
 class Settings(Section):
     """The complete configuration of one node. It is immutable: a reload replaces it as a whole."""
 
+    defaults: PerNode[str | None] = Field(
+        None,
+        description='the release whose recommended defaults apply to omitted keys; write "0.12", with the quotes, in '
+        "each new file",
+    )
     node: PerNode[NodeSettings] = Field(
         NodeSettings(), description="name, directories and worker processes of this node"
     )

@@ -6,7 +6,7 @@ import platform
 from collections.abc import Iterator
 from typing import Any, Final
 
-from wampha.config.checks.selection import EACH, select
+from wampha.config.checks.selection import EACH, select, strings
 from wampha.config.endpoints import PORT_MAX, bind_address
 from wampha.config.yaml_document import Document, PathInFile
 
@@ -34,8 +34,14 @@ def _platform() -> Iterator[tuple[PathInFile, str]]:
 
 def _data_dir(data: Any) -> Iterator[tuple[PathInFile, str]]:
     if not any(cluster for _, cluster in select(data, "cluster")):
-        for path, _ in select(data, "node", "data_dir"):
-            yield path, "works only with a single worker on a standalone node; remove it, or set node.workers to 1"
+        for path, _ in strings(data, "node", "data_dir"):
+            yield (
+                path,
+                (
+                    "works only with a single worker on a standalone node; set node.workers to 1, or write "
+                    "`data_dir: null` to keep stored data only in memory"
+                ),
+            )
 
 
 def _listeners(data: Any) -> Iterator[tuple[PathInFile, str]]:

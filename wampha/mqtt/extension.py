@@ -66,7 +66,7 @@ class MqttExtension(Extension):
         from wampha.mqtt.connection import MqttWebSocketConnection, TcpFactory
         from wampha.mqtt.gateway import Gateway
         from wampha.mqtt.moves import Moves
-        from wampha.mqtt.readers import Readers
+        from wampha.mqtt.readers import Readers, is_forbidden_by
 
         host = self.host
         guests = Guests(self.host)
@@ -97,6 +97,7 @@ class MqttExtension(Extension):
             take_over = partial(MqttWebSocketConnection.take_over, acceptor)
             listener.serve_other(TcpFactory(service, acceptor), dict.fromkeys(_SUBPROTOCOLS, take_over))
         host.router.inboxes.posting.forbidden = self._readers.forbidden
+        host.router.inboxes.posting.forbidden_by = is_forbidden_by
 
     def on_fenced(self) -> None:
         self._moves.reset()

@@ -13,6 +13,7 @@ from wampha.mqtt.topics import name_in_uris
 from wampha.mqtt.wire.packets import Reason, Refused
 from wampha.names.workers import node_of
 from wampha.routing.rules.permissions import Authorizer, Permissions
+from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.sessions.session import Session
 from wampha.state.inbox_table import Inbox
 
@@ -155,6 +156,11 @@ class Readers:
 def outlives_role(session: Session) -> bool:
     """Return True if the session's user could continue it with another role."""
     return User.of(session.grant).kind is Name.VERIFIED
+
+
+def is_forbidden_by(rules: RealmRules, topic: str, inbox: Inbox) -> bool:
+    """Return True if the rules have the role of an inbox's last login, and deny it this topic."""
+    return bool(_denied(rules.roles, topic, [inbox]))
 
 
 def _role_of(inbox: Inbox) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import os
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple, TypeVar
 
@@ -10,6 +11,7 @@ from wampha.config.cluster import ClusterSettings
 from wampha.config.difference import fingerprint
 from wampha.config.key_digests import key_digests
 from wampha.config.listeners import ListenerSettings
+from wampha.config.operators import DEV_VARIABLE, NODE_LIST
 from wampha.config.schema import Settings
 from wampha.routing.config_check import Configuration
 from wampha.transport.tls import Trust
@@ -29,9 +31,17 @@ def configuration_of(settings: Settings, trust: LoadedTrust) -> Configuration:
     if settings.cluster is None:
         return Configuration(dict(fingerprint(settings)))
     listeners = tuple(_with_contents(*each) for each in zip(settings.listeners, trust.listeners, strict=True))
+    if DEV_VARIABLE in os.environ:
+        listeners = tuple(map(_without_node_lists, listeners))
     cluster = _with_tls(settings.cluster, ca=trust.cluster_ca.hex())
     with_contents = settings.model_copy(update={"listeners": listeners, "cluster": cluster})
     return Configuration(dict(fingerprint(settings)), key_digests(with_contents))
+
+
+def _without_node_lists(listener: ListenerSettings) -> ListenerSettings:
+    """Omit the paths whose values `wampha dev` generates for each node."""
+    paths = tuple(each for each in listener.paths if not each.path.endswith(NODE_LIST))
+    return listener.model_copy(update={"paths": paths})
 
 
 def _with_contents(listener: ListenerSettings, trust: Trust | None) -> ListenerSettings:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -11,6 +12,8 @@ import attrs
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.config.rules import rules_of
 from wampha.config.schema import Settings
+from wampha.errors import NotAuthorized
+from wampha.names.uri import EXACT, PREFIX, WILDCARD
 from wampha.names.workers import node_of
 from wampha.node.access_points import AccessPoints, FutureAccess
 from wampha.node.certificates import file_digests
@@ -18,22 +21,39 @@ from wampha.routing.access.revalidation import is_grant_valid
 from wampha.routing.ports import Ports
 from wampha.routing.realms.catalog import RealmCatalog
 from wampha.routing.realms.history_limits import count_deletions
-from wampha.routing.rules.realm_rules import sections_of
+from wampha.routing.router import Router
+from wampha.routing.rules.realm_rules import RealmRules, sections_of
 from wampha.routing.runtime.work import Steps, Task, in_steps
 from wampha.routing.sessions.session import Session
 from wampha.routing.store_settings import Section
 from wampha.routing.stores import Stores
+from wampha.state.commands import JOBS
+from wampha.state.inbox_table import Inbox, InboxTable
+from wampha.state.route_index import Route
 
 _STEP_SESSIONS: Final = 100  # checked in one step
+_STEP_MESSAGES: Final = 200
+_NOT_COUNTED: Final = (
+    "changes that need a restart",
+    "decisions of authorizers",
+    "revoked subscriptions and registrations of WAMP clients",
+    "sessions of restarted components",
+    "MQTT messages of groups and of sessions in memory, or that are lost with a whole filter or a changed role",
+)
+_WITHOUT_MQTT: Final = "all queued MQTT messages, because this node has no MQTT listener"
 
 
 @dataclass(slots=True)
 class Losses:
-    """The sessions and stored events that a reload would cost."""
+    """The sessions and stored data that a reload would cost."""
 
     sessions_ended: int = 0  # of this process
     events_deleted_now: int = 0  # if only this node reloads
     events_deleted_finally: int = 0  # in total, once all nodes have the file
+    subscribers_disconnected: int = 0  # of this process, beside `sessions_ended`
+    messages_deleted: int = 0  # that their durable sessions may no longer read
+    jobs_stranded: int = 0  # unfinished ones whose queue the file lacks
+    not_counted: tuple[str, ...] = _NOT_COUNTED
 
 
 class Preview(NamedTuple):
@@ -60,11 +80,11 @@ class Preview(NamedTuple):
 
 @attrs.define(eq=False, repr=False, kw_only=True)
 class DryRun:
-    """Compares new settings with the sessions of this process and the cluster's stored events."""
+    """Compares new settings with the sessions of this process and the cluster's stored data."""
 
     _ports: Ports
     _access_points: AccessPoints
-    _sessions: Callable[[], Sequence[Session]]
+    _router: Router
 
     def prepare(self, settings: Settings) -> Preview:
         """Build the rules of the whole node's `settings`. Runs in a thread, and can raise CertificateError."""
@@ -79,14 +99,22 @@ class DryRun:
 
     def _counting(self, preview: Preview, done: Callable[[Losses], None]) -> Steps:
         losses = Losses()
-
-        def check(session: Session) -> None:
-            if session.open and preview.ends(session):
-                losses.sessions_ended += 1
-
-        yield from in_steps(self._sessions(), check, _STEP_SESSIONS)
         stores = self._ports.stores
         future = stores.preview(preview.sections, alone=True)
+
+        def check(session: Session) -> None:
+            if not session.open:
+                return
+            if preview.ends(session):
+                losses.sessions_ended += 1
+            elif self._loses_order(session, future) or self._loses_filter(session, preview):
+                losses.subscribers_disconnected += 1
+
+        yield from in_steps(self._router.open_sessions(), check, _STEP_SESSIONS)
+        yield from self._counting_messages(preview, losses)
+        for realm in list(self._ports.ledger.tables.kept.archives):
+            losses.jobs_stranded += self._stranded_jobs(realm, future)
+            yield None
         for count in self._deletions(future):
             losses.events_deleted_finally += count
             yield None
@@ -97,6 +125,61 @@ class DryRun:
                 losses.events_deleted_now += count
                 yield None
         done(losses)
+
+    def _loses_order(self, session: Session, future: Stores) -> bool:
+        """Return True if the session has resumed in a history that would no longer be ordered (rule 118)."""
+        ordered = {(spec.match, spec.topic) for spec in future.of(session.realm).ordered}
+        return not ordered.issuperset(session.resumed_in)
+
+    def _loses_filter(self, session: Session, preview: Preview) -> bool:
+        """Return True for an MQTT session that would lose a subscription, which ends its connection."""
+        client_id = getattr(session.client, "client_id", None)
+        rules = preview.realms.rules_for(session.realm)
+        fixed = rules.roles[session.authrole].fixed if rules else None
+        if client_id is None or fixed is None:
+            return False
+        authid = session.authid if session.grant.verified else ""
+        permissions = fixed.for_name(authid, session.client.name_spelling, client_id)
+        try:
+            for route in self._routes_of(session):
+                permissions.require_pattern("subscribe", route.match, route.topic)
+        except NotAuthorized:
+            return True
+        return False
+
+    def _routes_of(self, session: Session) -> Iterator[Route]:
+        for subscription, topic in session.subscriptions.items():
+            for match in (EXACT, PREFIX, WILDCARD):
+                route = self._ports.ledger.tables.route(session.realm, match, topic)
+                if route is not None and route.id == subscription:
+                    yield route
+
+    def _counting_messages(self, preview: Preview, losses: Losses) -> Steps:
+        """Count the messages that durable sessions may read by the present rules, but not by the new ones."""
+        tables = list(self._ports.ledger.tables.kept.inboxes.values())
+        is_forbidden = self._router.inboxes.posting.forbidden_by
+        if is_forbidden is None:
+            if tables:
+                losses.not_counted += (_WITHOUT_MQTT,)
+            return
+        for table in tables:
+            present = self._router.rules_of(table.realm)
+            planned = preview.realms.rules_for(table.realm)
+            if present is None or planned is None or _has_same_roles(present, planned):
+                continue
+            for inbox, topics in _queued_topics(table):
+                for topic, count in topics.items():
+                    if is_forbidden(planned, topic, inbox) and not is_forbidden(present, topic, inbox):
+                        losses.messages_deleted += count
+                yield None
+
+    def _stranded_jobs(self, realm: str, future: Stores) -> int:
+        archive = self._ports.ledger.tables.kept.of(realm)
+        if archive is None:
+            return 0
+        removed = {queue.name for queue in self._ports.stores.of(realm).queues}
+        removed -= {queue.name for queue in future.of(realm).queues}
+        return sum(len(archive.histories[JOBS, name].events) for name in removed if (JOBS, name) in archive.histories)
 
     def _deletions(self, future: Stores) -> Iterator[int]:
         """Yield partial counts of the events that the realms with changed histories would lose, one for each step."""
@@ -109,3 +192,16 @@ class DryRun:
             if archive is not None and may_shrink:
                 yield from count_deletions(archive, planned, ledger.time)
             yield 0
+
+
+def _has_same_roles(present: RealmRules, planned: RealmRules) -> bool:
+    return all(name in planned.roles and role.same_as(planned.roles[name]) for name, role in present.roles.items())
+
+
+def _queued_topics(table: InboxTable) -> Iterator[tuple[Inbox, Counter[str]]]:
+    """Yield each inbox with the topics of its messages, in portions. The table may change between two of them."""
+    for inbox in list(table.inboxes.values()):
+        serials = inbox.queue[inbox.head :]
+        for start in range(0, len(serials), _STEP_MESSAGES):
+            events = filter(None, map(table.events.get, serials[start : start + _STEP_MESSAGES]))
+            yield inbox, Counter(each.event.topic for each in events)

@@ -42,6 +42,7 @@ from wampha.node.extensions import Extensions
 from wampha.node.growth import ClusterGrowth
 from wampha.node.lifecycle import Lifecycle
 from wampha.node.listeners import ClientListeners, log_endpoints
+from wampha.node.memory_only import memory_only_notes
 from wampha.node.page_address import page_address, page_hosts
 from wampha.node.reload import LogLevelPart, Reloader, ReloadResult, prepare_realms
 from wampha.node.shown_settings import shown_settings
@@ -60,6 +61,7 @@ from wampha.routing.access.decoy_exchange import DecoyExchange
 from wampha.routing.config_check import Configuration
 from wampha.routing.failures import RecentFailures
 from wampha.routing.ports import Clock, Differing, Ports
+from wampha.routing.pubsub.excess_data import ExcessData
 from wampha.routing.router import Router
 from wampha.routing.runtime.work import Work
 from wampha.routing.stores import Stores
@@ -169,6 +171,8 @@ class Node:
         self.router.full_connections.memory_bytes = memory_per_worker(compared(settings))
         self._store_notes = store_notes(compared(settings))
         self.counters.problems.watch(lambda: self._store_notes if self._reports else ())
+        self._memory_only_notes = memory_only_notes(compared(settings))
+        self._excess_data: Final = ExcessData(ports)
         self.status_report: Final = StatusReport(node=self, ledger=self.ledger, clock=self._clock)
 
         # The listeners for clients.
@@ -217,6 +221,8 @@ class Node:
         self.ledger.start()
         if self._reports:
             self._expiry_watch.start()
+            for note in self._memory_only_notes:
+                self._log.info("note: {note}", note=note.message)
 
     def stop(self) -> defer.Deferred[None]:
         """Drain the clients and leave the cluster. The Deferred fires when done, within `node.drain.deadline_s`.
@@ -274,6 +280,7 @@ class Node:
         def apply() -> None:
             self.settings = settings
             self._store_notes = notes
+            self._memory_only_notes = memory_only_notes(self._compared(settings))
             make = partial(configuration_of, self._compared(settings), self._certificates.trust())
             if not self._threads.run(make, publish):
                 publish(make())
@@ -374,6 +381,7 @@ class Node:
             **table_sizes(self.ledger.tables),
             "config": self.router.configuration_check.status(),
             **self.reloader.status(),
+            "data_notes": [each._asdict() for each in (*self._memory_only_notes, *self._excess_data.notes())],
             "differing_keys": self.router.configuration_check.differing_keys(),
             "realms": self.router.realms(),
             "certificates": {kind: each and each.expires_at for kind, each in self._certificates.expiries().items()},
@@ -509,7 +517,7 @@ class Node:
                 self._prepare_settings,
             ),
             certificates=self._certificates,
-            dry_run=DryRun(ports=ports, access_points=self._access_points, sessions=self.router.open_sessions),
+            dry_run=DryRun(ports=ports, access_points=self._access_points, router=self.router),
             workers=self._threads,
             counters=self.counters,
             audit=self.audit,

@@ -180,7 +180,7 @@ class Stores:
             stores = self._realms[sections] = RealmStores(dict(zip(self.files, sections, strict=True)), self.running)
         return stores
 
-    def last_history(self, realm: str, pattern: Pattern) -> HistorySpec | None:
+    def last_history(self, realm: str, pattern: Pattern) -> ExtendedHistorySpec | None:
         """Return the settings of a history that is not in effect anymore, if an absent voter still has it.
 
         With `limits.expire_removed_histories`, it suffices that this process has seen its removal.

@@ -35,7 +35,7 @@ class Backends(Feature):
         config.realm["call_queue_max"] = 1000
         config.realm["procedures"] += [
             {"uri": BALANCED, "balance": "least_busy"},
-            {"uri": REPEATABLE, "repeatable": True, "silence_s": SILENCE_S},
+            {"uri": REPEATABLE, "repeatable": True, "silence_s": SILENCE_S, "balance": "policy"},
         ]
 
     def start(self, load: Load) -> None:

@@ -62,6 +62,8 @@ def _create_files(cluster: FeatureCluster) -> None:
     authority = certs.Authority.of(folder, nodes=False)
     certs.write(folder, "fullchain", *authority.sign("router", list(cluster.addresses.values()), 2))
     (folder / "fullchain.key").rename(folder / "privkey.pem")
+    (folder / "token.secret").write_text(2 * PASSWORD)
+    (folder / "token.secret").chmod(0o640)
     output = CliRunner().invoke(command_at(("hash",)), input=PASSWORD).output
     for name in re.findall(r"file: (\w+\.hash)", (_DOCS / "operate/production.md").read_text()):
         (folder / name).write_text(yaml.safe_load(output)["ticket_hash"])
@@ -109,8 +111,8 @@ def _add_users(listeners: list[Section]) -> None:
     principals = {name: {"ticket": PASSWORD, "role": role} for name, role in (roles | {"worker": "backend"}).items()}
     for listener in listeners:
         listener["auth"]["ticket"]["principals"] |= principals
-        if "mqtt" in listener:
-            listener["mqtt"] |= {"realm": REALM, "kept_sessions_max": KEPT_SESSIONS}
+        if "mqtt" in listener.get("protocols", ()):
+            listener["mqtt"] = {"realm": REALM, "kept_sessions_max": KEPT_SESSIONS}
 
 
 def _tenants(realm: Section) -> Section:

@@ -14,7 +14,7 @@ from tests.simulation.outdated.clients import FOLLOWED, TOPICS, Load, Resident
 from tests.simulation.outdated.cluster import MixedCluster
 from tests.simulation.outdated.files import LETTERS, PROBE, File, draw_files
 from tests.simulation.outdated.oracle import Oracle, Sent, is_numbered
-from tests.simulation.outdated.stores import Store, fits, is_expired, is_ordered, stores_for
+from tests.simulation.outdated.stores import INBOX, Store, fits, is_expired, is_ordered, size_of, stores_for
 
 if TYPE_CHECKING:
     from tests.simulation.nodes.run import Setting
@@ -154,6 +154,9 @@ class Trial:
     def check_device_connects(self) -> None:
         """Check that each running node serves the device, whichever of its filters the files disagree on."""
         for host in self.world.running:
+            room = self.world.tenures[host.name].file.at_start.queues_bytes_max
+            if 2 * size_of(self.oracle.contents.events[INBOX]) > room:
+                continue  # the device acknowledges nothing, so this node's own limit may disconnect it
             self.load.move(self.load.device, host.name)
             self.wait(f"{host.name} to serve the device", lambda: self.load.device.is_joined, _CONNECT_S)
 

@@ -41,7 +41,8 @@ def test_check_notes_data_at_risk(tmp_path: Path, realm: Any, listener: Any, sec
     file = tmp_path / "a.yaml"
     file.write_text(json.dumps(settings))
     result = CliRunner().invoke(check, [str(file)])
-    notes = [line for line in result.output.splitlines() if "node.data_dir" in line or "extended_queues" in line]
+    lines = [line for line in result.output.splitlines() if "`defaults" not in line]
+    notes = [line for line in lines if "node.data_dir" in line or "extended_queues" in line]
     assert result.exit_code == 0, result.output
     assert [str(expected) in note for note in notes] == [True] * bool(expected), notes
 

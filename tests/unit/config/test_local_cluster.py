@@ -14,9 +14,10 @@ import pytest
 from tests.support.ports import free_ports
 from wampha.config.load import development, examine, load
 from wampha.config.local_cluster import LocalCluster
-from wampha.config.operators import DEV_OPERATOR
+from wampha.config.operators import DEV_OPERATOR, DEV_VARIABLE
 from wampha.config.schema import Settings
 from wampha.errors import ConfigError
+from wampha.node.compared_settings import LoadedTrust, configuration_of
 
 ROOT = Path(__file__).parents[3]
 AUTH = {"anonymous": {"role": "user"}}
@@ -71,6 +72,18 @@ def test_the_nodes_of_each_example_keep_its_rules(derive: Derive, name: str) -> 
     for node in nodes:
         assert (own_realms(node), node.tokens, node.components) == (given.realms, given.tokens, given.components)
         assert [each.auth for each in node.listeners] == [each.auth for each in given.listeners]
+
+
+def test_the_nodes_do_not_compare_their_generated_lists_of_urls(
+    derive: Derive, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def digests(node: Settings) -> object:
+        return configuration_of(node, LoadedTrust([None] * len(node.listeners), b"")).keys
+
+    first, second, _ = derive(ROOT / "examples/cluster.yaml")
+    assert digests(first) != digests(second)
+    monkeypatch.setenv(DEV_VARIABLE, "1")
+    assert digests(first) == digests(second)
 
 
 @pytest.mark.parametrize(("count", "voters"), [(1, 1), (2, 1), (4, 3), (6, 5)])

@@ -281,6 +281,7 @@ def test_a_history_that_only_an_absent_voter_has_still_expires():
 
 
 @pytest.mark.parametrize(("expiring", "left"), [("abc", 0), ("ab", 3), ("", 3)])
+@pytest.mark.limit("expire_removed_histories")
 def test_a_removed_history_expires_by_its_last_age_if_all_nodes_ask_for_that(expiring, left):
     site = Site(docs(age_ms=5000))
     for node in site.cluster.nodes.values():

@@ -122,6 +122,7 @@ def reload_if_missed(
 def _combine(own: dict[str, Any], others: list[dict[str, Any]]) -> dict[str, Any]:
     problems = dict.fromkeys((*own["problems"], *(each for one in others for each in one.get("problems", ()))))
     combined = {**own, "done": not problems, "problems": list(problems)}
-    if "sessions_ended" in own:
-        combined["sessions_ended"] += sum(each.get("sessions_ended", 0) for each in others)
+    for count in ("sessions_ended", "subscribers_disconnected"):
+        if count in own:
+            combined[count] += sum(each.get(count, 0) for each in others)
     return combined

@@ -80,6 +80,11 @@ def limited_bytes(stores: Stores, history: History) -> int:
     return history.bytes - history.large_bytes if _has_own_budgets(stores) else history.bytes
 
 
+def limited_retained_bytes(stores: Stores, archive: Archive) -> int:
+    """Return the retained bytes of a realm that `retained_bytes_max` limits when it gets a small event."""
+    return archive.retained_bytes - archive.large_bytes if _has_own_budgets(stores) else archive.retained_bytes
+
+
 def _has_own_budgets(stores: Stores) -> bool:
     """Return False if all nodes have raised `kept_event_bytes_max`, and so made large events ordinary ones.
 

@@ -12,6 +12,7 @@ from wampha.metrics import Cut
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.publisher_queue import UNSTORED, Publication
 from wampha.routing.rules.inbox_limits import EXTENDED
+from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import Session
 from wampha.state.commands import EXTENDED_INBOXES_SINCE, Clear, EventToStore, ExtendedHistorySpec, Posted
@@ -46,6 +47,8 @@ class Posting(Part):
         self._is_blocked = False  # a publisher waits for room
         # An extension may set it. It gets a realm, a topic and its inboxes, and names those that may not receive it.
         self.forbidden: Callable[[str, str, Collection[Inbox]], Collection[str]] | None = None
+        # The same for a dry run, by the given rules alone.
+        self.forbidden_by: Callable[[RealmRules, str, Inbox], bool] | None = None
 
     @property
     def is_extended(self) -> bool:

@@ -1,0 +1,118 @@
+"""The key `defaults` adds a release's recommended values to the settings that a file omits."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from tests.support.releases import ROOT
+from wampha.cli.operate.admin import socket_path
+from wampha.config.defaults import TABLES, apply_defaults
+from wampha.config.difference import differences
+from wampha.config.load import load
+from wampha.config.yaml_document import Document
+from wampha.errors import ConfigError
+
+AUTH = {"anonymous": {"role": "guest"}}
+REALM = {"name": "app", "roles": [{"name": "guest"}], "procedures": [{"uri": "api.add"}]}
+WAMP = {"endpoint": "tcp:8080", "auth": AUTH}
+MQTT = {"endpoint": "tcp:1883", "protocols": ["mqtt"], "mqtt": {"realm": "app"}, "auth": AUTH}
+PLAIN = {"realms": [REALM], "realm_templates": [REALM | {"name": "tenants.*"}], "listeners": [WAMP, MQTT]}
+
+
+@pytest.fixture
+def file(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return tmp_path_factory.mktemp("key") / "a.yaml"  # short enough for a socket
+
+
+def written(file: Path, **sections: Any) -> Path:
+    file.write_text(json.dumps(PLAIN | sections))
+    return file
+
+
+def spelled_out(*, balance: str, call_queue_max: int, is_on: bool, **node: str | None) -> dict[str, Any]:
+    procedures = [{"uri": "api.add", "balance": balance}]
+    realm = REALM | {"call_queue_max": call_queue_max, "retained_testaments": is_on, "procedures": procedures}
+    return {
+        "node": node,
+        "limits": {"acknowledge_on_disk": is_on, "expire_removed_histories": is_on},
+        "realms": [realm],
+        "realm_templates": [realm | {"name": "tenants.*"}],
+        "listeners": [WAMP, MQTT | {"mqtt": {"realm": "app", "durable_sessions": is_on, "extended_queues": is_on}}],
+    }
+
+
+def test_the_table_of_0_12_never_changes(file: Path) -> None:
+    directories = {"data_dir": str(file.parent / "a.data"), "run_dir": str(file.parent / "a.run")}
+    expected = load(written(file, **spelled_out(balance="least_busy", call_queue_max=100, is_on=True, **directories)))
+    assert [each.path for each in differences(expected, load(written(file, defaults="0.12")))] == [("defaults",)]
+    assert len(TABLES["0.12"]) == 9
+
+
+def test_stated_values_win_and_a_file_without_the_key_gets_none(file: Path) -> None:
+    former = spelled_out(balance="policy", call_queue_max=0, is_on=False, data_dir=None, run_dir=None)
+    stated = load(written(file, defaults="0.12", **former))
+    assert [each.path for each in differences(load(written(file)), stated)] == [("defaults",)]
+
+
+def test_a_standalone_node_with_workers_must_decline_the_directory(file: Path) -> None:
+    with pytest.raises(ConfigError, match="data_dir: null"):
+        load(written(file, defaults="0.12", node={"workers": 2}))
+    assert not load(written(file, defaults="0.12", node={"workers": 2, "data_dir": None})).limits.acknowledge_on_disk
+
+
+def test_a_file_of_the_service_or_image_gets_their_directories() -> None:
+    document = Document("/etc/wampha/config.yaml", {"defaults": "0.12"})
+    apply_defaults(document)
+    assert document.data["node"] == {"data_dir": "/var/lib/wampha", "run_dir": "/run/wampha"}
+
+
+def test_commands_find_the_directories_by_any_path(file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    node = load(written(file, defaults="0.12")).node
+    monkeypatch.chdir(file.parent)
+    Path("link").symlink_to(".")
+    assert load("a.yaml").node == load("link/a.yaml").node == node
+    assert str(socket_path(None, Path("a.yaml")).parent) == node.run_dir
+
+
+@pytest.mark.limit("_RUN_DIR_BYTES_MAX")
+def test_a_path_that_is_too_long_for_a_socket_gets_a_note(file: Path) -> None:
+    long = written(file.with_name(100 * "a" + ".yaml"), defaults="0.12")
+    assert load(long).node.run_dir is None
+
+
+@pytest.mark.parametrize(
+    ("line", "message"),
+    [
+        ("defaults: 0.12", "needs quotes"),
+        ('default: "0.12"', 'Did you mean "defaults"'),
+        ('defaults: "99.1"', "upgrade wampha"),
+        *((f"defaults: {each}", 'write defaults: "0.12"') for each in ("0.12.0", '"0.11"', "latest", "true", "[]")),
+    ],
+)
+def test_a_wrong_key_gets_one_message_with_the_remedy(file: Path, line: str, message: str) -> None:
+    file.write_text(f"{line}\n{yaml.safe_dump(PLAIN)}")
+    with pytest.raises(ConfigError) as raised:
+        load(file)
+    (problem,) = raised.value.problems
+    assert problem.startswith(f"{file}:1:") and message in problem
+
+
+@pytest.mark.parametrize("wrong", [{"node": 1}, {"limits": []}, {"realms": {}}, {"listeners": [MQTT | {"mqtt": 1}, 2]}])
+def test_the_key_does_not_change_other_errors(file: Path, wrong: dict[str, Any]) -> None:
+    with pytest.raises(ConfigError) as without:
+        load(written(file, **wrong))
+    with pytest.raises(ConfigError) as with_key:
+        load(written(file, **wrong, defaults="0.12"))
+    assert with_key.value.problems == without.value.problems
+
+
+def test_the_examples_have_the_key_but_no_file_that_an_upgrade_replaces() -> None:
+    examples = [*ROOT.glob("config/*.yaml"), *ROOT.glob("examples/*.yaml"), *ROOT.glob("examples/*/config.yaml")]
+    assert all("defaults" in yaml.safe_load(each.read_text()) for each in examples)
+    for name in ("packaging/compose/node.yaml", "packaging/image/config.yaml"):
+        assert "defaults" not in yaml.safe_load((ROOT / name).read_text())

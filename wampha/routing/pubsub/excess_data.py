@@ -1,0 +1,117 @@
+"""Find the stored data that the settings in effect would not keep, so that the status shows it before it is deleted."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from itertools import chain
+from typing import Final
+
+from wampha.names.workers import node_of
+from wampha.problems import PROBLEMS_MAX, Problem
+from wampha.routing.ports import Ports
+from wampha.routing.pubsub.large_events import limited_bytes, limited_retained_bytes
+from wampha.routing.runtime.work import Steps, Task
+from wampha.routing.store_settings import Pattern
+from wampha.state.commands import ExtendedHistorySpec
+from wampha.state.history import History
+
+_VALID_S: Final = 0.4  # of a search's result; a node caches its status for a little longer
+_VALID_S_PER_BYTE: Final = 1e-7  # so a store of 100 MB is searched every ten seconds at most
+
+
+class ExcessData:
+    """Searches the stores in slices, and only while somebody asks for the status."""
+
+    def __init__(self, ports: Ports) -> None:
+        self._ports: Final = ports
+        self._stores: Final = ports.stores
+        self._notes: list[Problem] = []
+        self._valid_until = 0.0
+
+    def notes(self) -> list[Problem]:
+        """Return the notes of the last search that has ended, and begin another one if that is old."""
+        ports = self._ports
+        tables = ports.ledger.tables
+        if tables.leader and node_of(tables.leader) != node_of(ports.ledger.incarnation.name):
+            self._notes = []  # all nodes have the same data, so one reports it
+        elif ports.clock.now() >= self._valid_until and self not in ports.work:
+            ports.work.run(self, Task(self._searching(), needs_lease=False))
+        return self._notes
+
+    def _searching(self) -> Steps:
+        kept = self._ports.ledger.tables.kept
+        found: dict[str, Problem] = {}  # by subject, which the realms of a template share
+        for realm in sorted({*kept.archives, *kept.inboxes}):
+            for note in chain(self._history_notes(realm), self._retained_notes(realm), self._inbox_notes(realm)):
+                found.setdefault(note.subject, note)
+            yield None
+        gravest_first = sorted(found.values(), key=lambda note: note.kind != "store_over_limit")
+        self._notes = gravest_first[:PROBLEMS_MAX]
+        self._valid_until = self._ports.clock.now() + _VALID_S + _VALID_S_PER_BYTE * kept.total_bytes()
+
+    def _history_notes(self, realm: str) -> Iterator[Problem]:
+        archive = self._ports.ledger.tables.kept.of(realm)
+        if archive is None:
+            return
+        in_effect = self._stores.of(realm)
+        for pattern, history in archive.event_histories().items():
+            subject = f"the history {' '.join(pattern)} of {self._stores.public_name(realm)}"
+            if spec := in_effect.history_index.get(*pattern):
+                if excess := self._excess(history, ExtendedHistorySpec.of(spec)):
+                    yield _over_limit(subject, excess)
+            elif history.events and self._is_abandoned(realm, pattern):
+                yield Problem("history_removed", f"{subject} {self._removal(realm, pattern)}", subject)
+
+    def _excess(self, history: History, spec: ExtendedHistorySpec) -> str | None:
+        effect = "the next event deletes the oldest ones"
+        if len(history.events) > spec.events_max:
+            return f"{len(history.events)} events, but its limit is {spec.events_max}, so {effect}"
+        size = limited_bytes(self._stores, history)
+        if size > spec.bytes_max:
+            return f"{size} bytes, but its bytes_max is {spec.bytes_max}, so {effect}"
+        if spec.topic_events_max:
+            most = max(map(len, history.topics.values()), default=0)
+            if most > spec.topic_events_max:
+                return f"a topic with {most} events, but its topic_limit is {spec.topic_events_max}, so {effect} there"
+        return None
+
+    def _is_abandoned(self, realm: str, pattern: Pattern) -> bool:
+        """Return True if clients cannot read a former history, and no age applies to it."""
+        stores = self._stores
+        last = stores.last_history(realm, pattern)
+        expires = last is not None and last.age_ms > 0
+        return not (expires or stores.unknown or stores.of(realm).replacing(pattern))
+
+    def _removal(self, realm: str, pattern: Pattern) -> str:
+        match, uri = pattern
+        shown = realm if self._stores.public_name(realm) == realm else "REALM"  # the status must name no tenant
+        options = shlex.join(("--realm", shown, "--history", uri, "--match", match))
+        remedy = f"to delete them, run `wampha stored --delete {options}`"
+        return f"is no longer configured, and its events don't expire; {remedy}"
+
+    def _retained_notes(self, realm: str) -> Iterator[Problem]:
+        archive = self._ports.ledger.tables.kept.of(realm)
+        if archive is None:
+            return
+        limits = self._stores.limits
+        size = limited_retained_bytes(self._stores, archive)
+        if len(archive.retained) > limits.retained_topics_max:
+            excess = f"{len(archive.retained)} topics, but limits.retained_topics_max is {limits.retained_topics_max}"
+        elif size > limits.retained_bytes_max:
+            excess = f"{size} bytes, but limits.retained_bytes_max is {limits.retained_bytes_max}"
+        else:
+            return
+        subject = f"the store of retained events of {self._stores.public_name(realm)}"
+        yield _over_limit(subject, f"{excess}, so it takes no further topic")
+
+    def _inbox_notes(self, realm: str) -> Iterator[Problem]:
+        table = self._ports.ledger.tables.kept.inboxes.get(realm)
+        if table is not None and (size := table.longest().event_bytes) > table.limits.queue_bytes_max:
+            subject = f"a durable session's queue in {self._stores.public_name(realm)}"
+            excess = f"{size} bytes, but its limit is {table.limits.queue_bytes_max}"
+            yield _over_limit(subject, f"{excess}, so the next message deletes the oldest ones")
+
+
+def _over_limit(subject: str, excess: str) -> Problem:
+    return Problem("store_over_limit", f"{subject} has {excess}; if that is a mistake, raise the limit now", subject)

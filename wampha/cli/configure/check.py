@@ -9,6 +9,7 @@ from pathlib import Path
 import click
 
 from wampha.cli.configuration import configuration
+from wampha.cli.configure.check_calls import call_notes
 from wampha.cli.configure.check_directory import check_directory
 from wampha.cli.escapes import escape_controls
 from wampha.cli.exit_status import CommandFailed
@@ -76,6 +77,7 @@ def check(path: Path | None, cbdir: str | None) -> None:
         *_growth_advice(loaded.settings),
         *_persistence_advice(loaded.settings),
         *_mqtt_advice(loaded.settings),
+        *call_notes(loaded.settings),
         *_baggage_advice(loaded.settings),
         *(f"note: {each.message}" for each in store_notes(loaded.settings)),
         *{_COMMON_NAMES for _, auth in auths if auth.tls and (auth.tls.role or auth.tls.type != "static")},

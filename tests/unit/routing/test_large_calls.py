@@ -377,6 +377,15 @@ def test_a_node_learns_of_a_full_callee_while_the_upload_fills_its_link() -> Non
     assert accepted(cluster["a"].join(), 10) == 1
 
 
+def test_a_sender_stays_held_back_when_its_unread_calls_time_out() -> None:
+    cluster = Cluster("a")
+    fill(cluster, serve(cluster, "a"), BUDGET)
+    caller = cluster["a"].join()
+    assert accepted(caller, 10, timeout=500) == 1
+    stall(cluster, caller, 2)
+    assert caller.one().error == "wamp.error.timeout"
+
+
 def test_all_full_connections_share_the_budget() -> None:
     cluster = Cluster("a")
     callees = [serve(cluster, "a", procedure) for procedure in ("work", "other")]

@@ -117,8 +117,11 @@ class CallerPacing(Part):
         return None
 
     def _is_large_sender(self, caller: Session, call: Call) -> bool:
-        kept_bytes = self._bytes.kept_by_user[CallingUser.of(caller)]
-        return _is_large(call) and kept_bytes + len(call.payload.data) >= _LARGE_SENDER_BYTES
+        if not _is_large(call):
+            return False
+        if caller in self._waits:  # its earlier calls may have timed out since, but they are still unread
+            return True
+        return self._bytes.kept_by_user[CallingUser.of(caller)] + len(call.payload.data) >= _LARGE_SENDER_BYTES
 
     def _exceeds_share(self, caller: Session, limit: int) -> bool:
         """Return True if the node keeps `limit` bytes, and the caller's user has at least an equal share of those."""

@@ -234,7 +234,7 @@ class Dispatcher:
         elif ending.kind in (End.LOST, End.CUT_OFF):
             self._lost(job, ending, can_join=attempt.can_join)
         elif is_probe and ending.kind is End.ERROR:
-            job.error = ending.error
+            job.count_probe(ending, self.queue.settings, self._host.clock.now())
             self.backlog.give_back(job)
         elif ending.kind is End.LATER:
             self._postpone(job, ending)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import math
 import re
 from random import Random
 from typing import Any, Final, NamedTuple
@@ -123,6 +124,10 @@ def error_line(uri: str, text: str | None) -> str:
     return line.encode(errors="replace")[:_ERROR_BYTES_MAX].decode(errors="ignore")
 
 
+def _pause_s(failures: int, settings: QueueSettings) -> float:
+    return min(settings.retry_s * 2.0 ** (min(failures, settings.attempts) - 1), _PAUSE_MAX_S)
+
+
 @attrs.define(eq=False, repr=False)
 class Job:
     """A stored job, and what this node knows about its attempts."""
@@ -138,6 +143,8 @@ class Job:
     run: str = ""  # the random name of the current attempt
     loss: Ending | None = None  # set once that attempt has lost its call; it applies if no call can join the run
     joins: int = 0  # calls that have joined that run
+    probes: int = 0  # calls that have failed at failing workers, and so were no attempts
+    probe_at: float = 0.0  # until then, only a healthy worker may get it
     overdue_call: PendingCall | None = None  # of the last attempt, while it may take a slot beyond its timeout
     named_run: StopRun | None = None  # a run that a worker still has; it must stop if another worker gets the job
     is_called: bool = False  # this node has called a worker for it
@@ -146,17 +153,20 @@ class Job:
 
     @staticmethod
     def noted(stored: StoredEvent, note: JobNote, now: float, now_ms: int) -> Job:
-        """Restore a job from its note. `now` and `now_ms` are the same moment on this node and in the cluster."""
+        """Restore a job from its note. `now` and `now_ms` are the same moment on this node and in the cluster.
+
+        A node before 0.12.0 stores a publisher's note without a mark, so the values get the limits of real ones.
+        """
         return Job(
             stored.order,
             stored.event,
-            note.due_ms or now_ms,
+            max(note.due_ms or now_ms, stored.event.time_ms),
             attempts=note.attempts,
             losses=note.losses,
-            error=note.error,
+            error=error_line(note.error, None),
             worker=note.worker,
-            next_at=now + (note.next_ms - now_ms) / 1000,
-            run=note.run,
+            next_at=now + min((note.next_ms - now_ms) / 1000, JOB_DELAY_MAX_S),
+            run=note.run[: RUN_BITS // 4] if note.run.isascii() else "",
             is_hopeless=note.is_hopeless,
         )
 
@@ -200,8 +210,13 @@ class Job:
         self.attempts += 1
         self.error = ending.error
         self.is_hopeless = ending.kind is End.NEVER
-        pause_s = min(settings.retry_s * 2.0 ** (min(self.attempts, settings.attempts) - 1), _PAUSE_MAX_S)
-        self.next_at = now + pause_s * (1 + _JITTER * rng.random())
+        self.next_at = now + _pause_s(self.attempts, settings) * (1 + _JITTER * rng.random())
+
+    def count_probe(self, ending: Ending, settings: QueueSettings, now: float) -> None:
+        """Count a failed probe. The job may be the cause, so probes have the same pauses and limit as attempts."""
+        self.probes += 1
+        self.error = ending.error
+        self.probe_at = now + _pause_s(self.probes, settings) if self.probes < settings.attempts else math.inf
 
     def postpone(self, ending: Ending, settings: QueueSettings, now: float, now_ms: int) -> None:
         delay_s = settings.retry_s if ending.delay_s is None else ending.delay_s

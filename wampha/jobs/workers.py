@@ -154,9 +154,10 @@ class Workers:
             return None if any(each.is_healthy and each.failures < best.failures for each in others) else best
         return best
 
-    @staticmethod
-    def _suits(worker: Worker, job: Job) -> bool:
-        """Return True unless two suspects would meet, which could then fail together."""
+    def _suits(self, worker: Worker, job: Job) -> bool:
+        """Return True unless the job may be no probe now, or two suspects would meet, which could fail together."""
+        if worker.is_failing and self._now < job.probe_at:
+            return False
         return not (job.is_suspect and worker.suspect is not None)
 
     def for_join(self, session: int) -> Worker | None:

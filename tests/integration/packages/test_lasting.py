@@ -221,6 +221,22 @@ def test_a_hung_handler_without_a_call_frees_its_slot_after_a_minute(router: Rou
     router.starts("orphan 1", "orphan 2")
 
 
+def test_a_handler_that_a_call_joins_after_a_minute_takes_a_slot_again(router: Router) -> None:
+    names = ("late 1", "late 2")
+    for name in names:
+        router.call(name, "slow to stop")
+    router.await_starts("late 2", 1)
+    router.reconnect()
+    router.starts("a minute", "between")
+    assert router.answer(router.call("between")) == [{}]
+    joined = [router.call(name, "slow to stop") for name in names]
+    waiting = router.call("third")
+    assert "third" not in router.starts("third")
+    router.starts(*names)
+    for request in (*joined, waiting):
+        router.answer(request)
+
+
 def test_without_concurrency_a_late_result_answers_the_retry(router: Router) -> None:
     first = router.call("slow", "first run", to=UNLIMITED)
     router.await_starts("first run", 1)

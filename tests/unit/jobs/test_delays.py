@@ -177,10 +177,11 @@ def test_an_outcome_that_the_log_may_have_lost_is_written_again():
     assert (finish(world, worker), QueueId("app", "mail").jobs(world["b"].ledger.tables)) == ([], None)
 
 
-def test_an_expired_mqtt_message_does_not_start():
+@pytest.mark.parametrize("options", [{}, {"_error": "app.broken"}])
+def test_an_expired_mqtt_message_does_not_start(options):
     world = World("a")
     for seconds in (1, 60):
-        world.publish(world.client("a"), seconds, _mqtt={"message_expiry": seconds})
+        world.publish(world.client("a"), seconds, _mqtt={"message_expiry": seconds}, **options)
     world.run(2)
     assert (finish(world, world.worker("a")), world.counts()) == ([60], {"mail": (0, 0)})
     assert (world["a"].counters["jobs_expired"], len(world.audited("job_expired"))) == (1, 1)

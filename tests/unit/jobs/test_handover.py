@@ -6,8 +6,10 @@ import pytest
 
 from tests.support.jobs import QUEUE, World, attempt_of, calls, fill, finish, number_of, realm_with
 from wampha.jobs import backlog, dispatcher, marks, survey
+from wampha.jobs.view import JobState
 from wampha.messages.model import Interrupt, Registered
 from wampha.messages.payload import Payload
+from wampha.routing.pubsub import retention
 from wampha.routing.rpc import calls as call_table
 from wampha.routing.rpc import job_calls, registrations
 from wampha.state.job_notes import JobNote, note_in
@@ -447,6 +449,17 @@ def test_a_queue_that_a_reload_removes_keeps_the_attempts_of_its_jobs():
         world.run(1)
     world.run(5)
     assert list(map(attempt_of, calls(worker))) == [2]
+
+
+def test_a_publishers_note_that_an_earlier_release_has_stored_gets_the_limits_of_a_real_one(monkeypatch):
+    monkeypatch.setattr(retention, "with_marked_error", dict)
+    world = World("a")
+    world.publish(world.client("a"), 1, _error=JobNote(due_ms=1, error="x" * 20_000, run="y" * 20_000).text())
+    worker = world.worker("a")
+    world.run(11)
+    (job,) = world.view().jobs(JobState.RUNNING)
+    assert (len(job.error), len(calls(worker))) == (300, 1)
+    assert world.view().oldest_due_ms > world["a"].ledger.time.now_ms() - 12_000
 
 
 def test_a_worker_cannot_forge_the_attempts_of_a_job_that_it_claims():

@@ -202,6 +202,24 @@ def test_a_repetition_probes_a_failing_worker_and_uses_no_attempt():
     assert len(finish(world, bad, seconds=2)) == 5
 
 
+@pytest.mark.parametrize(("attempts", "retry_s", "probes"), [(1, 0.1, 1), (3, 0.1, 3), (10, 60, 1), (10, 4, 3)])
+def test_probes_keep_the_pauses_and_the_limit_of_attempts(attempts, retry_s, probes):
+    world = World("a", attempts=attempts, retry_s=retry_s)
+    bad, busy = world.worker("a", concurrency=5), world.worker("a", concurrency=1)
+    fill(world, world.client("a"), 7)
+    world.run(0.3)
+    for call in calls(bad):
+        bad.error(call.request, "wampha.job.never")
+    tried = []
+    for _ in range(40):
+        world.run(0.5)
+        for call in calls(bad):
+            tried.append(number_of(call))
+            bad.error(call.request, CRASH)
+    assert tried == [6] * probes
+    assert 6 in finish(world, busy), "a healthy worker gets the job at once"
+
+
 def test_a_progressive_result_extends_the_time_of_a_job():
     world = World("a", "b", timeout_s=2, attempts=1)
     worker = world.client("b", "worker", features={"callee": ["progressive_call_results", "call_canceling"]})

@@ -44,6 +44,7 @@ class Backlog:
         self._returned: Final[list[Order]] = []  # a heap of new jobs that no worker has taken
         self._pauses: Final[list[_Pause]] = []  # a heap, like the next
         self._suspects: Final[list[_Pause]] = []
+        self._probed: Final[list[_Pause]] = []  # a heap of due jobs, by the time from which they may be probes again
         self._unseen: set[Order] = set()  # paused jobs that a new scan has not found yet
         self._queue: Final = queue
         self._clock: Final = queue.parts.host.clock
@@ -148,7 +149,7 @@ class Backlog:
 
     @property
     def has_due_jobs(self) -> bool:
-        if self._due or self._returned:
+        if self._due or self._returned or (self._probed and self.paused):
             return True
         heaps = (self._pauses, self._suspects) if self.paused else ()
         return any(heap and heap[0][0] <= self._clock.now() for heap in heaps)
@@ -174,10 +175,21 @@ class Backlog:
         return None
 
     def repetitions(self, jobs: History) -> Iterator[Job]:
-        """Yield the first suspect and the first other job whose pause is over. `take_paused` removes one."""
+        """Yield the first due job of each heap, so that none holds up another kind. `take_paused` removes one."""
+        if (job := self._first_probed(jobs)) is not None:
+            yield job
         for heap in (self._suspects, self._pauses):
             if heap and (job := self._first_due(jobs, heap)) is not None:
                 yield job
+
+    def _first_probed(self, jobs: History) -> Job | None:
+        while self._probed:
+            probe_at, order = self._probed[0]
+            job = self.paused.get(order)
+            if job is not None and job.probe_at == probe_at and self._live(jobs, order) is not None:
+                return job
+            heapq.heappop(self._probed)
+        return None
 
     def _first_due(self, jobs: History, heap: list[_Pause]) -> Job | None:
         for _ in range(_SCANNED_MAX):
@@ -216,15 +228,19 @@ class Backlog:
     # ---- giving jobs back
 
     def pause(self, job: Job) -> None:
-        """Keep a job until its `next_at`."""
+        """Keep a job until its `next_at`. It may then be a probe."""
+        job.probe_at = 0.0
         self.paused[job.order] = job
         heapq.heappush(self._suspects if job.is_suspect else self._pauses, (job.next_at, job.order))
 
     def give_back(self, job: Job) -> None:
         """Let a job start again at once, without counting an attempt."""
         job.end_run()
-        if job.has_history:
-            job.next_at = self._clock.now()
+        job.next_at = self._clock.now()
+        if job.probe_at:
+            self.paused[job.order] = job
+            heapq.heappush(self._probed, (job.probe_at, job.order))
+        elif job.has_history:
             self.pause(job)
         else:
             heapq.heappush(self._returned, job.order)

@@ -8,7 +8,7 @@ from wampha.jobs.attempts import Attempt
 from wampha.jobs.backlog import Backlog
 from wampha.jobs.detached_jobs import DetachedJobs
 from wampha.jobs.failed_jobs import FailedJobs
-from wampha.jobs.job import RUN_BITS, UNDELIVERED, End, Ending, Job, error_line
+from wampha.jobs.job import FINISHED, RUN_BITS, UNDELIVERED, End, Ending, Job, error_line
 from wampha.jobs.marks import mark_of
 from wampha.jobs.queue import Queue
 from wampha.jobs.replaced_runs import ask_to_stop
@@ -227,7 +227,7 @@ class Dispatcher:
         self.queue.wake()
         if job.is_done:  # an earlier attempt has given a late result
             return
-        if ending.kind is End.FINISHED:
+        if ending is FINISHED:
             self._finish(job)
         elif ending.kind is End.UNDELIVERED:
             self._not_delivered(job)

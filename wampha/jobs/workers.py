@@ -11,7 +11,7 @@ from typing import Final
 import attrs
 
 from wampha.jobs.attempts import Attempt
-from wampha.jobs.job import End, Ending, Job
+from wampha.jobs.job import FINISHED, End, Ending, Job
 from wampha.jobs.queue import Queue
 from wampha.jobs.survey import Survey
 from wampha.limits import KIB
@@ -183,7 +183,7 @@ class Workers:
     def end(self, worker: Worker, attempt: Attempt, ending: Ending) -> bool:
         """Free a worker's slot. Return True if the job was a probe, whose failure says nothing about the job."""
         worker.running -= 1
-        if ending.kind is End.FINISHED:
+        if ending is FINISHED:
             worker.rests_until = 0.0
             worker.timeouts = 0
         elif ending.kind is End.UNDELIVERED:

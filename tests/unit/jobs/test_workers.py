@@ -220,6 +220,19 @@ def test_probes_keep_the_pauses_and_the_limit_of_attempts(attempts, retry_s, pro
     assert 6 in finish(world, busy), "a healthy worker gets the job at once"
 
 
+def test_a_job_that_may_be_no_probe_now_does_not_keep_a_recovered_worker_from_the_others():
+    world = World("a", retry_s=60)
+    bad, _busy = world.worker("a", concurrency=5), world.worker("a", concurrency=1)
+    fill(world, world.client("a"), 7)
+    world.run(0.3)
+    for call in calls(bad):
+        bad.error(call.request, "wampha.job.later", Payload.of([5]))
+    world.run(1.5)
+    (probe,) = calls(bad)
+    bad.error(probe.request, CRASH)
+    assert len(finish(world, bad, seconds=5)) == 6
+
+
 def test_a_progressive_result_extends_the_time_of_a_job():
     world = World("a", "b", timeout_s=2, attempts=1)
     worker = world.client("b", "worker", features={"callee": ["progressive_call_results", "call_canceling"]})

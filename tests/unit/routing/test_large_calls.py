@@ -269,6 +269,19 @@ def test_backends_that_call_each_other_are_read_on() -> None:
     assert type(second.one()) is Result
 
 
+def test_a_waiting_batch_leaves_its_handlers_a_budget_for_their_own_calls() -> None:
+    cluster = Cluster("a", limits=Limits(calls_bytes_max=4 * MIB), call_queue_max=100)
+    backend = serve(cluster, "a", concurrency=1)
+    store = serve(cluster, "a", "store", features=REROUTES)
+    assert accepted(same_user(cluster["a"], backend), 50) == 8
+    for _ in range(2):
+        backend.take()
+        assert accepted(backend, 10, "store") == 10
+        assert [each.error for each in backend.take()] == ["wamp.error.unavailable"] * 2
+        for invocation in store.take():
+            store.result(invocation.request)
+
+
 # ---- freeing payloads
 
 
@@ -410,8 +423,12 @@ def test_a_connection_that_grows_far_beyond_the_budget_takes_no_call(home: str) 
     cluster = Cluster("a", "b", limits=Limits(calls_bytes_max=16 * MIB))
     callee, caller = serve(cluster, home), cluster["a"].join()
     fill(cluster, callee, 47 * MIB)
-    assert accepted(caller, 1, payload=SMALL) == 1
+    assert accepted(cluster["a"].join(), 1) == 1
     fill(cluster, callee, 48 * MIB)
+    assert accepted(cluster["a"].join(), 1) == 0
+    fill(cluster, callee, 63 * MIB)
+    assert accepted(caller, 1, payload=SMALL) == 1, "a crowd's uploads stop before the small calls"
+    fill(cluster, callee, 64 * MIB)
     assert accepted(caller, 1, payload=SMALL) == 0
 
 
@@ -446,6 +463,16 @@ def test_a_buffered_transfer_waits_at_a_limit_on_the_number_of_calls(
     fill(cluster, callee, 0)
     assert accepted(caller, 1, payload=payload) == 1
     assert type(caller.one()) is Error, "the callee has read its calls, so the limit refuses"
+
+
+def test_a_caller_that_owes_answers_gets_the_usual_error_of_a_full_queue() -> None:
+    cluster = Cluster("a")
+    fill(cluster, serve(cluster, "a", concurrency=2))
+    caller = serve(cluster, "a", "other")
+    cluster["a"].join().call("other")
+    caller.take()
+    assert accepted(caller, 3) == 3
+    assert caller.one().error == "crossbar.error.max_concurrency_reached"
 
 
 def test_a_standby_with_room_does_not_hide_a_full_callee() -> None:

@@ -192,6 +192,12 @@ def test_a_parallel_denial_is_asked_again_because_an_earlier_request_may_grant_t
     assert kinds(rooms.member) == [Subscribed]
 
 
+def test_a_reload_takes_a_parallel_authorizer_for_a_changed_one() -> None:
+    parallel = Authorizer(AUTHORIZE, is_parallel=True)
+    assert parallel.same_as(Authorizer(AUTHORIZE, is_parallel=True))
+    assert not parallel.same_as(Authorizer(AUTHORIZE))
+
+
 def test_a_slow_concurrent_authorizer_gets_early_questions(rooms: Rooms) -> None:
     for number in range(15):
         rooms.member.subscribe(f"room.{number}")

@@ -52,6 +52,7 @@ class _Charge:
     account: CallBytes
     size: int
     waits: WaitPolicy  # of its realm
+    is_nested: bool  # its session owed an answer when it made the call
 
     def settle(self, pending: PendingCall) -> None:
         self.account.remove(pending, self.size)
@@ -64,6 +65,7 @@ class CallBytes(Part):
         self.pending_by_session: Final = Counter[Session]()  # caller -> bytes of its calls, freed or not
         self.kept_by_user: Final = Counter[CallingUser]()  # user -> bytes of its payloads in this node's memory
         self.kept_bytes = 0  # of all users
+        self.nested_bytes = 0  # the part of `kept_bytes` that nested calls take
         self._kept: Final[dict[PendingCall, _Charge]] = {}
         # The nodes that owe an answer to `CallsTaken`, or lack that question.
         self._asked: Final[set[Incarnation]] = set()
@@ -78,12 +80,14 @@ class CallBytes(Part):
 
     def add(self, pending: PendingCall, waits: WaitPolicy) -> None:
         """Count a new call until it ends."""
-        charge = _Charge(self, len(pending.call.payload.data), waits)
+        charge = _Charge(self, len(pending.call.payload.data), waits, is_nested=bool(pending.caller.invocations))
         pending.charge = charge
         self._kept[pending] = charge
         self.pending_by_session[pending.caller] += charge.size
         self.kept_by_user[CallingUser.of(pending.caller)] += charge.size
         self.kept_bytes += charge.size
+        if charge.is_nested:
+            self.nested_bytes += charge.size
         self._schedule()
 
     def remove(self, pending: PendingCall, size: int) -> None:
@@ -95,9 +99,11 @@ class CallBytes(Part):
         self._outbox.unblock(pending.caller)
 
     def _forget_payload(self, pending: PendingCall) -> None:
-        size = self._kept.pop(pending).size
-        _subtract(self.kept_by_user, CallingUser.of(pending.caller), size)
-        self.kept_bytes -= size
+        charge = self._kept.pop(pending)
+        _subtract(self.kept_by_user, CallingUser.of(pending.caller), charge.size)
+        self.kept_bytes -= charge.size
+        if charge.is_nested:
+            self.nested_bytes -= charge.size
 
     # ---- freeing payloads
 

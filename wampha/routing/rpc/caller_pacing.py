@@ -16,7 +16,7 @@ from wampha.limits import MIB
 from wampha.messages.model import NO_OPTIONS, Call, Interrupt
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.rpc.call_bytes import LARGE_CALL_BYTES, CallBytes, CallingUser
-from wampha.routing.rpc.full_connections import FLOODED, OVERFULL, FullConnections
+from wampha.routing.rpc.full_connections import CLOSED, FLOODED, OVERFULL, FullConnections
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import Session, audit_fields
 
@@ -89,23 +89,32 @@ class CallerPacing(Part):
 
     def admit_part(self, caller: Session, part: Call, level: int) -> None:
         """Treat a later part of a progressive call like `admit`. Only the callee's connection keeps such a payload."""
-        if level >= (OVERFULL if _is_large(part) else FLOODED):
+        if level >= (OVERFULL if _is_large(part) else CLOSED):
             self._slow_down(caller, part, Cause.CALLEE, math.inf)
         self._end_wait(caller, part)
 
     # ---- the limits
 
     def _lack_of_bytes(self, caller: Session, call: Call, level: int) -> Cause | None:
-        if level >= (OVERFULL if self._is_large_sender(caller, call) else FLOODED):
+        if level >= self._stopping_level(caller, call):
             return Cause.CALLEE
         pending_bytes = self._bytes.pending_by_session[caller]
         if not (pending_bytes and _is_large(call)):  # a session's only large call may be what the others wait for
             return None
         if 0 < caller.bounds.calls_bytes <= pending_bytes:
             return Cause.SESSION
-        if self._exceeds_share(caller, self._connections.budget()):
+        budget = self._connections.budget()
+        if caller.invocations and self._bytes.nested_bytes < budget:  # the other calls may wait for this one
+            return None
+        if self._exceeds_share(caller, budget):
             return Cause.NODE
         return None
+
+    def _stopping_level(self, caller: Session, call: Call) -> int:
+        """Return the lowest level at which a connection has no room for the call."""
+        if not _is_large(call):
+            return CLOSED
+        return OVERFULL if self._is_large_sender(caller, call) else FLOODED
 
     def _lack_of_places(self, caller: Session, call: Call, level: int, is_queue_full: bool) -> Cause | None:
         """Return the limit on the number of calls that a transfer has reached, because the node has buffered it."""

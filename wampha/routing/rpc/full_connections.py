@@ -18,6 +18,7 @@ from wampha.state.tables import Callee, Registration
 FULL: Final = 1  # its unread calls have reached `client_queue_bytes_max`
 OVERFULL: Final = 2  # also, the full connections of its process together hold the budget
 FLOODED: Final = 3  # they have kept growing, although the large senders are held back
+CLOSED: Final = 4  # they have kept growing, although all large calls are held back
 _DEFAULT_BUDGET_BYTES: Final = 256 * MIB
 _MEMORY_SHARE: Final = 1 / 8  # a buffered call takes its size twice: as a payload, and as a frame
 _CHECK_S: Final = 0.05
@@ -61,7 +62,9 @@ class FullConnections(Part):
             fatal_bytes = min(fatal_bytes, self._limits.detached_bytes_max)
         safe_bytes = fatal_bytes // 2
         excess_bytes = self._local_bytes - queue_bytes * len(self._local)
-        if excess_bytes >= min(self.budget() + queue_bytes, safe_bytes):
+        if excess_bytes >= min(self.budget() + 2 * queue_bytes, safe_bytes):
+            return CLOSED
+        if excess_bytes >= self.budget() + queue_bytes:
             return FLOODED
         return OVERFULL if self._local_bytes >= min(self.budget(), safe_bytes) else FULL
 

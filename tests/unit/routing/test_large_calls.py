@@ -144,7 +144,7 @@ def test_a_full_node_slows_only_its_largest_user_and_names_it() -> None:
     assert accepted(greedy, 50) == 8, "a sole caller takes everything"
     assert accepted(ordinary, 2) == 2
     assert accepted(greedy, 1, payload=SMALL) == 1
-    assert accepted(same_user(node, greedy), 5) == 1, "a session's only large call passes"
+    assert sum(accepted(same_user(node, greedy), 5) for _ in range(100)) == 6, "first calls may double the limit"
     (note,) = notes(node)
     assert "calls_bytes_max" in note
     assert greedy.authid not in note, "the status is public"

@@ -18,7 +18,8 @@ def call_notes(settings: Settings) -> list[str]:
     if has_backends and "calls_bytes_max" not in settings.limits.model_fields_set:
         notes.append(
             "each process buffers up to 256 MiB of large calls; to slow their senders as early as 0.11.0 did, set "
-            "limits.calls_bytes_max: 16777216; for larger batches, as in 0.10.0, set it to their size"
+            "limits.calls_bytes_max: 16777216; for larger batches, as in 0.10.0, set it to their size. Unlike "
+            "0.11.0, the node refuses calls beyond that budget if their session owes answers"
         )
     return [f"note: {note}" for note in notes]
 

@@ -98,14 +98,16 @@ class CallerPacing(Part):
     def _lack_of_bytes(self, caller: Session, call: Call, level: int) -> Cause | None:
         if level >= self._stopping_level(caller, call):
             return Cause.CALLEE
-        pending_bytes = self._bytes.pending_by_session[caller]
-        if not (pending_bytes and _is_large(call)):  # a session's only large call may be what the others wait for
+        if not _is_large(call):
             return None
+        pending_bytes = self._bytes.pending_by_session[caller]
         if 0 < caller.bounds.calls_bytes <= pending_bytes:
             return Cause.SESSION
         budget = self._connections.budget()
         if caller.invocations and self._bytes.nested_bytes < budget:  # the other calls may wait for this one
             return None
+        if not pending_bytes:  # they may also wait for the only call of a handler's second session
+            budget *= 2
         if self._exceeds_share(caller, budget):
             return Cause.NODE
         return None

@@ -23,6 +23,7 @@ from wampha.ledger.disk.voter_list_file import VoterListFile
 from wampha.ledger.frames import VoterList
 from wampha.observe.status.history_file import HistoryFile
 from wampha.observe.status.timeline import Timeline
+from wampha.state.commands import Leave
 from wampha.state.snapshot import Encoder
 
 VOTERS = VoterList(1, 1, 1, (("a", "a:1"),))
@@ -112,6 +113,32 @@ def test_a_command_that_cannot_be_queued_leaves_no_silent_hole(tmp_path: Path) -
         assert not node.journal.sync(node.index)
         node.journal.ticked(0.0)
     assert node.journal.failure == "MemoryError"
+    node.end()
+    assert stored_in(tmp_path) == [1, 2]
+
+
+def test_a_rewrite_saves_the_testaments_that_cannot_be_encoded(tmp_path: Path) -> None:
+    node = Process(tmp_path)
+    with patch.object(node.journal, "add"):  # the entry of a testament is no command for the journal
+        node.keep(retained(1))
+    with failing(journal, "encode", MemoryError()):
+        node.journal.add(node.index, Leave(node.incarnation))
+    node.settle()
+    assert stored_in(tmp_path) == [1]
+    node.end()
+
+
+@pytest.mark.logs_errors
+def test_a_failed_retry_does_not_count_as_a_repaired_disk(tmp_path: Path) -> None:
+    node = Process(tmp_path)
+    with failing(node.journal._writer, "_append", FULL):
+        node.keep(retained(1))
+    soon(lambda: node.journal._writer.failure)
+    with failing(Encoder, "piece", MemoryError()):
+        node.journal.ticked(0.0)
+        node.settle()
+    node.keep(retained(2, "com.b"))
+    assert node.journal.failure
     node.end()
     assert stored_in(tmp_path) == [1, 2]
 

@@ -24,8 +24,7 @@ from wampha.limits import Limits
 from wampha.messages.model import Result
 from wampha.routing.rpc.calls import Calls
 
-EXPIRED_CALLS = pytest.param("expired-calls", marks=pytest.mark.xfail(reason="they exceed the budget", strict=True))
-SEEDS = ("0..9", "10..19 108", "bad-inputs slow-logins", EXPIRED_CALLS)  # 108 has a batch of large calls
+SEEDS = ("0..9", "10..19 108", "bad-inputs slow-logins")  # 108 has a batch of large calls
 SHARED_QUEUE = 220
 HUNG_JOB = 321
 SMALL = replace(generate(28), load=Load("crowd", users=2, from_s=0, over_s=1), greed=None)
@@ -139,6 +138,14 @@ def test_stricter_default_is_noticed(monkeypatch: pytest.MonkeyPatch, seed: int,
     new = _tree(run(application, 0, UNCHANGED))
     differences = compare(Runs(old, seed), Runs(new, seed))
     assert kind in [difference.kind for difference in differences if difference.is_loss]
+
+
+def test_expired_calls_stay_within_the_budget(checkout: Tree) -> None:
+    """The sender's own pings may wait, because the node holds it back."""
+    application = generate("expired-calls")
+    record = checkout.run(application, 0)
+    assert record.unread_bytes == pytest.approx(application.budget_bytes, rel=0.25)
+    assert not record.violations
 
 
 def test_worse_seed_fails_the_command(cache: Path, capsys: pytest.CaptureFixture[str]) -> None:

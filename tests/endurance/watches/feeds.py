@@ -14,6 +14,7 @@ from tests.chaos.nodes import CLIENT_PORT
 from tests.checkers.feeds import Findings
 from tests.endurance.cluster import FeatureCluster
 from tests.endurance.feature import Feature
+from tests.endurance.sharing import checklist
 from tests.endurance.trial import Phase, Stage, Trial, Watching
 
 BUSY, _QUIET, _EMPTY = "feed", "feed.quiet", "feed.empty"
@@ -41,6 +42,9 @@ class Feeds(Feature):
             node.settings["listeners"][0]["auth"] = AUTH
             node.settings["limits"]["history_events_answered_max"] = _PAGE_EVENTS
             node.settings["node"]["data_dir"] = str(cluster.folder / f"{node.name}.data")
+            checklist.apply_limits(node)
+            if self._told:  # a stored event that awaits the disks would lose its key in the overflow (G6a)
+                node.settings["limits"]["acknowledge_on_disk"] = False
 
     def attend(self, stage: Stage) -> Iterator[None]:
         nodes = [f"ws://{node.host.address}:{CLIENT_PORT}/ws" for node in stage.cluster]

@@ -226,6 +226,13 @@ def test_the_default_budget_fits_the_memory(memory_mib: float, budget_mib: int) 
     assert accepted(cluster["a"].join(), 1000) == 2 * budget_mib
 
 
+def test_without_a_stated_budget_the_only_call_of_a_handler_s_second_session_passes() -> None:
+    cluster = Cluster("a", call_queue_max=100)
+    cluster["a"].router.full_connections.memory_bytes = 8 * MIB
+    backend = serve(cluster, "a", concurrency=1)
+    assert [accepted(same_user(cluster["a"], backend), 5) for _ in range(10)] == [2] + [1] * 9
+
+
 @PLACES
 @pytest.mark.parametrize("invoke", ["single", "roundrobin"])
 def test_a_large_batch_waits_for_room_in_its_queue(home: str, invoke: str) -> None:

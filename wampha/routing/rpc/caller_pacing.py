@@ -100,17 +100,18 @@ class CallerPacing(Part):
             return Cause.CALLEE
         if not _is_large(call):
             return None
-        pending_bytes = self._bytes.pending_by_session[caller]
-        if 0 < caller.bounds.calls_bytes <= pending_bytes:
+        if 0 < caller.bounds.calls_bytes <= self._bytes.pending_by_session[caller]:
             return Cause.SESSION
+        return Cause.NODE if self._exceeds_budget(caller) else None
+
+    def _exceeds_budget(self, caller: Session) -> bool:
+        """Return True if the kept payloads leave no room for this session. Their calls may depend on its new one."""
         budget = self._connections.budget()
-        if caller.invocations and self._bytes.nested_bytes < budget:  # the other calls may wait for this one
-            return None
-        if not pending_bytes:  # they may also wait for the only call of a handler's second session
-            budget *= 2
-        if self._exceeds_share(caller, budget):
-            return Cause.NODE
-        return None
+        if caller.invocations and self._bytes.nested_bytes < budget:
+            return False
+        if caller not in self._bytes.pending_by_session:  # such as a handler's second session
+            return self._limits.calls_bytes_max is not None and self._exceeds_share(caller, 2 * budget)
+        return self._exceeds_share(caller, budget)
 
     def _stopping_level(self, caller: Session, call: Call) -> int:
         """Return the lowest level at which a connection has no room for the call."""

@@ -46,10 +46,10 @@ def apply(cluster: FeatureCluster) -> None:
 
 
 def apply_limits(node: HostNode) -> None:
-    """Give a node with a `data_dir` only the checklist's limits. It keeps its listeners and roles."""
+    """Give a node with a `data_dir` only the checklist's defaults and limits. It keeps its listeners and roles."""
     page = _example("operate/production.md")
     node.settings["limits"] |= page["limits"]
-    node.settings["realms"][0]["call_queue_max"] = page["realms"][0]["call_queue_max"]
+    node.settings["defaults"] = page["defaults"]
 
 
 def _example(page: str) -> Section:

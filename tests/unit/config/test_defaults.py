@@ -8,8 +8,10 @@ from typing import Any
 
 import pytest
 import yaml
+from click.testing import CliRunner
 
 from tests.support.releases import ROOT
+from wampha.cli.configure.check import check
 from wampha.cli.operate.admin import socket_path
 from wampha.config.defaults import TABLES, apply_defaults
 from wampha.config.difference import differences
@@ -83,6 +85,7 @@ def test_commands_find_the_directories_by_any_path(file: Path, monkeypatch: pyte
 def test_a_path_that_is_too_long_for_a_socket_gets_a_note(file: Path) -> None:
     long = written(file.with_name(100 * "a" + ".yaml"), defaults="0.12")
     assert load(long).node.run_dir is None
+    assert "set node.run_dir" in CliRunner().invoke(check, [str(long)]).output
 
 
 @pytest.mark.parametrize(
@@ -109,6 +112,15 @@ def test_the_key_does_not_change_other_errors(file: Path, wrong: dict[str, Any])
     with pytest.raises(ConfigError) as with_key:
         load(written(file, **wrong, defaults="0.12"))
     assert with_key.value.problems == without.value.problems
+
+
+def test_check_lists_only_what_the_key_would_change(file: Path) -> None:
+    result = CliRunner().invoke(check, [str(written(file, listeners=[WAMP], node={"run_dir": "run"}))])
+    (note,) = (line for line in result.output.splitlines() if "would set" in line)
+    assert result.exit_code == 0
+    assert f"node.data_dir: {file.parent}/a.data" in note and "call_queue_max: 100" in note
+    assert "run_dir" not in note and "mqtt" not in note
+    assert list(file.parent.iterdir()) == [file]
 
 
 def test_the_examples_have_the_key_but_no_file_that_an_upgrade_replaces() -> None:

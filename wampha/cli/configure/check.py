@@ -10,6 +10,7 @@ import click
 
 from wampha.cli.configuration import configuration
 from wampha.cli.configure.check_calls import call_notes
+from wampha.cli.configure.check_defaults import defaults_note, defaults_summary
 from wampha.cli.configure.check_directory import check_directory
 from wampha.cli.escapes import escape_controls
 from wampha.cli.exit_status import CommandFailed
@@ -19,13 +20,13 @@ from wampha.config.crossbar.file import find, is_node_file, node_directory
 from wampha.config.crossbar.load import examine as examine_crossbar
 from wampha.config.json_schema import json_schema
 from wampha.config.load import examine
-from wampha.config.mqtt import MqttSettings
 from wampha.config.paths import BridgePath
 from wampha.config.schema import Settings
 from wampha.errors import ConfigError
 from wampha.ledger.disk.journal_file import FILE, HEADS
 from wampha.ledger.disk.voter_files import RESTORED, VOTER_FILE
 from wampha.node.libraries import exit_if_too_old, version_warnings
+from wampha.node.memory_only import keeping_mqtt, memory_only_notes
 from wampha.node.page_address import page_hosts
 from wampha.node.store_size import store_notes
 from wampha.observe.http.hosts import ANY_HOST
@@ -44,7 +45,8 @@ def check(path: Path | None, cbdir: str | None) -> None:
     """Check a configuration file and list all its problems, without starting a node.
 
     Each problem is one line, "file:line:column: key: message", and the exit status is 1. For a valid file, the command
-    prints any warnings, then a summary with "OK", and exits with 0.
+    prints any warnings, then a summary with "OK", and exits with 0. If the file lacks the key `defaults`, a note on
+    standard error lists what that would change.
 
     The check reads the environment variables and files that the configuration refers to, and finds out if the node
     would refuse its node.data_dir. For a Crossbar.io configuration, it also lists the features that wampha lacks or
@@ -69,62 +71,36 @@ def check(path: Path | None, cbdir: str | None) -> None:
     exit_if_too_old(serves_paths=any(listener.paths for listener in loaded.settings.listeners))
     host_notes, host_summary = _host_advice(loaded.settings)
     auths = loaded.settings.auth_sections()
+    if note := defaults_note(loaded):
+        click.echo(escape_controls(note), err=True)  # scripts may expect only the summary for a good file
     for line in (
         *(f"warning: {warning}" for warning in version_warnings()),
         *loaded.warnings,
         *directory_warnings,
         *loaded.remarks,
         *_growth_advice(loaded.settings),
-        *_persistence_advice(loaded.settings),
+        *(f"note: {each.message}" for each in memory_only_notes(loaded.settings)),
         *_mqtt_advice(loaded.settings),
-        *call_notes(loaded.settings),
+        *([] if loaded.defaults.are_applied else call_notes(loaded.settings)),  # no earlier release ran such a file
         *_baggage_advice(loaded.settings),
         *(f"note: {each.message}" for each in store_notes(loaded.settings)),
         *{_COMMON_NAMES for _, auth in auths if auth.tls and (auth.tls.role or auth.tls.type != "static")},
         *host_notes,
-        f"{path}: OK, {describe(loaded.settings)}{host_summary}",
+        f"{path}: OK, {describe(loaded.settings)}{defaults_summary(loaded)}{host_summary}",
     ):
         click.echo(escape_controls(line))
 
 
-def _persistence_advice(settings: Settings) -> list[str]:
-    """Return a note if the file configures stored data, and this node could write it to disk but does not."""
-    node = settings.node
-    cluster = settings.cluster
-    is_observer = cluster is not None and node.name not in (voter.name for voter in cluster.voters)
-    realms = (*settings.realms, *settings.realm_templates)
-    configured = {
-        "histories": any(realm.history for realm in realms),
-        "jobs": any(realm.queues for realm in realms),
-        "durable MQTT sessions": any(each.durable_sessions for each in _keeping_mqtt(settings)),
-        "login cookies": any(auth.cookie and auth.cookie.login for _, auth in settings.auth_sections()),
-    }
-    kinds = ", ".join(kind for kind, is_configured in configured.items() if is_configured)
-    if node.data_dir or is_observer or not kinds:
-        return []
-    stopping = "a majority of the voters" if cluster else "this node"
-    remedy = "set node.data_dir" if cluster or node.workers == 1 else "set node.data_dir and node.workers: 1"
-    return [f"note: {kinds} and retained events are lost when {stopping} stops; to keep them, {remedy}"]
-
-
-def _keeping_mqtt(settings: Settings) -> list[MqttSettings]:
-    """Return the MQTT settings of the listeners that keep sessions."""
-    return [each.mqtt for each in settings.listeners if "mqtt" in each.protocols and each.mqtt.session_expiry_max_s]
-
-
 def _mqtt_advice(settings: Settings) -> list[str]:
-    """Return a note if kept MQTT sessions would end with their node, or lack extended queues."""
-    sections = _keeping_mqtt(settings)
+    """Return a note if durable MQTT sessions lack extended queues."""
     is_extended = any(each.mqtt.extended_queues for each in settings.listeners)  # one listener sets it for all
-    notes = []
-    if not all(each.durable_sessions for each in sections):
-        notes.append("note: kept MQTT sessions end with their node; to keep them, set mqtt.durable_sessions: true")
-    if any(each.durable_sessions for each in sections) and not is_extended:
-        notes.append(
-            "note: forbidden, expired and deleted messages stay in the queues of durable MQTT sessions, and can push "
-            "others out; to prevent that, set mqtt.extended_queues: true"
-        )
-    return notes
+    if is_extended or not any(each.durable_sessions for each in keeping_mqtt(settings)):
+        return []
+    note = (
+        "note: forbidden, expired and deleted messages stay in the queues of durable MQTT sessions, and can push "
+        "others out; to prevent that, set mqtt.extended_queues: true"
+    )
+    return [note]
 
 
 def _baggage_advice(settings: Settings) -> list[str]:

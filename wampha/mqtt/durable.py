@@ -28,7 +28,7 @@ from wampha.mqtt.withheld import Range, Withheld, gaps
 from wampha.names.filters import matches
 from wampha.routing.inboxes.owned import OwnedInbox
 from wampha.routing.ports import Cancellable
-from wampha.routing.runtime.work import Task, in_steps
+from wampha.routing.runtime.work import NEW_RULES, Task, in_steps
 from wampha.state import inbox_requests as requests
 from wampha.state.commands import KeptEvent
 
@@ -405,6 +405,8 @@ class Durable:
             return
         self._review_later()
         if self._reviewed_version == self._readers.version:
+            return
+        if NEW_RULES in self._wamp.host.work:  # a reload may still find that the user has another role
             return
         self._reviewed_version = self._readers.version
         session = self._wamp.session

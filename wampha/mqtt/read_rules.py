@@ -95,6 +95,13 @@ class ReadRules(msgspec.Struct, frozen=True, array_like=True, dict=True):
         users = self.logins.get(method, {})
         return frozenset(users.get(authid) or users.get(_UNLISTED) or ())
 
+    def replacements(self, other: ReadRules, authid: str, role: str) -> Iterator[str]:
+        """Yield the roles that the other rules give a user in place of a role here, with any method."""
+        for method in self.logins:
+            here = self.roles_of(method, authid)
+            if role in here and role not in (there := other.roles_of(method, authid)):
+                yield from there - here
+
     def role_changes(self, other: ReadRules) -> set[tuple[str, str]]:
         """Return each pair of a role here and a role that the other rules give one of its users instead."""
         changes: set[tuple[str, str]] = set()

@@ -66,7 +66,8 @@ class Readers:
         """Return the names of the inboxes whose last login may not read this topic, by the file of any running node.
 
         A group is never among them. Nor is a session whose role is gone, because its user may have another one now.
-        If only another node lacks the role, the roles that replace it there count.
+        If only another node lacks the role, the roles that replace it there count. If two files give a user different
+        roles, both count.
         """
         rules = self._rules_of(realm)
         denied = _denied(rules.roles, topic, inboxes) if rules else []
@@ -77,7 +78,21 @@ class Readers:
             for role, replacement in self._role_changes[node]:
                 if role not in roles and replacement in roles:
                     denied = _not_permitted({role: roles[replacement]}, topic, denied)
+            if self._role_changes[node]:
+                denied = [each for each in denied if not self._other_role_permits(others[node], realm, topic, each)]
         return [each.name for each in denied]
+
+    def _other_role_permits(self, other: ReadRules, realm: str, topic: str, inbox: Inbox) -> bool:
+        """Return True if one of two files gives an inbox's user a role with this topic, in place of its last one."""
+        authid, role, kind, _ = inbox.user
+        if kind != Name.VERIFIED:
+            return False
+        for at_login, rules in ((self._own, other), (other, self._own)):
+            for name in at_login.replacements(rules, authid, role):
+                replacement = rules.roles_in(realm).get(name)
+                if replacement is not None and not _denied({role: replacement}, topic, [inbox]):
+                    return True
+        return False
 
     # ---- at the subscriber's node; each method returns the names of other nodes
 

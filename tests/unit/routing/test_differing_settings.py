@@ -296,6 +296,16 @@ def test_a_removed_history_expires_by_its_last_age_if_all_nodes_ask_for_that(exp
     assert site.stored() == left
 
 
+def test_a_node_that_was_cut_off_forgets_the_age_of_a_removed_history():
+    site = Site(docs(age_ms=20_000))
+    node = site.cluster["a"]
+    site.reload("abc", [realm()], expire_removed_histories=True)
+    assert node.router.stores.last_history("realm1", ("prefix", "doc."))
+    site.stop("a")
+    site.rejoin(node)
+    assert node.router.stores.last_history("realm1", ("prefix", "doc.")) is None
+
+
 def test_a_removed_voter_and_an_absent_observer_do_not_count():
     site = Site(LONG)
     site.start("observer", LONG)

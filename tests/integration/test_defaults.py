@@ -126,3 +126,15 @@ def test_a_node_notes_its_data_in_memory_until_it_restarts_with_the_key(folder: 
     with node.serving(), node.session() as session:
         (event,) = session.call("wamp.subscription.get_events", [session.subscribe("orders")])[0]
         assert event["args"] == ["kept"] and "memory_only" not in notes()
+
+
+def test_a_second_node_with_the_same_directories_leaves_the_first_alone(folder: Path) -> None:
+    first, second = (
+        NodeProcess(folder, "a", port, client_settings(port) | {"defaults": "0.12"}) for port in free_ports(2)
+    )
+    first.expect_log("cannot start")  # they share their log too
+    with first.serving(), first.session() as session:
+        assert second.launch().exit_status() == 1
+        first.wait_for_log(r"cannot start: node\.(run|data)_dir: .*(its own|another)")
+        session.publish("lamp", ["on"], retain=True)
+        run("backup", folder / "backup", "-c", folder / "a.yaml")

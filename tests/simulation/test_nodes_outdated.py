@@ -20,12 +20,12 @@ OUTDATED = Setting(outdated=True)
 SEEDS = range(60)  # searched if a change to the router's timing makes the named seed miss its mutant
 # Fewer seeds notice the other mutants, so those get a scene.
 FIRST_SEEDS = {
-    "all-queues": 0,
-    "own-age": 7,
-    "own-order": 7,
-    "own-queues": 5,
-    "own-limits": 5,
-    "own-roles": 5,
+    "all-queues": 6,
+    "own-age": 16,
+    "own-order": 35,
+    "own-queues": 38,
+    "own-limits": 0,
+    "own-roles": 0,
     "former-file-counts": 0,
 }
 ABSENT_S = 20.0  # in place of ten minutes
@@ -115,6 +115,7 @@ def outdate_two_voters(trial: Trial) -> None:
         world.give(node, SMALL)
         trial.restart(node)
         write_at(trial, node)
+    trial.settle()
     world.hosts["v2"].stop()
     trial.wait("v2 to stop", lambda: world.hosts["v2"].gone)
     world.run(1.0)

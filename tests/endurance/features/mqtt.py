@@ -29,7 +29,8 @@ class Mqtt(Feature):
 
     def configure(self, config: Config) -> None:
         auth = {"ticket": {"tokens": ["users"]}}
-        listener = {"endpoint": f"tcp:{PORT}", "protocols": ["mqtt"], "mqtt": {"realm": config.realm_name}}
+        in_memory = {"realm": config.realm_name, "durable_sessions": False}  # `durable.py` checks the other kind
+        listener = {"endpoint": f"tcp:{PORT}", "protocols": ["mqtt"], "mqtt": in_memory}
         config.settings["listeners"].append({**listener, "auth": auth})
 
     def start(self, load: Load) -> None:

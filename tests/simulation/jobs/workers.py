@@ -38,6 +38,7 @@ class _Handler:
 
     job: Job
     ticket: list[str] | None  # the newest `x_job`
+    deadline: float  # of its first call; the wait for a slot counts
     requests: list[int] = field(default_factory=list)  # its unanswered invocations in this session
     run: Run | None = None
     is_overdue: bool = False  # it takes no slot, and no call joins it
@@ -133,7 +134,7 @@ class Worker(FailingOver):
             self.world.counts["joins"] += 1
             self._answer(request, answer)
         else:
-            self._active.append(_Handler(job, ticket, [request]))
+            self._active.append(_Handler(job, ticket, self.world.timeline.time + job.queue.timeout_s, [request]))
             self._check_concurrency()
             self._start_handlers()
 
@@ -202,7 +203,7 @@ class Worker(FailingOver):
         if self._traits.behaviour == HEALTHY:
             answer = job.answers[min(job.healthy_runs, len(job.answers) - 1)]
             job.healthy_runs += 1
-        handler.run = Run(self.name, self._traits.can_join, now, answer, deadline=now + job.queue.timeout_s)
+        handler.run = Run(self.name, self._traits.can_join, now, answer, deadline=handler.deadline)
         self._oracle.on_started(job, handler.run)
         if self._traits.behaviour != HANGING:
             self._reactor.callLater(job.seconds if self._traits.behaviour == HEALTHY else 0.0, self._end, handler)

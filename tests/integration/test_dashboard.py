@@ -8,6 +8,8 @@ from __future__ import annotations
 import json
 import os
 import signal
+import socket
+import ssl
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -459,3 +461,10 @@ def test_a_command_logs_in_over_https(tmp_path: Path) -> None:
         assert "certificate verify failed" in wampha(*arguments).err
         assert str(client.id) in wampha(*arguments, "--ca", str(tmp_path / "ca.pem")).out
         node.wait_for_log("operator_logged_out operator='ann'")
+        context = ssl.create_default_context(cafile=tmp_path / "ca.pem")
+        context.set_alpn_protocols(["h2", "http/1.1"])  # as Prometheus and browsers do
+        with context.wrap_socket(
+            socket.create_connection(("127.0.0.1", port), 30), server_hostname="localhost"
+        ) as line:
+            line.sendall(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            assert line.recv(12) == b"HTTP/1.1 200"

@@ -20,10 +20,9 @@ from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from http import HTTPStatus
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Protocol, cast
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from twisted.internet import defer
-from twisted.internet.endpoints import serverFromString
 from twisted.python.failure import Failure
 
 from wampha.cluster.links import Links
@@ -57,7 +56,7 @@ from wampha.routing.ports import Clock, Ledger
 from wampha.routing.router import Router
 from wampha.status import ClusterReport, NodeStatus
 from wampha.system.sockets import cannot_listen
-from wampha.system.twisted_internals import stop_listening
+from wampha.system.twisted_internals import server_endpoint, stop_listening
 
 if TYPE_CHECKING:
     from wampha.transport.proxies.trusted_proxies import TrustedProxies
@@ -312,7 +311,7 @@ class Monitor:
         server = Server(self.port_routes(), self._counters, reactor, hosts, self._proxies)
         results: list[Any] = []
         try:
-            endpoint = cast(Any, serverFromString)(reactor, endpoint_string)
+            endpoint = server_endpoint(reactor, endpoint_string)
             endpoint.listen(server).addCallbacks(results.append, results.append)
         except (ValueError, TypeError) as error:
             raise StartError(f"monitoring.endpoint: `{endpoint_string}` is not a valid endpoint: {error}") from None

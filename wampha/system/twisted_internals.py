@@ -459,3 +459,15 @@ class LeanTlsTransport(TlsTransport, BufferingTLSTransport):
 
 share_names(LeanTlsTransport, "heard_at _has_grown _is_urgent _handshakeDone _producer")
 share_names(tcp.Server, "producer streamingProducer")
+
+
+def server_endpoint(reactor: Any, description: str) -> Any:
+    """Parse an endpoint like `serverFromString`, and let an `ssl:` endpoint ignore its clients' ALPN.
+
+    Twisted 26 fails the handshake of a client that offers protocols, as browsers and Prometheus do.
+    """
+    endpoint = cast(Any, endpoints.serverFromString)(reactor, description)
+    if isinstance(endpoint, endpoints.SSL4ServerEndpoint):
+        context = cast(Any, endpoint)._sslContextFactory.getContext()
+        context.set_alpn_select_callback(lambda *_: SSL.NO_OVERLAPPING_PROTOCOLS)
+    return endpoint

@@ -15,7 +15,6 @@ from typing import Any, Final, cast
 import attrs
 from OpenSSL import SSL
 from twisted.internet import defer
-from twisted.internet.endpoints import serverFromString
 from twisted.internet.error import CannotListenError
 from twisted.internet.interfaces import IAddress, IHandshakeListener
 from twisted.internet.protocol import Factory, Protocol, connectionDone
@@ -26,7 +25,7 @@ from wampha.auth.steps import is_untrusted
 from wampha.errors import StartError
 from wampha.system.logger import Logger
 from wampha.system.sockets import address_of, cannot_listen, has_unread_data, over_tls
-from wampha.system.twisted_internals import stop_listening
+from wampha.system.twisted_internals import server_endpoint, stop_listening
 from wampha.transport.bound_socket import BoundPort
 from wampha.transport.connection_limits import FULL, SUSPENDED, ConnectionLimit, DescriptorReserve
 from wampha.transport.http.responses import answer
@@ -342,7 +341,7 @@ class Listener:
         An optional listener only reports an address that it cannot bind.
         """
         try:
-            endpoint = cast(Any, serverFromString)(self.service.reactor, with_backlog(self._endpoint_string))
+            endpoint = server_endpoint(self.service.reactor, with_backlog(self._endpoint_string))
         except (ValueError, TypeError) as problem:
             raise StartError(f"the endpoint `{self._endpoint_string}` is not valid: {problem}") from None
         try:

@@ -232,6 +232,7 @@ def test_tls_by_the_endpoint_string(serve: Serve, tmp_path: Path, monkeypatch: p
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
+    context.set_alpn_protocols(["h2", "http/1.1"])  # as browsers do
     text = "x" * MIB
     for make in (WebSocketClient, RawSocketClient):
         with make(server.port) as client:

@@ -164,7 +164,8 @@ def test_cluster_example_serves_on_three_ports_and_a_second_run_reports_them_in_
         sessions[0].publish("test.topic", ["hello"])
         assert sessions[2].next(36)[4] == ["hello"]
     check_chat(*re.findall(r"chat: +(http\S+)", (ROOT / "Makefile").read_text()), tmp_path)
-    with commands(tmp_path) as run:
+    (tmp_path / "status").mkdir()
+    with commands(tmp_path / "status") as run:
         status = ("status", "--strict", "--url", "http://127.0.0.1:9181")
         eventually(lambda: run(*status).code == 0, LIMIT_S, "a status without complaints")
     assert not (ROOT / "examples/cluster.data").exists()

@@ -56,11 +56,17 @@ def test_the_delay_stays_limited_beside_a_node_whose_batches_never_wait(world: C
 def test_a_full_batch_does_not_wait(world: Cluster) -> None:
     load = Load(world, ROUND_TRIP_S, between=["event"])
     name = load.bystander.node
-    run_until_postponed(world, load, name)
     writer = writer_of(world, name)
-    for other in world.names:
-        if other != name:
-            world.network.cut("no markers", [(other, name)])
+    for _ in range(20):
+        run_until_postponed(world, load, name)
+        world.network.cut("no markers", [(other, name) for other in world.names if other != name])
+        world.run(ROUND_TRIP_S)  # a marker that is already under way can still end the wait
+        if writer._waiting and writer._would_add_delay():
+            break
+        world.network.heal("no markers")
+        load.run(10)
+    else:
+        pytest.fail("no batch has waited for a missing marker")
     number = writer._number
     world.run(0.05)
     assert writer._number == number

@@ -169,7 +169,9 @@ def test_a_leader_with_the_file_of_another_application_deletes_nothing(trial: Tr
         if world.leader.name != stranger:
             trial.restart(world.leader.name)
     assert world.leader.name == stranger
-    trial.settle()
+    # The stranger can store no event, so `settle` would never see a restarted node's file bind again.
+    trial.wait("the clients to reconnect", lambda: all(each.is_ready for each in trial.load.admitted()))
+    assert world.protecting().keys() == set(world.followers)
     before = sizes(trial)
     write_at(trial, stranger)
     world.run(12.0)  # the leader sweeps the durable sessions

@@ -15,6 +15,7 @@ from wampha.config.load import examine, load
 from wampha.config.schema import Settings
 from wampha.errors import ConfigError
 from wampha.node.access_points import AccessPoints
+from wampha.node.memory_only import memory_only_notes
 from wampha.node.workers.limits import divided
 
 ROLES: Final = [{"name": "device", "permissions": [{"uri": "a.*", "allow": {"publish": True}}]}]
@@ -179,4 +180,5 @@ def test_an_mqtt_filter_is_refused_with_its_wamp_pattern(tmp_path: Path, uri: st
 )
 def test_check_says_how_kept_sessions_survive(tmp_path: Path, options: Any, advice: list[str]) -> None:
     settings = load(write(tmp_path, {"auth": OPEN, "mqtt": options}))
-    assert [line.rpartition(" set ")[2] for line in _mqtt_advice(settings)] == advice
+    lines = [*(each.message for each in memory_only_notes(settings)), *_mqtt_advice(settings)]
+    assert [line.rpartition(" set ")[2] for line in lines if " set mqtt." in line] == advice

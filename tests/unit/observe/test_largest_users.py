@@ -117,7 +117,7 @@ def test_the_note_on_differing_mqtt_settings_names_no_tenant():
     world.reload("a", realm_with(), realm_templates=[realm_with(name="tenants.*")])
     readers = Readers(world["a"])
     for realm in ("tenants.acme", "tenants.other"):
-        readers.refusal(SimpleNamespace(realm=realm, authrole="device"), "a filter is forbidden", ["b"])
+        readers.refusal(SimpleNamespace(realm=realm, authrole="device"), "a filter is forbidden", ["a"])
     (note,) = world["a"].counters.problems.current()
     assert note.kind == "mqtt_settings_differ"
     assert "role 'device' in realm 'tenants.*'" in note.message

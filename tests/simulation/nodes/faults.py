@@ -25,6 +25,7 @@ class Faults:
         self.world, self.load, self.kinds, self.rate = world, load, kinds, rate
         self._chance = world.chance
         self._active = True
+        self._usual_delays: dict[int, tuple[float, float]] = {}  # id of a path -> its delay before any fault
         self._open: dict[str, tuple[h.Fault, Callable[[], None]]] = {}  # name -> (active fault, function that ends it)
         self.count = 0
         self._next()
@@ -127,7 +128,7 @@ class Faults:
     def _slow_link(self) -> None:
         one, two = self._pair()
         paths = [self.world.network.path(one, two), self.world.network.path(two, one)]
-        delays = [path.delay_s for path in paths]
+        delays = [self._usual_delays.setdefault(id(path), path.delay_s) for path in paths]  # faults can overlap
         worst = self._chance.choice([0.02, 0.1, 0.4])
         for path in paths:
             path.delay_s = (0.0, worst)

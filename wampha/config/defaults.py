@@ -111,7 +111,8 @@ def _completed(data: Any, table: Mapping[str, object], file: Path) -> tuple[Any,
             continue
         before = data
         section, *steps = setting.replace("[]", ".[]").split(".")
-        for name in _REALM_SECTIONS if section == "realms" else (section,):
+        sections = _REALM_SECTIONS if section == "realms" else (section,)
+        for name in sections:
             data = _with_default(data, (name, *steps), value)
         if data != before:
             added[setting] = value

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import copy
-import json
 import os
-import pickle
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -13,6 +10,7 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Final
 
+import msgspec
 import pytest
 
 from tests.integration.packages.device import device
@@ -64,11 +62,8 @@ def test_a_level_is_spelled_as_the_router_spells_it(name: str) -> None:
 
 
 @pytest.mark.parametrize("kind", [Event, Call])
-def test_binary_metadata_stays_out_of_json_and_survives_copies(kind: type[Event | Call]) -> None:
+def test_a_message_is_a_plain_dataclass_with_its_metadata(kind: type[Event | Call]) -> None:
     meta = {"_mqtt": {"correlation_data": b"\xff"}}
     message = kind("news", [1], {}, meta=meta)
-    plain = kind("news", [1], {})
-    assert json.dumps(asdict(message)) == json.dumps(vars(message)) == json.dumps(asdict(plain))
-    copies = [replace(message, args=[1]), copy.deepcopy(message), pickle.loads(pickle.dumps(message))]
-    assert [(vars(each), each.meta) for each in copies] == [(vars(plain), meta)] * 3
-    assert plain.meta == {}
+    assert asdict(message)["meta"] == replace(message, args=[2]).meta == meta
+    assert msgspec.msgpack.decode(msgspec.msgpack.encode(message), type=kind).meta == meta

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
-from dataclasses import InitVar, dataclass, field
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
+from dataclasses import dataclass, field
+from typing import Any, Final, Literal, NamedTuple
 from urllib.parse import quote
 
 State = Literal["connecting", "connected", "reconnecting", "closed"]
@@ -109,27 +109,8 @@ class Cursor(NamedTuple):
     epoch: str
 
 
-class _WithMeta:
-    """A message whose `meta` is in neither `asdict` nor `vars`.
-
-    Programs turn those into JSON, and any sender can put bytes into `meta`. As an `InitVar`, it survives `replace`.
-    """
-
-    __slots__ = ("meta",)
-
-    def _set_meta(self, meta: dict[str, Any] | None) -> None:
-        object.__setattr__(self, "meta", {} if meta is None else meta)
-
-    def __getstate__(self) -> dict[str, Any]:
-        return {**vars(self), "meta": self.meta}  # type: ignore[attr-defined]
-
-    def __setstate__(self, state: dict[str, Any]) -> None:
-        vars(self).update(state)
-        self._set_meta(vars(self).pop("meta", None))
-
-
 @dataclass(frozen=True)
-class Event(_WithMeta):
+class Event:
     """An event for a subscriber."""
 
     topic: str
@@ -139,15 +120,11 @@ class Event(_WithMeta):
     cursor: Cursor | None = None  # only in an ordered history
     publisher_role: str | None = None
     retained: bool = False  # it is older than the subscription, which has `get_retained`
-    if TYPE_CHECKING:
-        meta: dict[str, Any] = field(default_factory=dict)  # the publisher's custom options
-    else:
-        meta: InitVar[dict[str, Any] | None] = None
-        __post_init__ = _WithMeta._set_meta
+    meta: dict[str, Any] = field(default_factory=dict, compare=False)  # the publisher's custom options
 
 
 @dataclass(frozen=True)
-class Call(_WithMeta):
+class Call:
     """A call for a callee."""
 
     procedure: str
@@ -155,15 +132,8 @@ class Call(_WithMeta):
     kwargs: dict[str, Any]
     caller: str | None = None  # the authid, if the router discloses it
     caller_role: str | None = None
-    if TYPE_CHECKING:
-        meta: dict[str, Any] = field(default_factory=dict)  # the caller's custom options, or a job's
-    else:
-        meta: InitVar[dict[str, Any] | None] = None
-        __post_init__ = _WithMeta._set_meta
+    meta: dict[str, Any] = field(default_factory=dict, compare=False)  # the caller's custom options, or a job's
     is_job: bool = field(default=False, compare=False)  # a job queue is the caller
-
-
-del Event.meta, Call.meta  # these defaults would hide the slot
 
 
 @dataclass(frozen=True)

@@ -224,6 +224,12 @@ class Limits(BaseModel):
         "that read slowly. Then it holds the largest senders back. Without a value: 256 MiB in each process, but in "
         "total at most an eighth of the memory",
     )
+    keep_reading_callees: Live[Added[bool]] = Field(
+        False,
+        description="never hold back a session that owes answers: refuse its calls at a stated `calls_bytes_max` or "
+        "`session_calls_bytes_max`, as at the default budget. Otherwise it waits at twice those limits, and its "
+        "answers wait too",
+    )
     session_messages_per_s: Live[float] = Field(
         0.0,
         ge=0,

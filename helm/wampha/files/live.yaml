@@ -24,6 +24,7 @@
 - /limits/hello_timeout_s
 - /limits/history_bytes_answered_max
 - /limits/history_events_answered_max
+- /limits/keep_reading_callees
 - /limits/kept_event_bytes_max
 - /limits/link_handshake_timeout_s
 - /limits/link_handshakes_max

@@ -28,8 +28,7 @@ def checked(directory: Path, realm: Any, role: Any, limits: Any) -> Result:
     ("realm", "role", "limits", "named"),
     [
         ({}, {}, {}, ()),
-        ({}, {}, {"calls_bytes_max": 2**24}, ("calls_bytes_max",)),
-        ({}, {"limits": {"session_calls_bytes_max": 2**20}}, {}, ("calls_bytes_max",)),
+        ({"procedures": [{"uri": "api.*"}]}, {}, {"calls_bytes_max": 2**24}, ()),
         (QUEUE, AUTHORIZED, {}, KEYS),
         ({"procedures": [{"uri": "api.*"}]}, {}, {}, ("calls_bytes_max",)),
         ({}, AUTHORIZED | {"authorizer_parallel": False}, {}, ()),

@@ -35,6 +35,14 @@ def serve(cluster: Cluster, home: str, procedure: str = "work", features: Any = 
     return callee
 
 
+def busy_backend(cluster: Cluster) -> Peer:
+    """Return a session that owes an answer."""
+    backend = serve(cluster, "a", "other")
+    cluster["a"].join().call("other")
+    backend.take()
+    return backend
+
+
 def run(cluster: Cluster, seconds: float = 0.25) -> None:
     for _ in range(round(seconds / 0.05)):
         for node in cluster.nodes.values():
@@ -263,8 +271,46 @@ def test_an_ended_call_counts_no_longer(end: str) -> None:
     assert accepted(same_user(cluster["a"], caller), 10, "other") == 2
 
 
+@pytest.mark.parametrize("limit", ["calls_bytes_max", "session_calls_bytes_max"])
+def test_a_stated_limit_slows_the_transfer_of_a_session_that_owes_answers(limit: str) -> None:
+    cluster = Cluster("a", limits=Limits(**{limit: MIB}))
+    store = serve(cluster, "a", features=REROUTES)
+    backend = busy_backend(cluster)
+    assert accepted(backend, 10) == 4
+    store.result(store.take()[0].request)
+    assert accepted(backend, 10) == 1
+    assert [type(each) for each in backend.take()] == [Result]
+    stall(cluster, backend, STALL_S)
+    assert accepted(backend, 3) == 3, "its own answers may be what makes room"
+    assert [each.error for each in backend.take()] == ["wamp.error.unavailable"] * 3
+
+
+@pytest.mark.limit("keep_reading_callees")
+@pytest.mark.parametrize("limit", ["calls_bytes_max", "session_calls_bytes_max"])
+def test_with_the_setting_a_stated_limit_never_silences_a_session_that_owes_answers(limit: str) -> None:
+    cluster = Cluster("a", limits=Limits(keep_reading_callees=True, **{limit: MIB}))
+    serve(cluster, "a", features=REROUTES)
+    backend = busy_backend(cluster)
+    assert accepted(backend, 10) == 10
+    assert [each.error for each in backend.take()] == ["wamp.error.unavailable"] * 8
+
+
+@PLACES
+def test_a_low_budget_gives_a_session_that_owes_answers_twice_the_room_in_a_connection(home: str) -> None:
+    cluster = Cluster("a", "b", limits=Limits(calls_bytes_max=16 * MIB, ping_timeout_s=4))
+    callee = serve(cluster, home)
+    backend = busy_backend(cluster)
+    fill(cluster, callee, 31 * MIB)
+    assert accepted(cluster["a"].join(), 5) == 1
+    assert accepted(backend, 5) == 5
+    fill(cluster, callee, 32 * MIB)
+    stall(cluster, backend, 1)
+    assert accepted(backend, 1) == 1, "the wait ends before the backend itself counts as not reading"
+    assert backend.one().error == "wamp.error.unavailable"
+
+
 def test_backends_that_call_each_other_are_read_on() -> None:
-    cluster = Cluster("a", limits=Limits(calls_bytes_max=MIB))
+    cluster = Cluster("a", limits=Limits(calls_bytes_max=MIB, keep_reading_callees=True))
     first = serve(cluster, "a", "other", features=REROUTES)
     second = serve(cluster, "a", "work", features=REROUTES)
     assert accepted(first, 10) == 2
@@ -277,7 +323,7 @@ def test_backends_that_call_each_other_are_read_on() -> None:
 
 
 def test_a_waiting_batch_leaves_its_handlers_a_budget_for_their_own_calls() -> None:
-    cluster = Cluster("a", limits=Limits(calls_bytes_max=4 * MIB), call_queue_max=100)
+    cluster = Cluster("a", limits=Limits(calls_bytes_max=4 * MIB, keep_reading_callees=True), call_queue_max=100)
     backend = serve(cluster, "a", concurrency=1)
     store = serve(cluster, "a", "store", features=REROUTES)
     assert accepted(same_user(cluster["a"], backend), 50) == 8

@@ -1,7 +1,6 @@
 """The notes of `wampha check` on the rules for calls that differ between releases.
 
-Each note names the line that keeps an earlier behavior. A file that states the key has chosen, and gets no note,
-unless the key's effect has changed.
+Each note names the line that keeps an earlier behavior. A file that states the key has chosen, and gets no note.
 """
 
 from __future__ import annotations
@@ -19,17 +18,7 @@ def call_notes(settings: Settings) -> list[str]:
     if has_backends and "calls_bytes_max" not in settings.limits.model_fields_set:
         notes.append(
             "each process buffers up to 256 MiB of large calls; to slow their senders as early as 0.11.0 did, set "
-            "limits.calls_bytes_max: 16777216; for larger batches, as in 0.10.0, set it to their size. Unlike "
-            "0.11.0, the node refuses calls beyond that budget if their session owes answers"
-        )
-    role_limits = [role.limits for realm in realms for role in realm.roles if role.limits]
-    has_role_limit = any(each.session_calls_bytes_max for each in role_limits)
-    is_older_file = settings.defaults is None
-    if is_older_file and (settings.limits.calls_bytes_max or settings.limits.session_calls_bytes_max or has_role_limit):
-        notes.append(
-            "beyond calls_bytes_max or session_calls_bytes_max, the node refuses the large calls of a session that "
-            "owes answers, where 0.11.0 slowed it; if a backend sends that much, raise the limit or give it a second "
-            "session"
+            "limits.calls_bytes_max: 16777216; for larger batches, as in 0.10.0, set it to their size"
         )
     return [f"note: {note}" for note in notes]
 

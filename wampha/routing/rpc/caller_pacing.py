@@ -16,11 +16,12 @@ from wampha.limits import MIB
 from wampha.messages.model import NO_OPTIONS, Call, Interrupt
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.rpc.call_bytes import LARGE_CALL_BYTES, CallBytes, CallingUser
-from wampha.routing.rpc.full_connections import CLOSED, FLOODED, OVERFULL, FullConnections
+from wampha.routing.rpc.full_connections import CLOSED, FLOODED, FULL, OVERFULL, FullConnections
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import Session, audit_fields
 
 STALL_S: Final = 5.0  # without any room
+_STALL_SHARE: Final = 0.25  # of the time after which a callee counts as not reading; a blocked sender reads nothing
 _LARGE_SENDER_BYTES: Final = MIB  # a user with less has not filled a connection
 _BATCH_BYTES: Final = 128 * MIB  # from here on, a queued batch waits for room in its queue
 _NO_INVOCATION: Final = Interrupt(2**53 - 1, NO_OPTIONS)  # a valid id that no session reaches, so it has no effect
@@ -89,7 +90,8 @@ class CallerPacing(Part):
 
     def admit_part(self, caller: Session, part: Call, level: int) -> None:
         """Treat a later part of a progressive call like `admit`. Only the callee's connection keeps such a payload."""
-        if level >= (OVERFULL if _is_large(part) else CLOSED):
+        stopping_level = self._level_at_budget(caller) if _is_large(part) else CLOSED
+        if level >= stopping_level:
             self._slow_down(caller, part, Cause.CALLEE, math.inf)
         self._end_wait(caller, part)
 
@@ -100,7 +102,10 @@ class CallerPacing(Part):
             return Cause.CALLEE
         if not _is_large(call):
             return None
-        if 0 < caller.bounds.calls_bytes <= self._bytes.pending_by_session[caller]:
+        own_limit = caller.bounds.calls_bytes
+        if self._can_hold_callee(caller, Cause.SESSION):
+            own_limit *= 2
+        if 0 < own_limit <= self._bytes.pending_by_session[caller]:
             return Cause.SESSION
         return Cause.NODE if self._exceeds_budget(caller) else None
 
@@ -109,7 +114,8 @@ class CallerPacing(Part):
         budget = self._connections.budget()
         if caller.invocations and self._bytes.nested_bytes < budget:
             return False
-        if caller not in self._bytes.pending_by_session:  # such as a handler's second session
+        is_only_call = caller not in self._bytes.pending_by_session  # such as from a handler's second session
+        if is_only_call or self._can_hold_callee(caller, Cause.NODE):
             return self._limits.calls_bytes_max is not None and self._exceeds_share(caller, 2 * budget)
         return self._exceeds_share(caller, budget)
 
@@ -117,7 +123,19 @@ class CallerPacing(Part):
         """Return the lowest level at which a connection has no room for the call."""
         if not _is_large(call):
             return CLOSED
-        return OVERFULL if self._is_large_sender(caller, call) else FLOODED
+        return self._level_at_budget(caller) if self._is_large_sender(caller, call) else FLOODED
+
+    def _level_at_budget(self, caller: Session) -> int:
+        """Return the level at which a connection has no room for a large sender."""
+        one_holds_budget = self._connections.budget() <= self._limits.client_queue_bytes_max
+        if one_holds_budget and not self._can_hold_callee(caller, Cause.CALLEE):
+            return FULL
+        return OVERFULL
+
+    def _can_hold_callee(self, caller: Session, cause: Cause) -> bool:
+        """Return True if the session owes answers, and the limit still holds it back. It then gets twice the room."""
+        is_stated = cause is Cause.SESSION or self._limits.calls_bytes_max is not None
+        return bool(caller.invocations) and is_stated and not self._limits.keep_reading_callees
 
     def _lack_of_places(self, caller: Session, call: Call, level: int, is_queue_full: bool) -> Cause | None:
         """Return the limit on the number of calls that a transfer has reached, because the node has buffered it."""
@@ -146,7 +164,7 @@ class CallerPacing(Part):
 
     def _slow_down(self, caller: Session, call: Call, cause: Cause, timeout_s: float) -> NoReturn:
         self._report(caller, call, cause)
-        if caller.invocations:
+        if caller.invocations and not self._can_hold_callee(caller, cause):
             self._refuse(cause, "this session cannot wait while it owes answers to other calls")
         now = self._clock.now()
         wait = self._waits.get(caller)
@@ -161,10 +179,15 @@ class CallerPacing(Part):
             wait.pinged_at = now
             _show_life(caller)
         waited_s = now - wait.since
-        is_stalled = waited_s >= STALL_S and _must_read_on(caller, cause)
+        is_stalled = waited_s >= self._stall_s(cause) and _must_read_on(caller, cause)
         if waited_s >= timeout_s or is_stalled:
             self._refuse(cause, f"there was no room for {waited_s:.0f} s")
         raise RetryLater(caller)
+
+    def _stall_s(self, cause: Cause) -> float:
+        if cause is Cause.CALLEE:
+            return min(STALL_S, _STALL_SHARE * self._limits.ping_timeout_s)
+        return STALL_S
 
     def _refuse(self, cause: Cause, reason: str) -> NoReturn:
         self._counters.add("calls_refused_for_bytes")
@@ -245,4 +268,6 @@ def _must_read_on(caller: Session, cause: Cause) -> bool:
 
     Other callers keep waiting for the limits that are on by default, because a refusal would break a working program.
     """
-    return cause is Cause.SESSION or caller.departure is not None or caller.client.has_left()
+    if caller.invocations or cause is Cause.SESSION:
+        return True
+    return caller.departure is not None or caller.client.has_left()

@@ -16,7 +16,7 @@ from wampha.state.tables import Callee, Registration
 
 # The *levels* of a callee's connection. Other nodes get these numbers.
 FULL: Final = 1  # its unread calls have reached `client_queue_bytes_max`
-OVERFULL: Final = 2  # also, the full connections of its process together hold the budget
+OVERFULL: Final = 2  # also, the full connections of its process together hold the budget, and twice that limit
 FLOODED: Final = 3  # they have kept growing, although the large senders are held back
 CLOSED: Final = 4  # they have kept growing, although all large calls are held back
 _DEFAULT_BUDGET_BYTES: Final = 256 * MIB
@@ -66,7 +66,8 @@ class FullConnections(Part):
             return CLOSED
         if excess_bytes >= self.budget() + queue_bytes:
             return FLOODED
-        return OVERFULL if self._local_bytes >= min(self.budget(), safe_bytes) else FULL
+        overfull_bytes = max(self.budget(), 2 * queue_bytes)
+        return OVERFULL if self._local_bytes >= min(overfull_bytes, safe_bytes) else FULL
 
     def _measure_all(self) -> None:
         self._timer = None

@@ -58,6 +58,15 @@ class Injector:
         self._last(0.0, 4.0)
         self._start()
 
+    def power_off(self) -> None:
+        """Kill a node, and drop all packets of its host until it starts again. So no peer sees a connection close."""
+        network = self._cluster.network
+        with self._nemesis.healed():
+            network.part([self._node.name], network.hosts.keys() - {self._node.name})
+            self._kill()
+            self._last(*_CUT_S)
+        self._start()
+
     def kill_beside_lag(self) -> None:
         """Kill a node while another one lags, so that clients continue at a node that is behind them."""
         proxy, slow = self._cluster.proxy, self._chance.choice(self._trial.survivors)
@@ -465,7 +474,7 @@ KINDS: Final = _by_name(
 )
 ALL_KINDS: Final = KINDS | _by_name(
     *(Injector.step_clocks, Injector.mixture, Injector.add_observer, Injector.move, Injector.remove),
-    *(Injector.flap, Injector.lose, Injector.weather, Injector.unplug, Injector.kill_beside_lag),
+    *(Injector.flap, Injector.lose, Injector.weather, Injector.unplug, Injector.kill_beside_lag, Injector.power_off),
     *(Injector.restore, Injector.replace_voter, Injector.change_voters, Injector.infrastructure, Injector.none),
 )
 

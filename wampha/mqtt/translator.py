@@ -45,7 +45,7 @@ ACKNOWLEDGED_OPTIONS: Final[Options] = _OPTIONS[True, False]
 _need_no_properties: Final = frozenset(("_acknowledge", "_retain", "_publication", "topic")).issuperset
 
 
-class Topic(msgspec.Struct, frozen=True, gc=False):
+class Topic(msgspec.Struct, frozen=True):  # no `gc=False`, because `mapping` leads back to the translator
     """A topic's two names, and the conversion of its payloads."""
 
     uri: str

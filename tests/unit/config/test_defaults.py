@@ -52,7 +52,7 @@ def test_the_table_of_0_12_never_changes(file: Path) -> None:
     directories = {"data_dir": str(file.parent / "a.data"), "run_dir": str(file.parent / "a.run")}
     expected = load(written(file, **spelled_out(balance="least_busy", call_queue_max=100, is_on=True, **directories)))
     assert [each.path for each in differences(expected, load(written(file, defaults="0.12")))] == [("defaults",)]
-    assert len(TABLES["0.12"]) == 9
+    assert len(TABLES["0.12"]) == 10
 
 
 def test_stated_values_win_and_a_file_without_the_key_gets_none(file: Path) -> None:
@@ -128,3 +128,10 @@ def test_the_examples_have_the_key_but_no_file_that_an_upgrade_replaces() -> Non
     assert all("defaults" in yaml.safe_load(each.read_text()) for each in examples)
     for name in ("packaging/compose/node.yaml", "packaging/image/config.yaml"):
         assert "defaults" not in yaml.safe_load((ROOT / name).read_text())
+
+
+@pytest.mark.parametrize("name", ["Dockerfile", "docker-compose.yml", "packaging/systemd/wampha.service"])
+def test_only_a_first_installation_uses_an_example(name: str) -> None:
+    for line in (ROOT / name).read_text().splitlines():
+        if "config/" in line or "examples/" in line:
+            assert "test -e /etc/wampha/config.yaml || install" in line

@@ -11,7 +11,7 @@ import pytest
 from tests.simulation.mqtt_site import KEPT, Site
 from wampha.config.schema import Settings
 from wampha.limits import KIB, MIB
-from wampha.mqtt import withheld
+from wampha.mqtt import durable, withheld
 from wampha.routing.access.policy_reload import PolicyReload
 from wampha.routing.runtime.work import SLICE_S
 
@@ -89,16 +89,16 @@ class MixedSite(Site):
     def reader(self, node, name="device", **options):
         return self.device(node, name, username="reader", password="a long ticket", **KEPT | options)
 
-    def leave(self, *filters, node="v0", name="device"):
+    def leave(self, *filters, node="v0", name="device", qos=1):
         device = self.reader(node, name)
-        assert set(device.subscribe(*filters, options=1)) == {1}
+        assert set(device.subscribe(*filters, options=qos)) == {qos}
         device.disconnect()
         self.run(0.3)
 
-    def send(self, node, topic, *payloads):
+    def send(self, node, topic, *payloads, qos=1):
         with self.device(node) as publisher:
             for payload in payloads:
-                assert publisher.publish(topic, payload, 1) == 0
+                assert publisher.publish(topic, payload, qos) == 0
 
     def taken(self, node, count, name="device"):
         """Return to the session, take so many messages, and check that it stays connected without further ones."""
@@ -209,6 +209,10 @@ def test_an_outdated_role_drops_no_message_for_the_current_one(options, wanted):
         site.run(0.3)
         can_withhold = not options and wanted == "old/#"
         assert (site.taken("v1", 0) if can_withhold else site.visit("v1")) == []
+        if wanted.startswith("$share"):
+            site.stop("v0")
+            assert site.visit("v1") == []
+            site.start_with("v0", File())
         assert site.taken("v0", 1) == [b"1"]
 
 
@@ -231,44 +235,77 @@ def test_a_client_can_unsubscribe_from_a_contested_filter():
         assert not site.table().inboxes["device"].filters
 
 
-@pytest.mark.limit("WITHHELD_RANGES_MAX")
-@pytest.mark.parametrize("is_absent", [False, True])
-def test_a_session_withholds_a_limited_number_of_ranges(is_absent, monkeypatch):
-    monkeypatch.setattr(withheld, "WITHHELD_RANGES_MAX", 1)
-    with MixedSite(File(), **_OLD) as site:
-        site.leave("old/#", "new/#")
+@pytest.mark.limit("LISTED_MAX")
+@pytest.mark.parametrize(("is_extended", "qos", "is_limited"), [(False, 1, True), (True, 2, True), (True, 1, False)])
+def test_a_session_lists_a_limited_number_of_withheld_messages(is_extended, qos, is_limited, monkeypatch):
+    for module in (durable, withheld):
+        monkeypatch.setattr(module, "LISTED_MAX", 2)
+    with MixedSite(File(options={"extended_queues": is_extended}), **_OLD) as site:
+        site.leave("old/#", "new/#", qos=qos)
         site.send("v0", "new/a", b"1", b"2")
-        site.send("v0", "old/a", b"old")
-        site.send("v0", "new/a", b"3")
-        if is_absent:
-            site.stop("v0")
-            assert site.taken("v1", 1) == [b"old"] and site.total("inbox_events_forbidden") == 1
-            site.start_with("v0", File())
-            assert site.taken("v0", 2) == [b"1", b"2"]
+        site.send("v0", "old/a", b"first", qos=qos)
+        site.send("v0", "new/a", b"3", b"4")
+        site.stop("v0")
+        assert site.taken("v1", 1) == [b"first"]
+        site.send("v1", "old/a", b"second", qos=qos)
+        left = [b"1", b"2", b"3", b"4"]
+        if is_limited:
+            assert site.visit("v1") == [] and "too many withheld" in site.notes("v1")
+            with pytest.raises(EOFError):  # before CONNACK, so without a will
+                site.reader("v2")
+            left.append(b"second")
         else:
-            assert site.visit("v1") == [b"old"]
-            assert site.taken("v0", 3) == [b"1", b"2", b"3"]
+            assert site.taken("v1", 1) == [b"second"]
+        site.start_with("v0", File())
+        assert site.taken("v0", len(left)) == left
 
 
-def test_an_absent_voter_keeps_queued_messages_but_adds_none():
-    with MixedSite(File(), **_OLD) as site:
+@pytest.mark.parametrize(("is_extended", "qos"), [(False, 1), (True, 1), (True, 2)])
+def test_an_unacknowledged_message_behind_a_withheld_one_is_repeated_once(is_extended, qos):
+    with MixedSite(File(options={"extended_queues": is_extended}), **_OLD) as site:
+        site.leave("old/#", "new/#", qos=qos)
+        site.send("v0", "new/a", b"withheld")
+        site.send("v0", "old/a", b"begun", qos=qos)
+        device = site.reader("v1")
+        assert device.message(acknowledge=False).payload == b"begun"
+        device.disconnect()
+        assert sorted(site.taken("v0", 2)) == [b"begun", b"withheld"]
+
+
+@pytest.mark.parametrize("is_extended", [False, True])
+def test_a_filter_keeps_queueing_while_only_an_absent_voter_permits_it(is_extended):
+    with MixedSite(File(options={"extended_queues": is_extended}), **_OLD) as site:
         site.leave("old/#", "new/#")
         site.send("v0", "new/a", b"earlier")
         site.stop("v0")
         site.send("v1", "old/a", b"old")
         assert site.taken("v1", 1) == [b"old"]
-        site.send("v1", "new/a", b"later")
+        site.send("v1", "new/a", b"meanwhile")
         assert site.taken("v2", 0) == []
         site.start_with("v0", File())
-        assert site.taken("v0", 1) == [b"earlier"]
+        site.send("v0", "new/a", b"later")
+        assert site.taken("v0", 3) == [b"earlier", b"meanwhile", b"later"]
 
 
-def test_an_absent_voter_locks_out_no_client_whose_role_has_changed():
+def test_an_anonymous_session_waits_for_the_absent_voter_that_gives_it_its_role():
     with MixedSite(File(), anonymous_role="former") as site:
         site.subscriber("v0", "device").disconnect()
-        site.run(2)
+        site.publish("v0", b"1")
         site.stop("v0")
-        assert not site.device("v1", "device", **KEPT).connack.present
+        with pytest.raises(EOFError):
+            site.device("v1", "device", **KEPT)
+        site.start_with("v0", File())
+        assert site.device("v0", "device", **KEPT).message().payload == b"1"
+
+
+def test_a_message_without_its_encoder_waits_for_an_absent_voter():
+    with MixedSite(File(), options={"payloads": [_ABSENT_CODEC]}) as site:
+        site.leave("new/#")
+        site.send("v0", "new/a", b"1")
+        site.stop("v0")
+        assert site.visit("v1") == []
+        site.start_with("v0", File())
+        assert site.taken("v0", 1) == [b"1"]
 
 
 def test_a_user_that_other_nodes_lack_does_not_wait_for_their_anonymous_role():
@@ -449,5 +486,8 @@ def test_a_begun_delivery_is_withheld_unless_it_needs_its_packet_identifier(qos)
             publisher.publish("new/a", b"1", qos)
         device.message(acknowledge=False)
         device.disconnect()
+        site.run(2)
+        site.stop("v0")
         assert (site.taken("v1", 0) if qos == 1 else site.visit("v1")) == []
+        site.start_with("v0", File())
         assert site.taken("v0", 1) == [b"1"]

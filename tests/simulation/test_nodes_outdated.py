@@ -20,7 +20,10 @@ OUTDATED = Setting(outdated=True)
 SEEDS = range(60)  # searched if a change to the router's timing makes the named seed miss its mutant
 # Fewer seeds notice the other mutants, so those get a scene.
 FIRST_SEEDS = {
-    "all-queues": 6,
+    "all-queues": 3,
+    "no-added-queues": 0,
+    "absent-voter-keeps-no-filter": 0,
+    "absent-voter-keeps-no-begun-message": 5,
     "own-age": 16,
     "own-order": 35,
     "own-queues": 38,

@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from hashlib import blake2b
-from itertools import filterfalse, islice
+from itertools import islice
 from typing import Final, NamedTuple
 
 import msgspec
@@ -24,7 +24,7 @@ from wampha.mqtt.subscriber import Stored, Subscriber
 from wampha.mqtt.topics import split_group
 from wampha.mqtt.wamp_side import WampSide
 from wampha.mqtt.wire.packets import EXACTLY_ONCE, NO_RETAINED, Filter, Reason, Refused
-from wampha.mqtt.withheld import Range, Withheld, gaps
+from wampha.mqtt.withheld import LISTED_MAX, Range, Withheld, gaps
 from wampha.names.filters import matches
 from wampha.routing.inboxes.owned import OwnedInbox
 from wampha.routing.ports import Cancellable
@@ -39,6 +39,7 @@ _DIGEST_BITS: Final = 47  # a receipt is a packet identifier and a digest, in 63
 _UNKEPT: Final = "The client has left before it acknowledged a message that its inbox lacks, such as a too large one."
 _NOT_FOR_MEMBER: Final = "The group has dealt the message to a member that may not receive it."
 _CHANGED: Final = "the session's permissions have changed; connect again"
+_TOO_MANY: Final = "the session has too many withheld messages"
 
 Callback = Callable[[], None]
 
@@ -47,11 +48,10 @@ class _State(msgspec.Struct, frozen=True, array_like=True):
     """The progress of the delivery to a client. It is stored, so later releases must read it."""
 
     epoch: int = 0
-    after: int = 0  # the serial of the last event that was read
+    after: int = 0  # the next session reads the events after this serial
     unfinished: list[tuple[int, int, int]] = []  # (serial or 0, packet identifier or 0, QoS) of unacknowledged messages
     released: list[int] = []  # see `Outgoing`
     owes_retained: bool = False  # the client has not acknowledged all retained messages
-    withheld: list[Range] = []  # undelivered events up to `after`
 
 
 class _Contest(NamedTuple):
@@ -98,6 +98,7 @@ class Durable:
         self._role: Final = readers.role_of(wamp.session)  # at the login
         self._after = self._state.after
         self._withheld = Withheld(owned)
+        self._withheld_for: Collection[str] = ()  # the nodes that might deliver the last withheld event
         self._review_timer: Cancellable | None = None
         self._reviewed_version = readers.version
         self._saved = owned.state
@@ -121,14 +122,15 @@ class Durable:
         """
         self._find_contests([*self._filters])
         state = self._state
-        withheld = list(state.withheld)
+        withheld = dict[int, KeptEvent]()
         copies = list[Copy]()
         released = list(self._state.released)
         for serial, packet_id, qos in state.unfinished:
             found = dict(self.owned.read(serial - 1, 1)).get(serial)
             must_keep_id = qos == EXACTLY_ONCE and packet_id  # or the client could get the message twice
-            if found is not None and not must_keep_id and self._keepers(found):
-                withheld.append(Range(serial - 1, serial))
+            was_withheld = not qos
+            if found is not None and not must_keep_id and (was_withheld or self._keepers(found)):
+                withheld[serial] = found
                 continue
             if found is not None and (self._needs_login(found) or self._leaves_message(found)):
                 return  # without a save, since the inbox is not open yet
@@ -137,7 +139,9 @@ class Durable:
                 copies.append(copy)
             elif qos == EXACTLY_ONCE and packet_id:  # or the client would ignore the next message with this identifier
                 released.append(packet_id)
-        self._withheld = Withheld(self.owned, withheld)
+        if not copies and self._leaves_backlog(withheld.values()):
+            return  # after CONNACK, each attempt would publish the will, and reset the client's backoff
+        self._withheld = Withheld(self.owned, state.after, withheld)
         self._outgoing.prepend(copies, released)
         self._is_open = True
         self.listen([*self._filters], done, keeps_refused=True)  # also for another value of `mqtt.dots`
@@ -169,12 +173,13 @@ class Durable:
         removed = list[requests.Filter]()
         self._save()  # it frees the finished events of the seats that end, and notes the retained messages
         self._find_contests([text for text in texts if text in self._contests])
-        for text in filterfalse(self._stays_unchanged, texts):
+        for text in texts:
+            if text in self._contests:
+                continue
             old = self._filters.pop(text, None)
             wanted = self._subscriber.filter(text)
             new = None if wanted is None else self._stored(wanted, old)
-            is_kept = keeps_refused or text in self._contests
-            if new is None and is_kept and old is not None and not old.group:
+            if new is None and keeps_refused and old is not None and not old.group:
                 new = msgspec.structs.replace(old, queues=False)
             elif keeps_refused and old is not None and new is not None:  # `filters` has changed its Retain Handling
                 new = msgspec.structs.replace(new, data=old.data)
@@ -264,12 +269,14 @@ class Durable:
             serial, event = found
             if self.owned.is_early(serial) or self._needs_login(event):
                 return False
-            keepers = self._keepers(event)
-            is_withheld = bool(keepers) and self._withhold(serial, keepers)
-            if keepers and not is_withheld and self._leave_to(keepers, "the session has too many withheld messages"):
-                return False
+            if keepers := self._keepers(event):
+                self._withhold(serial, keepers)
+                copy = None
+            else:
+                copy = self._copy(None, serial, event)
+                if self._withheld and not self._overtake(serial, copy):
+                    return False
             self._move_past(serial)
-            copy = None if is_withheld else self._copy(None, serial, event)
         else:
             return False
         self.progressed()
@@ -354,11 +361,6 @@ class Durable:
             if self._contests.pop(text, None):
                 self._reread_withheld()
 
-    def _stays_unchanged(self, text: str) -> bool:
-        """Return True if a running node contests the filter. Any node suffices for a group, whose queue could end."""
-        contest = self._contests.get(text)
-        return contest is not None and bool(self._filters[text].group or self._readers.running(contest.nodes))
-
     def _keepers(self, event: KeptEvent) -> list[str]:
         """Return the nodes that might deliver an event of the session's own queue, unless this node does."""
         for contest in self._contests.values():
@@ -380,11 +382,21 @@ class Durable:
             return self._readers.with_other_role(session)
         return []
 
-    def _withhold(self, serial: int, nodes: Collection[str]) -> bool:
-        """Keep an event for these nodes. Return False if there is no room to remember it."""
+    def _withhold(self, serial: int, nodes: Collection[str]) -> None:
         self._readers.report_withheld(self._wamp.session, nodes)
         self._review_later()
-        return self._withheld.keep(serial)
+        self._withheld.keep(serial)
+        self._withheld_for = nodes
+
+    def _overtake(self, serial: int, copy: Copy | None) -> bool:
+        """Let an event pass the withheld ones. Return False, and close the connection, if they are too many."""
+        needs_saved_id = copy is not None and copy.qos == EXACTLY_ONCE
+        if self.owned.can_free and not needs_saved_id:  # a later session finds it only if it is unacknowledged
+            return True
+        if self._withheld.overtake(serial):
+            return True
+        self._leave_to(self._withheld_for, _TOO_MANY)
+        return False
 
     def _reread_withheld(self) -> None:
         self._withheld.rewind()
@@ -419,22 +431,33 @@ class Durable:
     def _leaves_message(self, event: KeptEvent) -> bool:
         """Return True, and close the connection, if only other nodes permit a message that cannot be withheld."""
         nodes = self._permitting(event)
-        return bool(nodes) and self._leave_to(nodes, f"the session may not read a message on {event.topic!r} here")
+        if nodes:
+            self._leave_to(nodes, f"the session may not read a queued message on {event.topic!r} here")
+        return bool(nodes)
+
+    def _leaves_backlog(self, withheld: Collection[KeptEvent]) -> bool:
+        """Return True, and close the connection, if too many of an earlier session's events are still contested."""
+        if len(withheld) <= LISTED_MAX:
+            return False
+        keepers = list(map(self._keepers, withheld))
+        if not all(keepers):
+            return False
+        self._leave_to(keepers[0], _TOO_MANY)
+        return True
 
     def keeps_unencoded(self, message: Message) -> bool:
         """Return True, and close the connection, if a message's encoder is absent, and another node needs none."""
         encoder = self._wamp.translator.encoder_of(message.uri)
         nodes = self._readers.without_encoder(encoder) if encoder else []
-        return self._leave_to(nodes, f"the encoder {encoder!r} is unavailable for a message of the session")
+        if nodes:
+            self._leave_to(nodes, f"the encoder {encoder!r} is unavailable for a message of the session")
+        return bool(nodes)
 
-    def _leave_to(self, nodes: Collection[str], cause: str) -> bool:
-        """Return True, and close the connection, if one of the nodes that could deliver the next message runs."""
-        refused = self._readers.refusal(self._wamp.session, cause, nodes)
-        if refused is None:
-            return False
+    def _leave_to(self, nodes: Collection[str], cause: str) -> None:
+        """Stop sending and close the connection, because these nodes could deliver the next message."""
         self._outgoing.pauses += 1
+        refused = self._readers.refusal(self._wamp.session, cause, nodes)
         self._wamp.host.clock.call_later(_ACKNOWLEDGING_S, self._owner.close, refused)
-        return True
 
     # ---- the client's messages with QoS 2
 
@@ -498,21 +521,33 @@ class Durable:
                 finished.get(seat, set()).discard(serial)
             elif serial or (copy.qos == EXACTLY_ONCE and (unkept := unkept + 1) <= WINDOW_MAX):
                 unfinished.append((serial, copy.id, copy.qos))
-        serials = {serial for serial, _, _ in unfinished if serial}
-        cursor = min(serials, default=self._after + 1) - 1
         self._withheld.compact()
-        if withheld := self._withheld.ranges():
-            cursor = min(cursor, withheld[0].after)
-        ids = [*islice(outgoing.released, WINDOW_MAX)]  # a session that got its inbox late may exceed a log entry
-        epoch = self.owned.epoch if outgoing.is_sure else self._state.epoch
-        state = _encode(_State(epoch, self._after, unfinished, ids, any(outgoing.unkept()), withheld))
+        cursor = self._free_finished({serial for serial, _, _ in unfinished if serial})
+        state = _encode(self._progress(unfinished))
         freed = {seat: [*each] for seat, each in finished.items() if each}
         if waiting or freed or state != self._saved:
             self._saved = state
             done = partial(self._on_saved, freed, waiting)
-            for gap in gaps(Range(cursor, self._after), withheld):
-                self.owned.free(gap.after, gap.last, serials)
             self.owned.save(cursor, state, released=released, finished=freed, done=done)
+
+    def _free_finished(self, unfinished: Collection[int]) -> int:
+        """Free the finished events behind an unfinished or withheld one. Return the cursor that frees the others."""
+        cursor = min(unfinished, default=self._after + 1) - 1
+        if withheld := self._withheld.ranges():
+            cursor = min(cursor, withheld[0].after)
+        for gap in gaps(Range(cursor, self._after), withheld):
+            self.owned.free(gap.after, gap.last, unfinished)
+        return cursor
+
+    def _progress(self, unfinished: list[tuple[int, int, int]]) -> _State:
+        """Return the state to save. It shows withheld events as unread or unsent, so that every release keeps them."""
+        outgoing = self._outgoing
+        after = self._withheld.saved_position(self._after)
+        listed = [(serial, packet_id, qos) for serial, packet_id, qos in unfinished if serial <= after]
+        listed += [(serial, 0, 0) for serial in self._withheld.serials(after)]
+        ids = [*islice(outgoing.released, WINDOW_MAX)]  # a session that got its inbox late may exceed a log entry
+        epoch = self.owned.epoch if outgoing.is_sure else self._state.epoch
+        return _State(epoch, after, listed, ids, any(outgoing.unkept()))
 
     def _on_saved(self, freed: dict[requests.Filter, list[int]], waiting: Sequence[Callback]) -> None:
         for seat, serials in freed.items():

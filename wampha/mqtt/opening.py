@@ -278,9 +278,9 @@ class Opening:
         return True
 
     def _leave_to(self, nodes: Sequence[str], cause: str) -> None:
-        """Refuse the client if a running node would keep what this node is about to drop (protocol rule 177)."""
-        if (refused := self._readers.refusal(self._session.session, cause, nodes)) is not None:
-            raise refused
+        """Refuse the client if there are nodes that would keep what this node is about to drop (protocol rule 177)."""
+        if nodes:
+            raise self._readers.refusal(self._session.session, cause, nodes)
 
     def _check_role(self) -> None:
         self._leave_to(self._readers.with_other_role(self._session.session), "the session has another role here")

@@ -11,7 +11,6 @@ from wampha.extension import Host
 from wampha.mqtt.read_rules import ReadingRole, ReadRules
 from wampha.mqtt.topics import name_in_uris
 from wampha.mqtt.wire.packets import Reason, Refused
-from wampha.names.workers import node_of
 from wampha.routing.rules.permissions import Authorizer, Permissions
 from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.sessions.session import Session
@@ -27,7 +26,6 @@ class Readers:
         self._differing: dict[str, ReadRules] = {}  # node -> its rules, unless they equal this node's
         self._role_changes: dict[str, set[tuple[str, str]]] = {}  # node -> `ReadRules.role_changes` towards it
         self._stores: Final = host.router.stores
-        self._ledger: Final = host.ledger
         self._rules_of: Final = host.router.rules_of
         self._problems: Final = host.counters.problems
         self._own = ReadRules()
@@ -45,10 +43,6 @@ class Readers:
     def role_of(self, session: Session) -> ReadingRole | None:
         return self._own.roles_in(session.realm).get(session.authrole)
 
-    def running(self, nodes: Collection[str]) -> list[str]:
-        """Return these nodes without the absent ones."""
-        return [node for node in nodes if any(node_of(member.name) == node for member in self._ledger.tables.up)]
-
     def _others(self) -> dict[str, ReadRules]:
         if self._version != self._stores.version:
             self._version = self._stores.version
@@ -63,7 +57,7 @@ class Readers:
     # ---- at the publisher's node
 
     def forbidden(self, realm: str, topic: str, inboxes: Collection[Inbox]) -> list[str]:
-        """Return the names of the inboxes whose last login may not read this topic, by the file of any running node.
+        """Return the names of the inboxes whose last login may not read this topic, by the file of any node.
 
         A group is never among them. Nor is a session whose role is gone, because its user may have another one now.
         If only another node lacks the role, the roles that replace it there count. If two files give a user different
@@ -71,15 +65,14 @@ class Readers:
         """
         rules = self._rules_of(realm)
         denied = _denied(rules.roles, topic, inboxes) if rules else []
-        others = self._others()
-        for node in self.running(others):
-            roles = others[node].roles_in(realm)
+        for node, other in self._others().items():
+            roles = other.roles_in(realm)
             denied = _not_permitted(roles, topic, denied)
             for role, replacement in self._role_changes[node]:
                 if role not in roles and replacement in roles:
                     denied = _not_permitted({role: roles[replacement]}, topic, denied)
             if self._role_changes[node]:
-                denied = [each for each in denied if not self._other_role_permits(others[node], realm, topic, each)]
+                denied = [each for each in denied if not self._other_role_permits(other, realm, topic, each)]
         return [each.name for each in denied]
 
     def _other_role_permits(self, other: ReadRules, realm: str, topic: str, inbox: Inbox) -> bool:
@@ -143,13 +136,10 @@ class Readers:
 
     # ---- explanations
 
-    def refusal(self, session: Session, cause: str, nodes: Collection[str]) -> Refused | None:
-        """Return the reason to send a client to these nodes, and show it in the status. Return None if none runs."""
-        running = self.running(nodes)
-        if not running:
-            return None
+    def refusal(self, session: Session, cause: str, nodes: Collection[str]) -> Refused:
+        """Show in the status why a client loses its connection, and return the reason. The client will retry."""
         message = (
-            f"{cause}, but the settings of {', '.join(sorted(running))} may let it continue. "
+            f"{cause}, but the settings of {self._names(nodes)} may let it continue. "
             "The session keeps its messages. Run all nodes with the same file"
         )
         self._report(session, "disconnects", message)
@@ -157,10 +147,14 @@ class Readers:
 
     def report_withheld(self, session: Session, nodes: Collection[str]) -> None:
         message = (
-            f"this node's file does not let them read these, but the settings of {', '.join(sorted(nodes))} may. "
+            f"this node's file does not let them read these, but the settings of {self._names(nodes)} may. "
             "The clients get their other messages. Run all nodes with the same file"
         )
         self._report(session, "withholds filters or queued messages from", message)
+
+    def _names(self, nodes: Collection[str]) -> str:
+        shown = (f"{each} (not back since the restart)" if each in self._stores.unknown else each for each in nodes)
+        return ", ".join(sorted(shown))
 
     def _report(self, session: Session, action: str, message: str) -> None:
         realm = self._stores.public_name(session.realm)

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from wampha.routing.inboxes.owned import OwnedInbox
 from wampha.state.commands import KeptEvent
 
-WITHHELD_RANGES_MAX: Final = 1000  # they are a part of the session's state, which must fit into a log entry
+LISTED_MAX: Final = 1000  # serials in a session's state, which must fit into a log entry
 
 
 class Range(NamedTuple):
@@ -19,12 +19,16 @@ class Range(NamedTuple):
 
 
 class Withheld:
-    """The undelivered events that lie before a session's reading position. Each new session examines them again."""
+    """The undelivered events that lie before a session's reading position. Each new session examines them again.
 
-    def __init__(self, owned: OwnedInbox, ranges: Iterable[Range] = ()) -> None:
+    The session saves an earlier position if it can, and lists only the withheld events up to that one.
+    """
+
+    def __init__(self, owned: OwnedInbox, position: int = 0, serials: Iterable[int] = ()) -> None:
         self._owned: Final = owned
+        self._position = position  # a later session must not begin to read before it
         self._kept: list[Range] = []  # in order, and before the unexamined ones
-        self._unexamined = sorted(ranges)
+        self._unexamined = [Range(serial - 1, serial) for serial in sorted(serials)]
 
     def __bool__(self) -> bool:
         return bool(self._kept or self._unexamined)
@@ -32,13 +36,31 @@ class Withheld:
     def ranges(self) -> list[Range]:
         return [*self._kept, *self._unexamined]
 
-    def keep(self, serial: int) -> bool:
-        """Add an event that follows all kept ones. Return False if there is no room."""
-        is_full = len(self._kept) >= WITHHELD_RANGES_MAX
-        if is_full and self._serial_after(self._kept[-1].last) != serial:
-            return False
+    def keep(self, serial: int) -> None:
+        """Add an event that follows all kept ones."""
         self._append(Range(serial - 1, serial))
+
+    def overtake(self, serial: int) -> bool:
+        """Move the saved position to an event that must not be read again. Return False if too many precede it.
+
+        The state then lists one event too many, so that the next session can refuse its client before CONNACK.
+        """
+        if self._kept and self._kept[-1].last > self._position:
+            listed = self.serials(serial)
+            if len(listed) > LISTED_MAX:
+                self._position = max(self._position, listed[LISTED_MAX])
+                return False
+        self._position = max(self._position, serial)
         return True
+
+    def saved_position(self, last_read: int) -> int:
+        """Return the serial after which a later session must begin to read."""
+        ranges = self.ranges()
+        return max(self._position, ranges[0].after) if ranges else last_read
+
+    def serials(self, last: int) -> list[int]:
+        """Return the serials of the withheld events up to `last`."""
+        return [serial for each in self.ranges() for serial in self._owned.serials(each.after, min(each.last, last))]
 
     def next_unexamined(self) -> tuple[int, KeptEvent] | None:
         """Return the oldest event that needs a new decision, with its serial."""

@@ -33,6 +33,13 @@ class OtherNode(NamedTuple):
     is_running: bool
 
 
+class _Queue(NamedTuple):
+    """A job queue of one file, and the procedure that runs its jobs."""
+
+    spec: HistorySpec
+    call: str
+
+
 class RealmStores:
     """The histories and job queues in effect in a realm. The realms of a template share this object."""
 
@@ -45,7 +52,7 @@ class RealmStores:
         self.histories: Final = _histories_in_effect(self._running, counted)
         self.queues: Final = _queues_in_effect(self._running, counted)
         self.has_extended: Final = ExtendedHistorySpec in map(type, self.histories)
-        self.event_limits: Final = _widest_event_limits(files.values())  # by history, if it has one
+        self.event_limits: Final = _widest_event_limits(counted)  # by history, if it has one
         self.event_bytes_max: Final = cache(partial(_event_bytes_max, self.event_limits))  # each ordered event asks
         self.examines_events: Final = self.has_extended or bool(self.event_limits)
         self.ordered: Final[dict[ExtendedHistorySpec, frozenset[bytes]]] = {}  # history -> its names in declarations
@@ -70,14 +77,16 @@ class RealmStores:
         return found
 
     def queues_of(self, topic: str) -> tuple[HistorySpec, ...]:
-        """Return a topic's job queues in the first file that has some. Those of two files would run a job twice."""
+        """Return a topic's job queues in the first file that has some, and those that the other files add."""
+        chosen: tuple[_Queue, ...] = ()
         for index in self._queue_indexes:
             if found := index.match(topic):
-                return found[0] if len(found) == 1 else sum(found, ())
-        return ()
+                queues = sum(found, ())
+                chosen += _added_queues(chosen, queues) if chosen else queues
+        return tuple([queue.spec for queue in chosen]) if chosen else ()
 
     @cached_property
-    def _queue_indexes(self) -> list[PatternIndex[tuple[HistorySpec, ...]]]:
+    def _queue_indexes(self) -> list[PatternIndex[tuple[_Queue, ...]]]:
         sizes = {queue.name: queue.bytes_max for queue in self.queues}
         return [_queue_index(section.queues, sizes) for section in self._running if section.queues]
 
@@ -230,7 +239,7 @@ def keys_that_keep_more(other: StoreSettings, own: StoreSettings, *, is_running:
         running = both if is_running else alone
         histories = set(_histories_in_effect(running, both)).difference(_histories_in_effect(alone, alone))
         topics = {spec.topic for spec in histories}
-        in_effect = _widest_event_limits(running)
+        in_effect = _widest_event_limits(both)
         topics.update(pattern[1] for pattern, _ in _widest_event_limits(alone).items() - in_effect.items())
         yield from sorted(f"{path}.history[{topic}]" for topic in topics)
         queues = set(_queues_in_effect(running, both)).difference(_queues_in_effect(alone, alone))
@@ -311,13 +320,32 @@ def _queues_in_effect(running: Iterable[Section], counted: Iterable[Section]) ->
     return tuple(replace(queue, bytes_max=sizes[queue.name]) for queue in queues.values())
 
 
-def _queue_index(queues: Iterable[QueueRule], sizes: Mapping[str, int]) -> PatternIndex[tuple[HistorySpec, ...]]:
+def _added_queues(ours: Sequence[_Queue], theirs: Sequence[_Queue]) -> tuple[_Queue, ...]:
+    """Return the queues that another file adds to ours for a topic.
+
+    A file that lacks one of ours has moved the topic, so its queues would run a job twice. It has only renamed that
+    queue if a new one calls the same procedure.
+    """
+    new = _without(theirs, ours)
+    missing_calls = {queue.call for queue in _without(ours, theirs)}
+    if not missing_calls.issubset(queue.call for queue in new):
+        return ()
+    return tuple(queue for queue in new if queue.call not in missing_calls)
+
+
+def _without(queues: Iterable[_Queue], others: Iterable[_Queue]) -> list[_Queue]:
+    specs = [queue.spec for queue in others]
+    return [queue for queue in queues if queue.spec not in specs]
+
+
+def _queue_index(queues: Iterable[QueueRule], sizes: Mapping[str, int]) -> PatternIndex[tuple[_Queue, ...]]:
     """Return the job queues of each pattern. Only its bytes limit a queue."""
-    by_pattern: dict[Pattern, list[HistorySpec]] = {}
+    by_pattern: dict[Pattern, list[_Queue]] = {}
     for queue in queues:
         size = sizes[queue.name]
-        by_pattern.setdefault((queue.match, queue.uri), []).append(ExtendedHistorySpec(JOBS, queue.name, size, size))
-    index: PatternIndex[tuple[HistorySpec, ...]] = PatternIndex()
-    for pattern, specs in by_pattern.items():
-        index.add(*pattern, tuple(specs))
+        spec = ExtendedHistorySpec(JOBS, queue.name, size, size)
+        by_pattern.setdefault((queue.match, queue.uri), []).append(_Queue(spec, queue.call))
+    index: PatternIndex[tuple[_Queue, ...]] = PatternIndex()
+    for pattern, found in by_pattern.items():
+        index.add(*pattern, tuple(found))
     return index

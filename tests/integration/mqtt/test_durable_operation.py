@@ -16,7 +16,7 @@ from tests.integration.mqtt.durable_clusters import KEPT, agree, durable_cluster
 from tests.integration.rolling_restart import use_code
 from tests.support.mqtt import PUBACK, connect
 from tests.support.mqtt_cluster import stop, wait_until_ready
-from tests.support.nodes import NodeProcess
+from tests.support.nodes import ALL_RIGHTS, NodeProcess
 from tests.support.releases import COMMITS, unpacked
 from wampha.limits import KIB, MIB
 
@@ -99,6 +99,29 @@ def test_release_0_9_replays_a_standalone_journal_like_this_release(tmp_path: Pa
                 found.append(received(backend, 80))
             stop(node)
         assert found[0] == found[1]
+
+
+@pytest.mark.parametrize("is_extended", [False, True])
+def test_release_0_11_keeps_and_delivers_the_messages_that_this_one_withheld(is_extended: bool, tmp_path: Path) -> None:
+    with durable_cluster(tmp_path, {}, extended_queues=is_extended) as cluster:
+        permitting, refusing, withholding = cluster
+        use_code([permitting, refusing], unpacked(COMMITS["0.11.0"], tmp_path / "old"))
+        permissions = [*ALL_RIGHTS["permissions"], {"uri": "contested", "allow": {"subscribe": False}}]
+        for node in (refusing, withholding):
+            node.settings["realms"][0]["roles"] = [{**ALL_RIGHTS, "permissions": permissions}]
+        wait_until_ready(*[node.launch() for node in cluster])
+        for topic in ("contested", "other"):
+            sleeper(permitting, "device", topic)
+        for number, topic in enumerate(("contested", "other", "contested", "other", "contested")):
+            publish(permitting, topic, [number])
+        with connect(withholding.port, "device", **KEPT) as device:
+            assert received(device, 3) == [1, 3]
+            device.disconnect()
+        with pytest.raises(EOFError):
+            connect(refusing.port, "device", **KEPT)
+        publish(permitting, "other", [5])
+        with connect(permitting.port, "device", **KEPT) as device:
+            assert received(device, 5) == [0, 2, 4, 5]
 
 
 def test_a_backend_returns_after_an_hour_of_messages(tmp_path: Path) -> None:

@@ -46,6 +46,8 @@ class Resident(WampVisitor):
     def publish(self, topic: str, filler_bytes: int = 0) -> Sent:
         sent = self._oracle.record(self.realm, topic, self.node)
         options = {"acknowledge": True, "exclude_me": False, "retain": topic.startswith("retained.")}
+        if topic in LETTERS:
+            options["_mqtt"] = {"qos": 2}  # the device's filters may lower it
         if topic == LISTED:
             options["exclude"] = [1]
         self.ask(PUBLISH, options, topic, [sent.number, "x" * filler_bytes])
@@ -116,6 +118,7 @@ class Device(Visitor):
     """A durable MQTT session. It acknowledges no message, so that only a setting can shorten its queue."""
 
     port = MQTT_PORT
+    qos = 1  # of its filters
     world: MixedCluster
     _tenure: Tenure | None = None  # of its node when it connected; None during a reload
 
@@ -132,7 +135,7 @@ class Device(Visitor):
             self._check_permission(packet.topic.replace("/", "."))
         elif packet.kind == mqtt.CONNACK and not packet.reason:
             self._on_joined()
-            filters = b"".join(mqtt.field(topic.replace(".", "/")) + b"\x01" for topic in LETTERS)
+            filters = b"".join(mqtt.field(topic.replace(".", "/")) + bytes([self.qos]) for topic in LETTERS)
             protocol.transport.write(mqtt.packet(mqtt.SUBSCRIBE, b"\x00\x01" + filters, 2))
 
     def _check_permission(self, topic: str) -> None:

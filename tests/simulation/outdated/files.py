@@ -14,7 +14,7 @@ REALMS = (REALM, TENANT)
 PROBE = "probe"  # every drawn file has a history of this topic
 HISTORIES = ("a.", "a.x", "b.")  # prefixes
 QUEUES = ("quick", "slow")  # the second one has no worker until the end
-MOVED = "moved."  # any queue may have this prefix, so a change of the files can move its jobs
+MOVED = "moved."  # any queue may have this prefix, so a change of the files can move its jobs, or add a queue
 LETTERS = ("m.a", "m.b")  # the topics of the durable session
 KIB = 1024
 _ALL = dict.fromkeys(("call", "register", "publish", "subscribe"), True)
@@ -179,7 +179,7 @@ def _history(chance: Random, uri: str) -> History:
 def _queue(chance: Random, name: str) -> Queue:
     return Queue(
         name,
-        uri=chance.choice((f"{name}.", f"{name}.", f"{name}.x", MOVED)),
+        uri=chance.choice((f"{name}.", MOVED, f"{name}.x", MOVED)),
         call=f"do.{name}.{chance.choice('12')}",
         bytes_max=chance.choice((128, 4096)) * KIB,
     )

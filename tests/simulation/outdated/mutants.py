@@ -6,11 +6,13 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from wampha.mqtt.durable import Durable
 from wampha.routing import stores
 from wampha.routing.pubsub import settings_exchange
 from wampha.routing.stores import RealmStores, Stores
 
 _wider = stores._wider
+_leaves_message = Durable._leaves_message
 _set_others = Stores.set_others
 
 
@@ -33,11 +35,20 @@ def _own(field: str, *rules: str) -> Mutant:
 
 
 def _own_queues(self: RealmStores, topic: str) -> Any:
-    return tuple(spec for index in self._queue_indexes[:1] for specs in index.match(topic) for spec in specs)
+    return tuple(queue.spec for index in self._queue_indexes[:1] for queues in index.match(topic) for queue in queues)
 
 
-def _all_queues(self: RealmStores, topic: str) -> Any:
-    return tuple(dict.fromkeys(spec for index in self._queue_indexes for specs in index.match(topic) for spec in specs))
+def _all_queues(ours: Any, theirs: Any) -> Any:
+    return tuple(stores._without(theirs, ours))
+
+
+def _running_readers(self: Stores) -> dict[str, bytes]:
+    return {each.name: each.settings.readers for each in self.others if each.is_running}
+
+
+def _leaves_only_to_running(self: Durable, event: Any) -> bool:
+    running = _running_readers(self._wamp.host.router.stores)
+    return any(node in running for node in self._permitting(event)) and _leaves_message(self, event)
 
 
 def _takes_all_for_running(self: Stores, others: Any, unknown: Any) -> None:
@@ -64,7 +75,10 @@ MUTANTS = {
     "own-age": _own("age_ms", "lost"),
     "own-order": _own("ordered", "unordered"),
     "own-queues": Mutant(RealmStores, "queues_of", _own_queues, _LOSSES),
-    "all-queues": Mutant(RealmStores, "queues_of", _all_queues, ("doubled",)),
+    "all-queues": Mutant(stores, "_added_queues", _all_queues, ("doubled",)),
+    "no-added-queues": Mutant(stores, "_added_queues", lambda *_: (), ("unstored",)),
+    "absent-voter-keeps-no-filter": Mutant(Stores, "other_readers", _running_readers, ("lost",)),
+    "absent-voter-keeps-no-begun-message": Mutant(Durable, "_leaves_message", _leaves_only_to_running, ("lost",)),
     "absent-voter-adds-stores": Mutant(Stores, "set_others", _takes_all_for_running, ("unasked",)),
     "own-limits": Mutant(Stores, "highest", _own_limit, _LOSSES),
     "own-roles": Mutant(Stores, "other_readers", lambda _: {}, _LOSSES),

@@ -2,7 +2,7 @@
 
 The oracle reads no declaration, and merges no settings. It compares the stores before and after an entry, and asks each
 file alone if it would have kept the missing data. It counts the losses that the guarantee excepts.
-It also checks that some running node's file asks for each store that an event enters, and for each refusal.
+It also checks that some running node's file asks for each history or queue that an event enters, or that refuses it.
 """
 
 from __future__ import annotations
@@ -52,6 +52,7 @@ class Sent:
     applied: int
     informed_at: float  # its node knew which nodes ran at that time
     binding: dict[Tenure, Incarnation | None]
+    protecting: list[Tenure]
     answer: str = ""  # "published", or an error message
     logged_at: float | None = None
     stores: list[Store] = field(default_factory=list)  # that it has entered
@@ -95,6 +96,7 @@ class Oracle:
             applied=world.hosts[node].node.ledger.applied,
             informed_at=self._informed_at(node),
             binding={each: each.incarnation for each in world.binding().values()},
+            protecting=list(world.protecting().values()),
         )
         self.sent.append(sent)
         return sent
@@ -226,6 +228,9 @@ class Oracle:
                 wanted += (each for each in stores_for(file, realm, sent.topic, filters) if each.kind != "queue")
                 if is_ordered(file, realm, sent.topic) and not is_numbered(stored):
                     self._world.violated("unordered", f"{sent} has no position, but {name} keeps it in order")
+            for tenure in self._world.protecting().values():
+                if tenure in sent.protecting and INBOX in stores_for(tenure.file, realm, sent.topic, filters):
+                    wanted.append(INBOX)
             for store in dict.fromkeys(wanted):
                 before.events[store].append(stored)
 
@@ -239,14 +244,15 @@ class Oracle:
             self._world.violated("unasked", f"{sent} has a position, but no running node keeps it in order")
 
     def _check_job(self, sent: Sent) -> None:
-        """Check that a job enters the queues of one file, which is its node's own if that has some."""
+        """Check that a job enters the queues of one file, among them its node's own, and misses no added one."""
         world = self._world
         entered = queues_in(sent.stores)
         queues = {file: queues_in(stores_for(file, sent.realm, sent.topic, ())) for file in world.used}
-        own = queues[sent.tenure.file] if sent.tenure is world.tenures[sent.node] else None
-        if not entered and any(queues[file] for file in self._binding_since(sent).values()):
-            world.violated("unstored", f"{sent} entered no queue")
-        if entered and entered not in ([own] if own else queues.values()):
+        own = queues[sent.tenure.file] if sent.tenure is world.tenures[sent.node] else set()
+        for name, file in self._binding_since(sent).items():
+            if entered < queues[file]:
+                world.violated("unstored", f"{sent} missed {sorted(map(str, queues[file] - entered))} of {name}")
+        if entered and not (entered in queues.values() and own <= entered):
             world.violated("doubled", f"{sent} entered {sorted(map(str, entered))}")
 
     def _check_refusals(self, before: Contents, batch: EventsStored, command: StoreBatch) -> None:
@@ -289,10 +295,10 @@ class Oracle:
         return True
 
     def _check_filters(self, before: Contents) -> None:
-        """Check that a filter queues while a running node permits it. Its messages also wait for absent voters."""
+        """Check that a filter queues while a running node or an absent voter permits it."""
         world = self._world
         for topic in set(before.filters).difference(self.contents.filters):
-            if nodes := [name for name, each in world.binding().items() if each.file.lets_devices_read(topic)]:
+            if nodes := [name for name, each in world.protecting().items() if each.file.lets_devices_read(topic)]:
                 world.violated("lost", f"{self._author} stops the device's filter {topic}, which {nodes} permit")
         files = [each.file for each in (world.protecting() | world.unknown()).values()]
         for stored in self.contents.events[INBOX]:

@@ -9,7 +9,7 @@ from random import Random
 from typing import TYPE_CHECKING, Any
 
 from tests.simulation.nodes import faults
-from tests.simulation.nodes.client import ERROR
+from tests.simulation.nodes.client import ERROR, REALM
 from tests.simulation.outdated.clients import FOLLOWED, TOPICS, Load, Resident
 from tests.simulation.outdated.cluster import MixedCluster
 from tests.simulation.outdated.files import LETTERS, PROBE, File, draw_files
@@ -62,12 +62,13 @@ class Changes(faults.Faults):
 class Trial:
     """A running cluster with its load and oracle. Each method is a step of a seed or scene."""
 
-    def __init__(self, world: MixedCluster, rate: float = 20.0) -> None:
+    def __init__(self, world: MixedCluster, rate: float = 20.0, qos: int = 1) -> None:
         self.world = world
         self.oracle = Oracle(world)
         world.start_all(certified=True)
         self.wait("the start", lambda: all(host.serves() for host in world.running))
         self.load = Load(world, self.oracle, rate)
+        self.load.device.qos = qos
         self.settle()
 
     def wait(self, what: str, is_done: Callable[[], bool], seconds: float = RECOVERY_S) -> None:
@@ -154,11 +155,40 @@ class Trial:
     def check_device_connects(self) -> None:
         """Check that each running node serves the device, whichever of its filters the files disagree on."""
         for host in self.world.running:
-            room = self.world.tenures[host.name].file.at_start.queues_bytes_max
+            file = self.world.tenures[host.name].file
+            if self.load.device.qos == 2 and not all(map(file.lets_devices_read, LETTERS)):
+                continue  # a begun delivery cannot be withheld
+            room = file.at_start.queues_bytes_max
             if 2 * size_of(self.oracle.contents.events[INBOX]) > room:
                 continue  # the device acknowledges nothing, so this node's own limit may disconnect it
             self.load.move(self.load.device, host.name)
             self.wait(f"{host.name} to serve the device", lambda: self.load.device.is_joined, _CONNECT_S)
+
+    def check_absent_voter(self, voter: str, files: tuple[File, File]) -> None:
+        """Stop the only voter with the first file, while the device has its messages and visits the other nodes."""
+        world = self.world
+        for name in world.names:
+            world.give(name, files[0] if name == voter else files[1])
+            world.reload_file(name)
+        world.run(_STEP_S)
+        self.settle()
+        self._send_letters(voter)
+        world.hosts[voter].stop()
+        self.wait(f"{voter} to stop", lambda: world.hosts[voter].gone)
+        self.settle()
+        self._send_letters(world.running[0].name)
+        self.check_device_connects()
+        world.start(voter, certified=True)
+        self.settle()
+
+    def _send_letters(self, node: str) -> None:
+        """Move the device to a node, and publish to its topics there."""
+        self.load.move(self.load.device, node)
+        self.world.run(LIVE_S)
+        (resident,) = (each for each in self.load.residents if (each.node, each.realm) == (node, REALM))
+        for topic in LETTERS:
+            resident.publish(topic)
+        self.world.run(LIVE_S)
 
     # ---- the end
 
@@ -252,15 +282,15 @@ def run_outdated(seed: int, setting: Setting) -> MixedCluster:
         for name in world.names:
             world.give(name, draw.choice(files))
         try:
-            _play(world, files, chosen)
+            _play(world, files, chosen, qos=draw.choice((1, 2)))
         except AssertionError as error:
             if not world.violations:
                 world.violated("liveness", str(error))
     return world
 
 
-def _play(world: MixedCluster, files: tuple[File, File], setting: Setting) -> None:
-    trial = Trial(world, setting.rate * _SHARE)
+def _play(world: MixedCluster, files: tuple[File, File], setting: Setting, qos: int) -> None:
+    trial = Trial(world, setting.rate * _SHARE, qos)
     changes = Changes(world, trial.load, kinds=setting.kinds, rate=setting.faults)
     changes.roll(files)
     world.run(setting.seconds * _SHARE, lambda: bool(world.violations))
@@ -278,5 +308,8 @@ def _play(world: MixedCluster, files: tuple[File, File], setting: Setting) -> No
     last = world.chance.choice(files)
     trial.load.is_active = False
     trial.check_device_connects()
+    is_contested = any(files[0].lets_devices_read(each) and not files[1].lets_devices_read(each) for each in LETTERS)
+    if is_contested and len(world.voters) > 1:
+        trial.check_absent_voter(world.chance.choice(world.voters), files)
     trial.agree(last)
     trial.check_followed(last)

@@ -1,5 +1,7 @@
 """While nodes have different settings for stored data, the one that keeps the most wins (G23)."""
 
+from dataclasses import replace
+
 import pytest
 
 from tests.support.core import ALL, Cluster, Node, Reconnect
@@ -14,7 +16,7 @@ from wampha.routing.pubsub import settings_exchange
 from wampha.routing.pubsub.settings_exchange import ABSENT_S
 from wampha.routing.rules.permissions import Permissions
 from wampha.routing.rules.realm_rules import RealmRules, RealmTemplate, sections_of
-from wampha.routing.store_settings import QueueRule, StoreSettings
+from wampha.routing.store_settings import EventLimit, QueueRule, StoreSettings
 from wampha.state.commands import JOBS, VERSION, DeclareOrdered, HistorySpec, Incarnation, StoreBatch, Up, decode
 
 SHORT = HistorySpec("prefix", "doc.", 2, 10**6)
@@ -400,10 +402,10 @@ def test_a_full_store_accepts_the_event_that_cuts_a_history_to_its_corrected_lim
 
 @pytest.mark.parametrize(
     ("former_uri", "call", "counts"),
-    [("unused", "send", [2, 1]), ("unused", "print", [2, 1]), ("job.", "send", [3, 1])],
+    [("unused", "send", [2, 1]), ("unused", "print", [2, 1]), ("job.", "send", [3, 3])],
     ids=["renamed", "other procedure", "added"],
 )
-def test_a_job_enters_only_the_queues_of_its_own_node(former_uri, call, counts):
+def test_a_job_enters_another_nodes_queue_unless_its_topic_has_moved(former_uri, call, counts):
     site = Site()
     site.reload("bc", [realm(queues=(QueueRule("prefix", "job.", "old", 10**6, "send"),))])
     queues = (QueueRule("prefix", former_uri, "old", 10**6, "send"), QueueRule("prefix", "job.", "new", 10**6, call))
@@ -411,6 +413,37 @@ def test_a_job_enters_only_the_queues_of_its_own_node(former_uri, call, counts):
     for name in "abc":
         site.send(name, topic="job.mail")
     assert [site.stored((JOBS, name)) for name in ("old", "new")] == counts
+
+
+@pytest.mark.parametrize(
+    ("own", "others", "entered"),
+    [
+        ({}, [{"mail": "send"}, {"mail": "send", "audit": "log"}], {"mail", "audit"}),
+        ({"mail": "send"}, [{"mail": "post", "audit": "log"}], {"mail", "audit"}),
+        ({"mail": "send"}, [{"letters": "send", "audit": "log"}], {"mail", "audit"}),
+        ({"mail": "send", "audit": "log"}, [{"letters": "post", "audit": "log"}], {"mail", "audit"}),
+    ],
+    ids=["no own queue", "beside a changed one", "beside a renamed one", "beside a moved one"],
+)
+def test_a_second_queue_gets_each_job_once(own, others, entered):
+    site = Site()
+    for node, calls in zip("abc", (own, *others), strict=False):
+        queues = tuple(QueueRule("prefix", "job.", name, 10**6, call) for name, call in calls.items())
+        site.reload(node, [realm(queues=queues)])
+    site.send("a", topic="job.mail")
+    stores = site.cluster["a"].ledger.tables.kept.archives["realm1"].histories
+    assert {name: len(each.events) for (_, name), each in stores.items()} == dict.fromkeys(entered, 1)
+
+
+@pytest.mark.parametrize("spec", [LONG, DOCS])
+def test_a_lower_limit_on_events_waits_for_an_absent_voter(spec):
+    site = Site(spec)
+    site.send("a")
+    site.stop("c")
+    site.reload("ab", [replace(realm(spec), event_limits=(EventLimit("prefix", "doc.", KIB),))])
+    site.publish("x" * 2 * KIB, "doc.1", site.client)
+    assert site.stored() == 2
+    assert "node c has other values for realms[realm1].history[doc.]" in site.notes("a")
 
 
 def test_large_events_do_not_shrink_while_a_voter_is_unknown():

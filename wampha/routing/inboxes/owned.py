@@ -84,6 +84,11 @@ class OwnedInbox:
             end = bisect_right(inbox.queue, False, inbox.head, key=self.is_early)
         return inbox.queue[end - 1] if end > inbox.head else 0
 
+    @property
+    def can_free(self) -> bool:
+        """True if the log lets `free` remove events from the middle of the queue."""
+        return self._service.posting.may_extend
+
     def is_early(self, serial: int) -> bool:
         """Return True if this node has yet to deliver a queued event, so that it could overtake live ones."""
         table = self._service.table(self.session.realm)
@@ -97,6 +102,12 @@ class OwnedInbox:
         inbox = self._own()
         first = bisect_right(inbox.queue, after, inbox.head)
         return self._events(inbox.queue[first : first + count])
+
+    def serials(self, after: int, last: int) -> Sequence[int]:
+        """Return the serials of the queued events above `after`, up to `last`."""
+        inbox = self._own()
+        first, end = (bisect_right(inbox.queue, each, inbox.head) for each in (after, last))
+        return inbox.queue[first:end]
 
     def dealt(self, shared: Filter) -> list[tuple[int, KeptEvent]]:
         """Return all events in this member's seat. Their serials have no order."""
@@ -141,10 +152,8 @@ class OwnedInbox:
 
     def free(self, after: int, last: int, unfinished: Collection[int]) -> None:
         """Free the finished events between two serials, which `save` cannot reach, if the log allows that."""
-        if after < last and self._service.posting.may_extend:
-            inbox = self._own()
-            first, end = (bisect_right(inbox.queue, each, inbox.head) for each in (after, last))
-            finished = [each for each in inbox.queue[first:end] if each not in unfinished]
+        if after < last and self.can_free:
+            finished = [each for each in self.serials(after, last) if each not in unfinished]
             for request in removals(self.session.realm, self.name, finished, ""):
                 self._service.write(request)
 

@@ -103,11 +103,11 @@ class OwnedInbox:
         first = bisect_right(inbox.queue, after, inbox.head)
         return self._events(inbox.queue[first : first + count])
 
-    def serials(self, after: int, last: int) -> Sequence[int]:
+    def serials(self, after: int, last: int) -> list[int]:
         """Return the serials of the queued events above `after`, up to `last`."""
         inbox = self._own()
         first, end = (bisect_right(inbox.queue, each, inbox.head) for each in (after, last))
-        return inbox.queue[first:end]
+        return list(inbox.queue[first:end])
 
     def dealt(self, shared: Filter) -> list[tuple[int, KeptEvent]]:
         """Return all events in this member's seat. Their serials have no order."""

@@ -11,7 +11,8 @@ from wampha.routing.access.internal_session import InternalSession, is_progress
 from wampha.routing.sessions.call_timeouts import Timeouts
 from wampha.routing.sessions.session import PendingCall
 
-_LATE_MAX: Final = 1000  # calls that await a late result beyond their second timeout
+_LATE_MAX: Final = 1000  # calls that await a late result beyond their grace period
+_GRACE_SHARE: Final = 0.1  # of the timeout; an interrupted handler keeps its slot this long, so that it can clean up
 
 
 class Follower(Protocol):
@@ -22,6 +23,9 @@ class Follower(Protocol):
 
     def progressed(self, attempt: Attempt) -> None: ...
 
+    def expected_late_s(self, attempt: Attempt) -> float:
+        """Return how long after its timeout the attempt will probably end, unless it hangs."""
+
     def answered_late(self, attempt: Attempt, *, is_result: bool) -> None:
         """Handle the end of the call of an attempt that has timed out."""
 
@@ -30,26 +34,29 @@ class Attempts:
     """The timer for the attempts that this node follows."""
 
     def __init__(self, host: Host) -> None:
-        self._late: Final[set[Attempt]] = set()  # the open ones that have timed out twice
+        self._late: Final[set[Attempt]] = set()  # the open ones whose grace period is over
         self.timeouts: Final[Timeouts[Attempt]] = Timeouts(clock=host.clock, expired=self._time_out)
+        self._clock: Final = host.clock
         self._ledger: Final = host.ledger
         self._calls: Final = host.router.internal_sessions.calls
 
     def _time_out(self, attempt: Attempt) -> None:
-        """Fail an attempt at its first timeout, and free its slot at the second. The timer repeats until it ends."""
+        """Fail an attempt at its timeout, and free its slot after the grace period. The timer repeats until it ends."""
         if attempt.is_overdue:
             self._keep_or_abandon(attempt)
+            wait_s = attempt.timeout_s
         else:
             self._fail(attempt)
+            wait_s = _GRACE_SHARE * attempt.timeout_s + attempt.follower.expected_late_s(attempt)
         if attempt.call.ended:
             self.end(attempt)
         else:
-            attempt.timeout = self.timeouts.start(attempt, attempt.timeout.seconds)
+            attempt.timeout = self.timeouts.start(attempt, wait_s)
 
     def _fail(self, attempt: Attempt) -> None:
         attempt.is_overdue = True
-        attempt.job.overdue_call = attempt.call
-        attempt.follower.ended(attempt, timeout_after(attempt.timeout.seconds))
+        attempt.timed_out_at = self._clock.now()
+        attempt.follower.ended(attempt, timeout_after(attempt.timeout_s))
         if not attempt.call.ended:  # a node that is declared dead ends its calls silently
             self._calls.time_out_job(attempt.call)
 
@@ -57,14 +64,15 @@ class Attempts:
         """Keep an overdue call, without its slot, while its result could still finish the job."""
         if attempt.call.ended:
             return
-        self._late.add(attempt)
+        if attempt not in self._late:
+            self._late.add(attempt)
+            attempt.job.overdue_call = attempt.call
+            self._calls.free_job_slot(attempt.call)
         if len(self._late) > _LATE_MAX or attempt.queue.job_at(self._ledger.tables, attempt.job.order) is None:
             self._calls.abandon_job(attempt.call)
-        elif attempt.job.overdue_call is attempt.call:
-            self.free_slot(attempt.job)
 
     def free_slot(self, job: Job) -> None:
-        """Free the slot that the job's overdue call takes."""
+        """Free the slot that a package of 0.11.0 has kept for a job. Called when the job's next call has one."""
         call = job.overdue_call
         job.overdue_call = None
         if call is not None and not call.ended:
@@ -89,12 +97,15 @@ class Attempt:
         "queue",
         "session",
         "started_ms",
+        "timed_out_at",
         "timeout",
+        "timeout_s",
         "worker",
     )
     call: PendingCall
     session: InternalSession
     started_ms: int  # in the cluster's time
+    timed_out_at: float  # only if it is overdue
     can_join: bool  # the worker can join this run from another session
 
     def __init__(self, attempts: Attempts, follower: Follower, queue: QueueId, job: Job, timeout_s: float) -> None:
@@ -103,6 +114,7 @@ class Attempt:
         self.queue: Final = queue
         self.job: Final = job
         self.worker: Final = job.worker
+        self.timeout_s: Final = timeout_s
         self.timeout = attempts.timeouts.start(self, timeout_s)
         self.is_overdue = False
 

@@ -82,6 +82,7 @@ class Dispatcher:
                 self._failed.add(job)
         if is_reviewed:
             for job in self.detached.review(jobs, self.running):
+                job.unclaimed_runs += (job.run,)
                 self._give_up_run(job, job.loss or UNDELIVERED)
         if not self.backlog.has_undelayed_jobs:
             self._note_progress()
@@ -249,17 +250,27 @@ class Dispatcher:
         self.postponements = 0
         self.has_timed_out = False
 
+    def expected_late_s(self, attempt: Attempt) -> float:
+        worker = self._workers.by_session.get(attempt.worker)
+        return 0.0 if worker is None else worker.late_s
+
     def answered_late(self, attempt: Attempt, *, is_result: bool) -> None:
         if self._is_closed:
             return
         self.queue.wake()
-        if is_result and not attempt.job.is_done:
+        if not is_result:
+            return
+        if (worker := self._workers.by_session.get(attempt.worker)) is not None:
+            worker.late_s = self._host.clock.now() - attempt.timed_out_at
+        if not attempt.job.is_done:
             self._finish(attempt.job)
 
     def _finish(self, job: Job) -> None:
         self._note_progress()
         self.queue.count("finished")
         self.queue.move(job, JOB_KEYS)
+        for run in job.unclaimed_runs:
+            self._survey.stop_when_named(run)
 
     def _not_delivered(self, job: Job) -> None:
         if job.loss is None:

@@ -37,7 +37,6 @@ from wampha.state.history import History
 _TICK_S: Final = 0.2  # between two looks for new workers, due jobs, and jobs that no publisher has added
 _LOOK_S: Final = 2.0  # between two looks at the holder of the main lock, and for the queues that it lacks
 _ADVANCED_MAX: Final = 100  # realms per event-loop iteration
-_DRAIN_SHARE: Final = 0.5  # of `node.drain.deadline_s`, for running jobs that an older node would repeat
 _SEED_BYTES: Final = 16
 
 
@@ -66,7 +65,6 @@ class JobsExtension(Extension):
         self._locks: Final = QueueLocks(host, self._forget)
         self._timer: Cancellable | None = None  # set while this node competes for the main lock
         self._look_at = 0.0
-        self._drain_s = 0.0
         self._stopping: Stopping | None = None
 
     @staticmethod
@@ -87,7 +85,6 @@ class JobsExtension(Extension):
 
         def apply() -> None:
             self._queues = queues
-            self._drain_s = _DRAIN_SHARE * settings.node.drain.deadline_s
             if queues and self._timer is None:
                 self.host.router.singletons.want(MAIN_LOCK, self)
                 self._timer = self.host.clock.call_later(_TICK_S, self._tick)
@@ -172,6 +169,7 @@ class JobsExtension(Extension):
 
     def _tick(self) -> None:
         self._timer = self.host.clock.call_later(_TICK_S, self._tick)
+        self._survey.poll()
         if self._locks.has_main:
             self._wake_all()
         elif self.host.clock.now() >= self._look_at:
@@ -247,8 +245,7 @@ class JobsExtension(Extension):
             for realm in realms:
                 self._advance_realm(realm)
         if self._stopping is not None:
-            if not self._dispatchers or self.host.clock.now() >= self._stopping.hands_over_at:
-                self._hand_over(self._stopping)
+            self._hand_over(self._stopping)
         elif not (self._dispatchers or self._queues):
             self._give_up()
 
@@ -311,7 +308,7 @@ class JobsExtension(Extension):
     def _begin_stopping(self) -> Stopping:
         if self._stopping is None:
             self._reporter.is_stopping = True
-            self._stopping = Stopping(self._parts, self._keeper, patience_s=self._drain_s, give_up=self._give_up)
+            self._stopping = Stopping(self._parts, self._keeper, give_up=self._give_up)
             if self._locks.has_main or self._dispatchers:
                 self._wake(self._dispatchers)
             else:

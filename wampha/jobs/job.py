@@ -145,8 +145,9 @@ class Job:
     joins: int = 0  # calls that have joined that run
     probes: int = 0  # calls that have failed at failing workers, and so were no attempts
     probe_at: float = 0.0  # until then, only a healthy worker may get it
-    overdue_call: PendingCall | None = None  # of the last attempt, while it may take a slot beyond its timeout
+    overdue_call: PendingCall | None = None  # of the last attempt, while it may take a slot beyond its grace period
     named_run: StopRun | None = None  # a run that a worker still has; it must stop if another worker gets the job
+    unclaimed_runs: tuple[str, ...] = ()  # earlier runs whose workers did not return in time
     is_called: bool = False  # this node has called a worker for it
     is_hopeless: bool = False  # it must fail without a further attempt
     is_done: bool = False  # its outcome is on the way to the log

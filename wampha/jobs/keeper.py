@@ -153,6 +153,10 @@ class Keeper:
     def progressed(self, attempt: Attempt) -> None:
         """Do nothing, because the attempt restarts its own timeout."""
 
+    def expected_late_s(self, attempt: Attempt) -> float:
+        """Return 0, because only a dispatcher knows the workers' earlier results."""
+        return 0.0
+
     def answered_late(self, attempt: Attempt, *, is_result: bool) -> None:
         """Do nothing, because the job's note has given it another place in the log."""
 

@@ -10,7 +10,6 @@ from twisted.internet import defer
 from wampha.jobs.dispatcher import Dispatcher
 from wampha.jobs.keeper import Keeper
 from wampha.jobs.queue import JobParts
-from wampha.state.commands import JOB_RUNS_SINCE
 
 _POLL_S: Final = 0.02
 _LOG_S: Final = 1.0  # the locks wait this long for the notes, and the last outcomes this long for a lease
@@ -19,15 +18,12 @@ _LOG_S: Final = 1.0  # the locks wait this long for the notes, and the last outc
 class Stopping:
     """The stop of this node. It starts no more jobs."""
 
-    def __init__(self, parts: JobParts, keeper: Keeper, *, patience_s: float, give_up: Callable[[], None]) -> None:
-        """`give_up` releases the locks. Beside an older node, that waits up to `patience_s` for the running jobs."""
+    def __init__(self, parts: JobParts, keeper: Keeper, *, give_up: Callable[[], None]) -> None:
+        """`give_up` releases the locks."""
         self._host: Final = parts.host
         self._outcomes: Final = parts.outcomes
         self._keeper: Final = keeper
         self._give_up: Final = give_up
-        has_older_node = self._host.ledger.tables.readable_by_members() < JOB_RUNS_SINCE
-        wait_s = patience_s if has_older_node else 0.0
-        self.hands_over_at: Final = self._host.clock.now() + wait_s
         self.has_handed_over = False
         self._has_locks = True
         self.is_over = False

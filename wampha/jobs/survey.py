@@ -16,6 +16,7 @@ from wampha.jobs.job import QueueId
 from wampha.jobs.keeper import PURPOSE, Keeper
 from wampha.jobs.marks import Ticket, ticket_in
 from wampha.jobs.outcomes import Outcomes
+from wampha.jobs.replaced_runs import StopRun, ask_to_stop
 from wampha.routing.cluster_queries import QueryResult, Question
 from wampha.routing.rpc.job_calls import Mark
 from wampha.routing.sessions.session import Session
@@ -24,8 +25,7 @@ from wampha.state.stored_event import Order
 from wampha.state.tables import Callee
 
 _ROUND_S: Final = 0.05  # the least time between two rounds
-_POLL_S: Final = 0.15  # the same, if they only watch known jobs
-_NAMED_S: Final = 60.0  # the runs that a REGISTER has named are reported for this long
+_NAMED_S: Final = 60.0  # a client package keeps a run without a call for this long, so its name matters no longer
 _RETURN_S: Final = 2.0  # after a crash, the workers of the dead node get this long to claim their jobs
 
 
@@ -160,6 +160,7 @@ class Survey:
         self._reports: dict[Incarnation, NodeReport] = {}
         self._queues: dict[QueueId, QueueReport] = {}
         self._followed: dict[QueueId, set[str]] = {}  # the runs that the dispatchers need in the next round
+        self._replaced: dict[str, float] = {}  # a lost run whose job has finished -> when to forget it
         self.successors: dict[int, int] = {}  # a worker's former session id -> its current one, for all its queues
         self.joining: set[int] = set()  # the session ids of the workers that can join running jobs
         self._host: Final = host
@@ -238,9 +239,19 @@ class Survey:
         return self._queues.pop(queue, None) or QueueReport()
 
     def follow(self, queue: QueueId, runs: set[str]) -> None:
-        """Let the next round show who claims these runs, and begin it unless one has just begun."""
+        """Let the next round show who claims these runs."""
         self._followed[queue] = runs
-        if self._host.clock.now() >= self._asked_at + _POLL_S:
+
+    def stop_when_named(self, run: str) -> None:
+        """Interrupt a finished job's lost run if its worker returns. The queue may have no dispatcher by then."""
+        self._replaced[run] = self._host.clock.now() + _NAMED_S
+
+    def poll(self) -> None:
+        """Begin a round if a dispatcher follows runs, or the worker of a replaced run may have registered."""
+        now = self._host.clock.now()
+        self._replaced = {run: until for run, until in self._replaced.items() if now < until}
+        may_have_returned = bool(self._replaced) and self._host.ledger.safe > self._covered
+        if self._is_complete and (self._followed or may_have_returned):
             self._refresh()
 
     def _refresh(self) -> None:
@@ -314,6 +325,8 @@ class Survey:
         for worker in sorted(workers, key=lambda each: each.index):
             for ticket in filter(None, map(ticket_in, worker.marks)):
                 queues[QueueId(worker.realm, ticket.queue)].named[ticket.run] = NamedRun(worker.session, ticket)
+                if ticket.run in self._replaced:
+                    ask_to_stop(self._host, StopRun(worker.session, ticket.run))
         self._queues = dict(queues)
         self._followed = {}
         self.joining = {worker.session for worker in workers}

@@ -23,8 +23,8 @@ from wampha.state.tables import Callee, Registration
 _SLOTS: Final = 16  # of a worker without `concurrency`
 _SENT_BYTES_MAX: Final = 256 * KIB  # per worker and event-loop iteration; only then a full connection shows
 _REFUSED_S: Final = 0.1  # a worker that has not taken a job gets none for this long, or until its next result
-_PROBE_S: Final = 1.0  # a failing worker gets no job for this long after a failure
-_PREFERENCE_S: Final = 10.0  # another worker leaves its own failed jobs to a better one for this long
+_PROBE_S: Final = 1.0  # between the end of a failing worker's job and its next one
+_PREFERENCE_S: Final = 10.0  # a healthy worker leaves its own failed jobs to a better one for this long
 
 
 @attrs.define(eq=False, repr=False)
@@ -33,10 +33,12 @@ class Worker:
 
     callee: Callee
     running: int = 0  # attempts within their timeout
-    timeouts: int = 0  # attempts that have timed out since its last result
+    timeouts: int = 0  # attempts that have timed out since its last timely result
+    late_s: float = 0.0  # the time by which its last result has missed its timeout
     suspect: Job | None = None  # the running job that may kill its workers
     probe: Job | None = None  # the running job that it got although it is failing
     rests_until: float = 0.0
+    probe_at: float = 0.0  # the earliest time for the next `probe`
     failed_at: float = -math.inf  # the end of its last attempt without a result
     # `Workers.look` sets the rest anew:
     free: int = 0  # slots
@@ -123,7 +125,7 @@ class Workers:
         self._turns = deque(filter(self._has_room, workers))
 
     def _has_room(self, worker: Worker) -> bool:
-        if worker.is_failing and (worker.probe is not None or self._now < worker.failed_at + _PROBE_S):
+        if worker.is_failing and (worker.probe is not None or self._now < worker.probe_at):
             return False
         return worker.free > worker.promised and self._may_send(worker)
 
@@ -186,6 +188,7 @@ class Workers:
         if ending is FINISHED:
             worker.rests_until = 0.0
             worker.timeouts = 0
+            worker.late_s = 0.0
         elif ending.kind is End.UNDELIVERED:
             worker.rests_until = self._host.clock.now() + _REFUSED_S
         else:
@@ -197,6 +200,7 @@ class Workers:
         if worker.probe is not attempt.job:
             return False
         worker.probe = None
+        worker.probe_at = self._host.clock.now() + _PROBE_S
         return True
 
 

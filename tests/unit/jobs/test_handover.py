@@ -151,17 +151,6 @@ def test_the_newest_results_that_a_dead_dispatcher_has_missed_are_not_lost(monke
     assert (finish(world, worker), world.counts()) == ([0], EMPTY)
 
 
-def test_beside_an_older_release_a_stopping_node_keeps_the_lock_for_half_of_its_deadline():
-    world = World("a", "b")
-    world.cluster.add("old", reads=6)
-    world.run(0.5)
-    worker, _ = start(world, "b", 2, concurrency=1)
-    assert world.extensions["a"].drain().called
-    other = world.worker("b")
-    assert finish(world, other, seconds=12) == []
-    assert (finish(world, other, seconds=2), calls(worker)) == ([1], [])
-
-
 def test_a_node_that_was_declared_dead_writes_nothing_about_its_old_attempts():
     world = World("a", "b", "c", attempts=1)
     start(world, "c", 1)
@@ -508,6 +497,22 @@ def test_a_run_is_interrupted_only_if_another_worker_has_replaced_it(away_s, wor
     world.run(away_s)
     stopped = [each.options["x_job_run"] for each in return_late(world, call, feature) if isinstance(each, Interrupt)]
     assert stopped == ([call.details["x_job"][1]] if (workers, feature) == (2, "x_job_run") else [])
+
+
+def test_a_run_is_interrupted_although_its_replacement_has_finished():
+    world = World("a", "b")
+    worker, (call,) = start(world, "a", 1, _job_runs=[])
+    worker.client_leaves()
+    other = world.worker("a")
+    assert (finish(world, other, seconds=15), world.counts()) == ([0], EMPTY)
+    other.client_leaves()
+    (interrupt,) = return_late(world, call, "x_job_run")
+    assert interrupt.options["x_job_run"] == call.details["x_job"][1]
+
+
+def test_a_run_continues_if_the_cluster_has_lost_its_job():
+    _, (call,) = start(World("a"), "a", 1, _job_runs=[])
+    assert return_late(World("a", "b"), call, "x_job_run") == []
 
 
 def test_a_stored_note_stays_readable():

@@ -26,12 +26,27 @@ def open_calls(world, node):
 
 @pytest.mark.parametrize("package", [{}, {"features": ("call_canceling", "x_job_run"), "_job_runs": []}])
 @pytest.mark.parametrize("tries", [1, 3])
-def test_a_hung_job_keeps_its_slot_until_its_second_timeout(node, tries, package):
-    world = World("a", "b", timeout_s=2, retry_s=60, attempts=tries)
+def test_a_hung_job_keeps_its_slot_for_a_tenth_of_its_timeout_more(node, tries, package):
+    world = World("a", "b", timeout_s=10, retry_s=60, attempts=tries)
     worker, _ = start(world, node, 3, concurrency=1, **package)
-    world.run(3)
+    world.run(10.2)
     assert [(type(each), each.options["mode"]) for each in worker.take()] == [(Interrupt, "kill")]
-    assert finish(world, worker, seconds=1.5) == [1, 2]
+    assert finish(world, worker, seconds=1) == [1, 2]
+
+
+def test_a_worker_keeps_its_slot_longer_while_its_last_result_was_late(node):
+    world = World("a", "b", timeout_s=1, retry_s=60)
+    worker, (first,) = start(world, node, 1, concurrency=1)
+    world.run(3.5)
+    fill(world, world.client("a"), 5)
+    worker.result(first.request)
+    world.run(3.5)
+    assert list(map(number_of, calls(worker))) == [0]
+    world.run(1)
+    (timely,) = calls(worker)
+    worker.result(timely.request)
+    world.run(1.6)
+    assert list(map(number_of, calls(worker))) == [2, 3]
 
 
 @pytest.mark.parametrize("options", [{}, {"_job_runs": []}], ids=["any library", "package of 0.11.0"])

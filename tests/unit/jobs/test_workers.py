@@ -65,6 +65,21 @@ def test_a_failing_worker_gets_its_share_again_after_one_result():
     assert len(calls(bad)) == 4
 
 
+def test_the_first_probe_starts_at_once_and_the_next_after_a_pause():
+    world = World("a", retry_s=60)
+    bad = world.worker("a", concurrency=5)
+    world.worker("a", concurrency=1)
+    fill(world, world.client("a"), 10)
+    counts = []
+    for seconds in (0.3, 0.1, 0.8, 0.5):
+        world.run(seconds)
+        running = calls(bad)
+        counts.append(len(running))
+        for call in running:
+            bad.error(call.request, CRASH)
+    assert counts == [5, 1, 0, 1]
+
+
 def test_a_hanging_worker_takes_only_its_own_slots_and_then_one_job_at_a_time():
     world = World("a", timeout_s=2)
     hanging, healthy = world.worker("a"), world.worker("a", concurrency=1)

@@ -10,6 +10,7 @@ from unittest.mock import Mock
 import pytest
 from twisted.logger import capturedLogs, formatEvent
 
+from wampha.ledger.disk import data_directory
 from wampha.ledger.disk.data_directory import DataDirectory
 
 
@@ -40,3 +41,13 @@ def test_without_hard_links_a_file_is_kept_as_a_whole_copy(tmp_path: Path, monke
     with pytest.raises(OSError, match="No space"):
         directory.keep("journal", "partial")
     assert not directory.exists("partial")
+
+
+def test_a_sync_covers_the_buffered_bytes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    synced_sizes = []
+    monkeypatch.setattr(data_directory, "sync_data", lambda file: synced_sizes.append(os.fstat(file).st_size))
+    directory = DataDirectory(tmp_path)
+    with directory.open("journal.new", "wb") as file:
+        file.write(b"x" * 1000)
+        directory.sync(file)
+    assert synced_sizes == [1000]

@@ -135,3 +135,9 @@ def test_rows_of_lists_name_the_node() -> None:
         "topics": [{"uri": "t", "nodes": ["a"], "subscribers": [{"session": 1, "node": "a"}]}],
         "missing": ["b"],
     }
+
+
+@pytest.mark.parametrize("is_ready", [True, False])
+def test_a_node_is_ready_only_if_all_its_workers_are(is_ready: bool) -> None:
+    reports = [report("a", workers=2), report("worker-2.a", workers=2, ready=is_ready)]
+    assert node_status("a", reports)["ready"] is is_ready

@@ -15,7 +15,8 @@ from wampha.messages.payload import Payload
 from wampha.messages.values import Family
 from wampha.names.patterns import matcher
 from wampha.routing.pubsub import retained_clears, retained_search
-from wampha.routing.rules.permissions import Permission
+from wampha.routing.rules.permissions import Permission, Permissions
+from wampha.routing.rules.realm_rules import RealmRules
 from wampha.state import retained_table
 from wampha.state.event_table import Archive
 
@@ -229,3 +230,16 @@ def test_the_waiting_clears_are_limited(monkeypatch: pytest.MonkeyPatch) -> None
     assert place.client.one().error == "wamp.error.unavailable"
     place.finish()
     assert kinds(place.client) == [Result] * 3
+
+
+def test_a_search_omits_a_topic_that_was_forbidden_meanwhile() -> None:
+    place = Place()
+    place.client.subscribe("com.", match="prefix", get_retained=True)
+    for _ in range(3):
+        place.step()
+    assert place.client.take() == []
+    forbidden = [Permission(f"com.{number}.state", "exact", frozenset()) for number in range(100)]
+    role = Permissions((ALL, *forbidden), filtered=True)
+    place.node.router.reconfigure([RealmRules("realm1", {"user": role}), RealmRules("realm2", {})])
+    place.finish()
+    assert type(place.client.one()) is Subscribed

@@ -14,7 +14,7 @@ from wampha.routing.order import log_delivery
 from wampha.routing.pubsub import broker
 from wampha.state.commands import HistorySpec
 
-OPTIONS = ({}, {"retain": True}, {"exclude_me": False}, {"exclude_authrole": ["anonymous"]}, {"_custom": 1})
+OPTIONS = ({}, {"retain": True}, {"exclude_me": False}, {"exclude_authrole": ["user"]}, {"_custom": 1})
 BINARY = Payload(Family.MSGPACK, 1, b"\xc4\x01x")
 
 
@@ -63,3 +63,14 @@ def test_events_with_many_receivers_leave_time_for_other_work(monkeypatch: pytes
         cluster["b"].ledger.apply()
         assert cluster["a"].ledger.applied < 100
     assert len(got) == 2 + 8 // 4
+
+
+def test_a_private_event_stays_private_behind_public_ones() -> None:
+    cluster = Cluster("a", "b", histories=(HistorySpec("exact", "t", 1000, 10**6),))
+    publisher = cluster["a"].join()
+    outsider = cluster.subscribed("b", "t")
+    for _ in range(3):
+        publisher.publish("t", Payload.of(["public"]))
+    publisher.publish("t", Payload.of(["private"]), eligible_authid=["somebody else"])
+    cluster.settle()
+    assert [event.payload.args() for event in outsider.take()] == [["public"]] * 3

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec import structs
 
-from tests.support.core import ALL, MEANT, Peer, RecorderClient
+from tests.support.core import ALL, MEANT, Cluster, Peer, RecorderClient
 from tests.unit.routing.meta.session_place import ON_JOIN, ON_LEAVE, Place
 from wampha.limits import Limits
 from wampha.messages.model import NO_OPTIONS, Event, Goodbye, Invocation, Result
@@ -526,3 +526,17 @@ def test_a_session_that_is_revived_on_another_node_joins_under_another_publicati
     first, second = watcher.take()
     assert first.payload.args() == second.payload.args()
     assert first.publication != second.publication
+
+
+def test_a_kill_spares_a_session_that_has_just_joined_another_realm() -> None:
+    cluster = Cluster("a", "b", reports_sessions=True, permissions=(ALL, MEANT))
+    killer = cluster["a"].join()
+    victim = cluster["b"].join()
+    cluster.report_sessions()
+    killer.ask("wamp.session.kill_by_authrole", "user")
+    cluster.hear("a")
+    newcomer = cluster["b"].join(realm="realm2")
+    cluster["a"].ledger.commit()
+    cluster["b"].ledger.apply()
+    assert type(victim.one()) is Goodbye
+    assert newcomer.session and newcomer.take() == []

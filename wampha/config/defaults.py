@@ -19,6 +19,7 @@ KEY: Final = "defaults"
 _SYSTEM_DIRECTORY: Final = Path("/etc/wampha")  # of the systemd unit, the image and the chart
 _RUN_DIR_BYTES_MAX: Final = 92  # with "/admin.sock", the longest path of a Unix socket on macOS
 _REALM_SECTIONS: Final = ("realms", "realm_templates")
+_NEVER_ADDED: Final = ("monitoring", "auth")  # a default must not turn the dashboard's login on
 
 
 class Computed(NamedTuple):
@@ -57,6 +58,7 @@ TABLES: Final[Mapping[str, Mapping[str, object]]] = {
         "limits.keep_reading_callees": True,
         "listeners[].mqtt.durable_sessions": True,
         "listeners[].mqtt.extended_queues": True,
+        "monitoring.auth.confine_operators": True,
         "realms[].call_queue_max": 100,
         "realms[].procedures[].balance": "least_busy",
         "realms[].retained_testaments": True,
@@ -129,7 +131,7 @@ def _with_default(data: Any, steps: Sequence[str], value: object) -> Any:
         return data
     if not rest:
         return {**data, step: data.get(step, value)}
-    if step not in data and rest[0] == "[]":
+    if step not in data and (rest[0] == "[]" or step in _NEVER_ADDED):
         return data
     return {**data, step: _with_default(data.get(step, {}), rest, value)}
 

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final, Literal, Self
 
 from pydantic import Field, model_validator
 
-from wampha.config.authentication import TicketHash
+from wampha.config.authentication import Auth, TicketHash, TicketPrincipal
 from wampha.config.proxies import PROXY_PROTOCOL, TrustedProxies
 from wampha.config.section import Authid, Name, RealmName, RoleName, Section
 from wampha.marks import Live, Restart
@@ -22,7 +23,7 @@ class OperatorSettings(Section):
     access: Literal["read", "act"] = Field(
         "read",
         description="read: see the cluster, its clients and topics, and watch events; act: also end clients' "
-        "sessions, drain nodes, publish and call",
+        "sessions, delete stored data, repeat and delete jobs, drain nodes, publish and call",
     )
     ticket: str | None = Field(
         None, min_length=1, repr=False, description="the password in plain text; prefer `ticket_hash`"
@@ -35,8 +36,8 @@ class OperatorSettings(Section):
     )
     realm: RealmName | None = Field(
         None,
-        description="the only realm in which the operator may use `role`; default: the ticket principal's realm, or "
-        "else every realm that has the role",
+        description="the only realm in which the operator may use `role`; it limits other actions only with "
+        "`confine_operators`; default: the ticket principal's realm, or else every realm that has the role",
     )
 
     @model_validator(mode="after")
@@ -44,6 +45,15 @@ class OperatorSettings(Section):
         if self.ticket is not None and self.ticket_hash is not None:
             raise ValueError("has both ticket and ticket_hash; remove one of them")
         return self
+
+    def credentials(self, name: str, auths: Iterable[Auth]) -> OperatorSettings | TicketPrincipal | None:
+        """Return the section with the password of the operator `name`: this one, or a ticket principal in `auths`."""
+        if self.ticket or self.ticket_hash:
+            return self
+        for auth in auths:
+            if auth.ticket and name in auth.ticket.principals:
+                return auth.ticket.principals[name]
+        return None
 
 
 class MonitoringAuth(Section):
@@ -57,10 +67,15 @@ class MonitoringAuth(Section):
         description="operators who log in with a token: for entries of the top-level section `tokens`, the access of "
         "each role, as in {staff: {admin: act, support: read}}",
     )
+    confine_operators: Live[bool] = Field(
+        False,
+        description="an operator with a `realm` can change and trace nothing outside it; it still sees the lists of "
+        "all realms",
+    )
     public_overview: bool = Field(
         False,
-        description="show the overview, `/status`, `/history` (chart data) and `/problems` without a login; they name "
-        "no client",
+        description="show the overview, `/status`, `/history` (chart data) and `/problems` without a login; they list "
+        "no clients, but a problem can name a realm or a URI, which may contain a user's name",
     )
     lifetime_s: Live[int] = Field(43200, ge=60, le=2_592_000, description="seconds until an operator must log in again")
     trusted_proxies: Restart[TrustedProxies | None] = Field(

@@ -7,8 +7,7 @@ from collections.abc import Callable
 from functools import partial
 
 from wampha.auth.ticket import TicketHolder
-from wampha.config.authentication import TicketPrincipal
-from wampha.config.operators import DEV_OPERATOR, DEV_VARIABLE, MonitoringAuth, OperatorSettings
+from wampha.config.operators import DEV_OPERATOR, DEV_VARIABLE, MonitoringAuth
 from wampha.config.schema import Settings
 from wampha.dashboard.live import Live
 from wampha.dashboard.operators import LoginRules, Operators
@@ -50,27 +49,23 @@ class DashboardExtension(Extension):
 
 
 def login_rules(auth: MonitoringAuth, settings: Settings) -> LoginRules:
-    found = {name: _account(name, each, settings) for name, each in auth.operators.items()}
+    found = {name: _account(name, auth, settings) for name in auth.operators}
     accounts = {name: account for name, account in found.items() if account is not None}
     local = accounts.get(DEV_OPERATOR) if DEV_VARIABLE in os.environ else None
     return LoginRules(accounts, auth.public_overview, auth.lifetime_s, auth.tokens, local)
 
 
-def _account(name: str, given: OperatorSettings, settings: Settings) -> Account | None:
+def _account(name: str, auth: MonitoringAuth, settings: Settings) -> Account | None:
     """Return an operator's account. Without a password of its own, it uses the ticket principal of the same name.
 
     Return None if `settings` lacks that principal. This happens if its listener is new and takes effect only after a
     restart.
     """
-    source = given if given.ticket or given.ticket_hash else _principal(name, settings)
+    given = auth.operators[name]
+    source = given.credentials(name, (each for _, each in settings.auth_sections()))
     if source is None:
         return None
-    operator = Operator(name, given.access == "act", given.role or source.role, given.realm or source.realm)
+    realm = given.realm or source.realm
+    is_confined = auth.confine_operators and realm is not None
+    operator = Operator(name, given.access == "act", given.role or source.role, realm, is_confined)
     return Account(operator, TicketHolder("", None, source.ticket, source.ticket_hash))
-
-
-def _principal(name: str, settings: Settings) -> TicketPrincipal | None:
-    for _, auth in settings.auth_sections():
-        if auth.ticket and name in auth.ticket.principals:
-            return auth.ticket.principals[name]
-    return None

@@ -28,7 +28,7 @@ from wampha.messages.payload import Payload, Transcoder
 from wampha.messages.serializers import JsonSerializer
 from wampha.messages.writing import JsonWriter
 from wampha.names.uri import EXACT
-from wampha.observe.http.actions import Action
+from wampha.observe.http.actions import Action, named_realm
 from wampha.observe.http.payloads import PAYLOAD_SHOWN_MAX, payload_json
 from wampha.observe.http.server import HttpRequest, HttpResponse, Respond, Routes, json, text
 from wampha.routing.meta.events import GET_EVENTS
@@ -128,12 +128,13 @@ class Live:
         self._numbers: Final = itertools.count(1)
 
     def routes(self) -> Routes:
+        watch = Action(self._watch, ("realm",), options=("topic", "match"), flags=("stored",), realm_of=named_realm)
         return {
-            "/watch": {"POST": Action(self._watch, targets=("realm",), options=("topic", "match"), flags=("stored",))},
+            "/watch": {"POST": watch},
             "/events": {"GET": self._events},
-            "/unwatch": {"POST": Action(self._unwatch, targets=("watch",))},
-            "/publish": {"POST": Action(self._publish, targets=("realm", "topic"), flags=("retain",))},
-            "/call": {"POST": Action(self._call, targets=("realm", "procedure"))},
+            "/unwatch": {"POST": Action(self._unwatch, ("watch",), realm_of=_operators_realm)},
+            "/publish": {"POST": Action(self._publish, ("realm", "topic"), flags=("retain",), realm_of=named_realm)},
+            "/call": {"POST": Action(self._call, ("realm", "procedure"), realm_of=named_realm)},
         }
 
     def _publish(self, request: HttpRequest, respond: Respond) -> None:
@@ -167,7 +168,7 @@ class Live:
         if operator is None or operator.role is None:
             return text("This needs a WAMP role. Give the operator a `role` in monitoring.auth.", HTTPStatus.FORBIDDEN)
         if operator.realm not in (None, realm):
-            return text(f"Operator {operator.name} may use only the realm {operator.realm}.", HTTPStatus.FORBIDDEN)
+            return text(f"Operator {operator.name} has a role only in realm {operator.realm}.", HTTPStatus.FORBIDDEN)
         try:
             payload = msgspec.json.decode(request.body or b"[]", type=list[msgspec.Raw])
             message = self._serializer.parse(msgspec.json.encode([*head, *payload]))  # applies a client's limits
@@ -234,6 +235,11 @@ class Live:
     def _end(self, number: str) -> None:
         if watch := self._watches.pop(number, None):
             watch.finish()
+
+
+def _operators_realm(request: HttpRequest) -> str | None:
+    """Return the realm of an action that affects only the operator's own watches."""
+    return request.operator.realm if request.operator else None
 
 
 def _response(reply: Reply, *, is_call: bool = False) -> HttpResponse:

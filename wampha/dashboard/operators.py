@@ -7,6 +7,7 @@ POST /logout
 
 Unlike a cookie, the token is never sent by a browser automatically. So a page of another site cannot use it.
 Every other POST is an `Action` and goes to the audit log. It needs `access: act`, except to watch or trace.
+A confined operator may send it only if the action declares that it stays within that operator's realm.
 """
 
 from __future__ import annotations
@@ -120,8 +121,7 @@ class Operators:
     def _act(self, path: str, action: Action, operator: Operator, request: HttpRequest, respond: Respond) -> None:
         """Check a POST request, write it to the audit log, and run it.
 
-        An operator who lacks `access: act` gets a record too. Invalid requests and those beyond the limit of actions
-        per second get none.
+        A forbidden request gets a record too. Invalid ones and those beyond the limit of actions per second get none.
         """
         fields = action.audit_fields(path, request, operator=operator.name, peer=str(request.peer))
         kind = "operator_watch" if path in _FOR_READERS else "operator_action"
@@ -130,6 +130,9 @@ class Operators:
             respond(text(f"Operator {operator.name} may only read. This needs `access: act` in monitoring.auth.", 403))
         elif problem := action.problem(request):
             respond(text(problem, HTTPStatus.BAD_REQUEST))
+        elif operator.is_confined and not action.stays_within(operator.realm, request):
+            self._audit.record("operator_denied", fields)
+            respond(_outside_realm(operator))
         elif self._count_action(kind) > _ACTIONS_MAX:
             respond(text(f"This node accepts {_ACTIONS_MAX} actions per second. Try again.", 429))
         else:
@@ -173,7 +176,10 @@ class Operators:
     def _operator_json(self, operator: Operator) -> dict[str, Any]:
         realms = [operator.realm] if operator.realm else self._router.realms_with_role(operator.role or "")
         access = "act" if operator.may_act else "read"
-        return {"name": operator.name, "access": access, "role": operator.role, "realms": realms}
+        fields = {"name": operator.name, "access": access, "role": operator.role, "realms": realms}
+        if operator.is_confined:
+            fields["confined_to"] = operator.realm
+        return fields
 
     def _log_in(self, request: HttpRequest, respond: Respond) -> None:
         if not request.secure:
@@ -233,6 +239,14 @@ class Operators:
                 "operator_logged_out", {"operator": login.account.operator.name, "peer": str(request.peer)}
             )
         respond(text("You are logged out."))
+
+
+def _outside_realm(operator: Operator) -> HttpResponse:
+    message = (
+        f"Operator {operator.name} is confined to realm {operator.realm} (monitoring.auth.confine_operators). "
+        "Name that realm or one of its current sessions, or ask an operator without a `realm`."
+    )
+    return text(message, HTTPStatus.FORBIDDEN)
 
 
 def _key(token: str) -> bytes:

@@ -1,4 +1,4 @@
-"""Remove JSON Web Tokens from text that operators see. Clients put them into user names, client ids and topics."""
+"""Remove secrets from text that operators see. Clients put JSON Web Tokens into user names, client ids and topics."""
 
 from __future__ import annotations
 
@@ -12,3 +12,11 @@ _TOKEN: Final = re.compile(r"e(?:y[AIJ]|w[0ko])[\w=-]{10,}+(?:\.|%2E)e[wy](?:[\w
 def without_tokens(text: str) -> str:
     """Replace each token with `<token>`. Shorten the text first, because the time can grow with its length squared."""
     return _TOKEN.sub("<token>", text)
+
+
+def shown_peer(peer: str) -> str:
+    """Return a client's address for operators. That of an HTTP bridge starts with its path, which may be a secret."""
+    if not peer.startswith("/"):
+        return peer
+    _, space, transport = peer.partition(" ")
+    return f"bridge{space}{transport}"

@@ -8,7 +8,7 @@ from typing import Final, Protocol
 import msgspec
 
 from wampha.errors import WampError
-from wampha.names.redaction import without_tokens
+from wampha.names.redaction import shown_peer, without_tokens
 from wampha.state.commands import EventToStore
 
 # The groups of failures. Each has its own limit, so that a flood in one group displaces nothing in the others.
@@ -87,7 +87,7 @@ class RecentFailures:
         failure.last_ms = now_ms
         failure.cause = shortened(cause, 2 * _FAILURE_TEXT_MAX)
         failure.authid = shortened(authid)
-        failure.peer = shortened(peer)
+        failure.peer = shortened(shown_peer(peer))
         failures[key] = failure
         if len(failures) > FAILURES_MAX:
             del failures[next(iter(failures))]

@@ -87,6 +87,7 @@
 - /listeners/*/tls/minimum_version
 - /listeners/*/trusted_proxies/addresses
 - /log
+- /monitoring/auth/confine_operators
 - /monitoring/auth/lifetime_s
 - /monitoring/auth/operators
 - /monitoring/auth/tokens

@@ -52,7 +52,7 @@ def test_the_table_of_0_12_never_changes(file: Path) -> None:
     directories = {"data_dir": str(file.parent / "a.data"), "run_dir": str(file.parent / "a.run")}
     expected = load(written(file, **spelled_out(balance="least_busy", call_queue_max=100, is_on=True, **directories)))
     assert [each.path for each in differences(expected, load(written(file, defaults="0.12")))] == [("defaults",)]
-    assert len(TABLES["0.12"]) == 10
+    assert len(TABLES["0.12"]) == 11
 
 
 def test_stated_values_win_and_a_file_without_the_key_gets_none(file: Path) -> None:

@@ -173,7 +173,7 @@ def test_watching_publishing_and_calling_follow_the_role_and_realm(port: Port) -
     for line, token, reason in (
         ("POST /watch?realm=realm1&topic=closed.a", bob, "may not subscribe"),
         ("POST /watch?realm=realm1&match=prefix", bob, "may not subscribe"),
-        ("POST /watch?realm=realm2&topic=open.a", bob, "only the realm realm1"),
+        ("POST /watch?realm=realm2&topic=open.a", bob, "only in realm realm1"),
         ("POST /watch?realm=realm1&topic=open.a", carol, "needs a WAMP role"),
         ("POST /publish?realm=realm1&topic=open.a", bob, "may only read"),
         ("POST /publish?realm=realm1&topic=closed.a", alice, "may not publish"),

@@ -77,7 +77,7 @@ def test_an_endpoints_key_file_is_not_shown() -> None:
     assert shown._address(r"ssl:privateKey=a\:port=b.key:port=443:certKey=c.pem") == "ssl:port=443"
 
 
-def test_only_operators_see_the_paths() -> None:
+def test_the_admin_socket_shows_the_paths_but_a_port_without_a_login_does_not() -> None:
     assert b"hook-123" in response().body
     assert b"hook-123" not in response(private=False).body
 

@@ -15,7 +15,7 @@ from typing import Final
 
 import attrs
 
-from wampha.observe.http.actions import Action
+from wampha.observe.http.actions import Action, named_realm
 from wampha.observe.http.server import HttpRequest, Respond, Routes, json, text
 from wampha.observe.job_search import FoundJob, find_job, jobs_in, no_such_job
 from wampha.routing.job_reports import DELAYED, REPEATING, JobOf, JobReport, QueueKey
@@ -59,7 +59,8 @@ class JobChanges:
 
     def _action(self, target: str) -> Action:
         # Ignoring a misspelled `publisher` would change everybody's jobs.
-        return Action(partial(self._begin, target), ("realm", "queue", "jobs"), _WHOSE, is_strict=True)
+        handler = partial(self._begin, target)
+        return Action(handler, ("realm", "queue", "jobs"), _WHOSE, is_strict=True, realm_of=named_realm)
 
     def _begin(self, target: str, request: HttpRequest, respond: Respond) -> None:
         queue = QueueKey(request.query["realm"], request.query["queue"])

@@ -14,7 +14,7 @@ from typing import Final
 
 import attrs
 
-from wampha.observe.http.actions import Action
+from wampha.observe.http.actions import Action, named_realm
 from wampha.observe.http.server import HttpRequest, Respond, Routes, text
 from wampha.routing.inboxes.inboxes import Inboxes
 from wampha.routing.ports import Clock, Ledger
@@ -47,10 +47,19 @@ class Kills:
     _log = Logger(namespace="wampha.admin")
 
     def routes(self) -> Routes:
-        return {
-            "/kill": {"POST": Action(self._kill, targets=("session",), options=("message",))},
-            "/kill-durable": {"POST": Action(self._kill_durable, ("which",), ("realm", "user"), is_strict=True)},
-        }
+        kill = Action(self._kill, targets=("session",), options=("message",), realm_of=self._affected_realm)
+        kill_durable = Action(self._kill_durable, ("which",), ("realm", "user"), is_strict=True, realm_of=named_realm)
+        return {"/kill": {"POST": kill}, "/kill-durable": {"POST": kill_durable}}
+
+    def _affected_realm(self, request: HttpRequest) -> str | None:
+        """Return the realm of the live or offline session that `/kill` would end, or None if there is none."""
+        given = request.query["session"]
+        if not _ID.fullmatch(given):
+            return None
+        realm = self._realm_of(int(given))
+        if realm is None and (left := self._inboxes.left_by(int(given))) is not None:
+            realm, _ = left
+        return realm
 
     def _kill_durable(self, request: HttpRequest, respond: Respond) -> None:
         which, realm, user = map(request.query.get, ("which", "realm", "user"))

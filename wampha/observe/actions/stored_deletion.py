@@ -16,7 +16,7 @@ import attrs
 
 from wampha.errors import Unavailable
 from wampha.names.uri import EXACT, MATCHES, PREFIX
-from wampha.observe.http.actions import Action
+from wampha.observe.http.actions import Action, named_realm
 from wampha.observe.http.server import HttpRequest, HttpResponse, Respond, Routes, json, text
 from wampha.routing.ports import Cancellable, Clock, Ledger
 from wampha.routing.pubsub.erasures import Amount, Target
@@ -59,7 +59,7 @@ class StoredDeletion:
     def routes(self) -> Routes:
         # Ignoring a misspelled `history` would delete the whole realm.
         options = ("history", "retained", "match", "publication", "erase")
-        action = Action(self._delete, ("realm",), options, is_strict=True)
+        action = Action(self._delete, ("realm",), options, is_strict=True, realm_of=named_realm)
         return {"/stored/delete": {"POST": action}}
 
     def _delete(self, request: HttpRequest, respond: Respond) -> None:

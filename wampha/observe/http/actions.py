@@ -13,6 +13,11 @@ from wampha.observe.http.server import NO, YES, Handler, HttpRequest, Respond, R
 _EMPTY_BODIES: Final = (b"", b"{}")
 
 
+def named_realm(request: HttpRequest) -> str | None:
+    """Return the realm of an action that its parameter `realm` limits."""
+    return request.query.get("realm")
+
+
 @attrs.frozen
 class Action:
     """The handler of a POST route, and the names of its URL parameters. Handler and audit log see only these.
@@ -27,6 +32,7 @@ class Action:
     flags: tuple[str, ...] = ()  # options that mean yes or no
     own_node: Callable[[], str] | None = None  # returns the default of the option `node`
     is_strict: bool = False  # it refuses unused input although it has `targets`
+    realm_of: Callable[[HttpRequest], str | None] | None = None  # returns the only realm that a request affects, if any
 
     @staticmethod
     def of(handler: Handler) -> Action:
@@ -35,6 +41,12 @@ class Action:
 
     def __call__(self, request: HttpRequest, respond: Respond) -> None:
         self.handler(request._replace(query=self.parameters(request)), respond)
+
+    def stays_within(self, realm: str | None, request: HttpRequest) -> bool:
+        """Return True if the request affects only this realm. An action without `realm_of` may affect all."""
+        if self.realm_of is None or realm is None:
+            return False
+        return self.realm_of(request._replace(query=self.parameters(request))) == realm
 
     def audit_fields(self, path: str, request: HttpRequest, **sender: str) -> dict[str, str]:
         """Return the fields of the request's audit record. They omit the body, which holds payloads."""

@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 import attrs
 import msgspec
 
+from wampha.names.redaction import shown_peer
 from wampha.observe.lists.searches import ROWS_MAX, ListQuery, Searches, SearchResult, matches, truncate
 from wampha.routing.cluster_queries import QueryResult, Question
 from wampha.routing.ports import Clock, Ledger
@@ -182,7 +183,7 @@ class SessionList:
                 return None
             is_match = question.realm in (None, session.realm) and (
                 matches(question.search, session.authid, session.authrole, str(session.id))
-                or matches(question.search, str(session.client.peer), self._key_of(session))
+                or matches(question.search, shown_peer(str(session.client.peer)), self._key_of(session))
             )
             return (sort(session), session.id) if is_match else None
 
@@ -211,7 +212,7 @@ class SessionList:
             realm=truncate(session.realm),
             authid=truncate(session.authid),
             authrole=truncate(session.authrole),
-            peer=truncate(peer.endpoint) if peer.transport else "",
+            peer=truncate(shown_peer(peer.endpoint)) if peer.transport else "",
             transport=peer.transport,
             serializer=peer.serializer,
             since_ms=self._clock.wall_ms() - round((self._clock.now() - session.since) * 1000),
@@ -271,7 +272,7 @@ def _from_table(row: SessionRow) -> _NodeSession:
         realm=truncate(row.realm),
         authid=truncate(row.authid),
         authrole=truncate(row.authrole),
-        peer=truncate(row.transport.peer),
+        peer=truncate(shown_peer(row.transport.peer)),
         transport=row.transport.type,
         serializer=row.transport.protocol,
     )

@@ -17,7 +17,7 @@ from msgspec.structs import asdict
 from wampha.errors import Unavailable
 from wampha.names.uri import EXACT, MATCHES, PREFIX
 from wampha.names.workers import nodes_in
-from wampha.observe.http.actions import Action
+from wampha.observe.http.actions import Action, named_realm
 from wampha.observe.http.server import HttpRequest, Respond, Routes, json, text
 from wampha.routing.cluster_queries import QueryResult, Question
 from wampha.routing.ports import Clock
@@ -58,7 +58,8 @@ class Traces:
             self._router.cluster_queries.answer(kind, self._answer, answers=tuple[list[Entry], int])
 
     def routes(self) -> Routes:
-        start = Action(self._start, options=("uri", "match", "user", "realm", "seconds", "slower_than"))
+        options = ("uri", "match", "user", "realm", "seconds", "slower_than")
+        start = Action(self._start, options=options, realm_of=named_realm)
         return {"/trace": {"POST": start, "GET": self._fetch}}
 
     def _start(self, request: HttpRequest, respond: Respond) -> None:

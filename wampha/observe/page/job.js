@@ -2,7 +2,7 @@
 import { get, post, repeat } from "./api.js";
 import { confirmAction } from "./dialogs.js";
 import { $, age, bytes, count, duration, element, fact, isolated, patch, setText } from "./format.js";
-import { mayAct } from "./login.js";
+import { mayActIn } from "./login.js";
 import { payload } from "./payload.js";
 import { changeView, currentView } from "./views.js";
 
@@ -42,8 +42,8 @@ function details(job) {
 }
 
 function showButtons(job) {
-  $("job-repeat").hidden = !mayAct() || !REPEATABLE.includes(job?.state);
-  $("job-delete").hidden = !mayAct() || !job;
+  $("job-repeat").hidden = !mayActIn(job?.realm) || !REPEATABLE.includes(job?.state);
+  $("job-delete").hidden = !mayActIn(job?.realm) || !job;
 }
 
 async function refresh(parameters, isStopped) {

@@ -3,7 +3,7 @@ import { get, post } from "./api.js";
 import { removeFromCharts } from "./charts.js";
 import { confirmAction, notify } from "./dialogs.js";
 import { $, element, joinNames, plural } from "./format.js";
-import { mayAct } from "./login.js";
+import { mayActIn } from "./login.js";
 
 let readyNodes = [];
 
@@ -45,7 +45,7 @@ const ACTIONS = { Drain: drain, "Take back": takeBack, Remove: forget };
 
 // Return the button for an action of ACTIONS, or null if the operator may not act.
 export function actionButton(action, node) {
-  return mayAct() ? element("button", { type: "button", "data-action": action, "aria-label": `${action}: node ${node}` }, action) : null;
+  return mayActIn() ? element("button", { type: "button", "data-action": action, "aria-label": `${action}: node ${node}` }, action) : null;
 }
 
 export function setReadyNodes(names) {

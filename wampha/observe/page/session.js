@@ -2,7 +2,7 @@
 import { get, post, repeat } from "./api.js";
 import { confirmAction } from "./dialogs.js";
 import { $, address, age, badge, bytes, count, element, fact, isolated, patch, rate, setText, sum } from "./format.js";
-import { mayAct } from "./login.js";
+import { mayActIn } from "./login.js";
 import { changeView, currentView } from "./views.js";
 
 const REFRESH_MS = 2000;
@@ -66,7 +66,7 @@ async function refresh(id, isStopped) {
     } else {
       note = missing.length ? `No details: ${missing.join(", ")} did not answer, or runs an older release.` : "This session has ended.";
     }
-    $("session-end").hidden = !mayAct() || !(session || missing.length);
+    $("session-end").hidden = !mayActIn(session?.realm) || !(session || missing.length);
   } catch (error) {
     note = `Refresh failed: ${error.message}`;
   }

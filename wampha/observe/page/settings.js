@@ -59,7 +59,7 @@ function summary({ node, missing, omitted, listeners }) {
   return [
     `Node ${node} runs these settings. To change them, edit its configuration file.`,
     omitted ? `${count(omitted)} more realms, roles or permissions are not shown.` : "",
-    hidden ? "Only operators with a login see the paths." : "",
+    hidden ? "Paths that may be secret are hidden." : "",
   ].join(" ").trim();
 }
 

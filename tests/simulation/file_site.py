@@ -46,8 +46,10 @@ class BlockingLine(Line):
 class FileSite(Site):
     """Serving nodes `v0`... whose files have the given top-level sections. A single node is standalone."""
 
-    def __init__(self, nodes: int = 1, **sections: Any) -> None:
-        World.__init__(self, 0, nodes, observers=0)
+    def __init__(
+        self, nodes: int = 1, *, seed: int = 0, ledger_options: dict[str, Any] | None = None, **sections: Any
+    ) -> None:
+        World.__init__(self, seed, nodes, observers=0, **(ledger_options or {}))
         self._sections = {"realms": [realm()], "listeners": [LISTENER], "monitoring": None, **sections}
         self.reactor = SimReactor(self.network, Process(self.timeline, self.chance, "client"))
         self.network.boot("client")

@@ -45,6 +45,7 @@ CONFIGURATIONS = (
     Configuration("nodes 5+2", lambda seed: run_nodes(seed, Setting(voters=5, observers=2))),
     Configuration("nodes 3+3, many faults", lambda seed: run_nodes(seed, Setting(observers=3, faults=1.5))),
     Configuration("nodes 3+1, kept events", lambda seed: run_nodes(seed, Setting(keeps=True))),
+    Configuration("nodes 3, bystanders", lambda seed: run_nodes(seed, Setting(bystanders=True))),
     Configuration("nodes 3+1, operated", lambda seed: run_nodes(seed, Setting(operated=True))),
     Configuration("nodes 5+2, operated", lambda seed: run_nodes(seed, Setting(voters=5, observers=2, operated=True))),
     Configuration("nodes 3+1, drained", lambda seed: run_nodes(seed, Setting(operated=True, kinds=("restart_clean",)))),

@@ -353,6 +353,7 @@ class Session:
         details: Mapping[str, Any] = MappingProxyType({}),
         after: int = 0,
         connected: socket.socket | None = None,
+        ticket: str | None = None,
     ) -> None:
         """Connect, or use the given connection, and join. All features are announced unless `roles` is given.
 
@@ -362,9 +363,14 @@ class Session:
         self.connection: Final = connect(port, transport, serializer, connected)
         self.inbox: Final[deque[list[Any]]] = deque()
         self.requests = after  # the last request id
+        if ticket is not None:
+            details = {"authmethods": ["ticket"], **details}
         try:
             self.connection.send([HELLO, realm, {"roles": roles, **details}])
             answer = self.connection.receive()
+            if answer[0] == CHALLENGE and ticket is not None:
+                self.connection.send([AUTHENTICATE, ticket, {}])
+                answer = self.connection.receive()
             if answer[0] != WELCOME:
                 raise ConnectionEndedError(None, f"no WELCOME but {answer}")
         except BaseException:

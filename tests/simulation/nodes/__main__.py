@@ -32,6 +32,7 @@ def main() -> int:
     parser.add_argument("--outdated", type=int, choices=(0, 1), default=0)
     parser.add_argument("--jobs", type=int, choices=(0, 1), default=0)
     parser.add_argument("--durability", type=int, choices=(0, 1), default=0)
+    parser.add_argument("--bystanders", type=int, choices=(0, 1), default=0)
     parser.add_argument("--small", type=int, choices=(0, 1), default=None)
     parser.add_argument("--trace", type=Path, help="write the trace of the last seed there, its history beside it")
     given = vars(parser.parse_args())
@@ -40,7 +41,7 @@ def main() -> int:
         given.pop("small"),
         {
             name: bool(given.pop(name))
-            for name in ("keeps", "shares", "operated", "sliced", "outdated", "jobs", "durability")
+            for name in ("keeps", "shares", "operated", "sliced", "outdated", "jobs", "durability", "bystanders")
         },
     )
     setting = Setting(

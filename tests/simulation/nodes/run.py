@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from tests.checkers.every import check
 from tests.checkers.history import OK, Violation
 from tests.checkers.kept import check_kept
+from tests.simulation.bystanders.run import run_bystanders
 from tests.simulation.durability.run import run_durability
 from tests.simulation.jobs.run import run_jobs
 from tests.simulation.nodes.client import Client
@@ -45,6 +46,7 @@ class Setting:
     outdated: bool = False  # the nodes' files differ in the settings for stored data (`simulation/outdated/`)
     jobs: bool = False  # job queues with all kinds of workers (`simulation/jobs/`)
     durability: bool = False  # long faults, and the check of G7 (`simulation/durability/`)
+    bystanders: bool = False  # users and realms that must not get each other's events (`simulation/bystanders/`)
     small: bool | None = None  # use small limits for snapshots and queues; None lets the seed decide
 
     def command(self, seed: int) -> str:
@@ -69,6 +71,10 @@ class FoundViolationsError(AssertionError):
 def run(seed: int, setting: Setting | None = None, load: type[Load] = Load) -> World:
     """Run a seed and return its closed world for inspection. Raises `FoundViolationsError`."""
     setting = setting or Setting()
+    if setting.bystanders:
+        tenants = run_bystanders(seed, setting.voters)
+        _report(tenants, setting.command(seed))
+        return tenants
     if setting.durability:
         site = run_durability(seed)
         _report(site, setting.command(seed))

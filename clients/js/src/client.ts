@@ -5,6 +5,7 @@ import { combine, type Place, placed } from "./hooks.js";
 import type { Host, Source } from "./host.js";
 import { Link, type LinkOptions, Patience } from "./link.js";
 import { Login } from "./login.js";
+import { takesOrigin } from "./origin.js";
 import { readOptions } from "./options.js";
 import { Roster } from "./presence.js";
 import { Procedure } from "./procedure.js";
@@ -201,7 +202,7 @@ export class Client<A extends types.Api = types.Untyped> {
     if ([...this.#attachments].some((each) => each instanceof Procedure && each.uri === procedure && !each.error)) {
       throw new TypeError(`This client has already registered ${procedure}. Unregister it first.`);
     }
-    const registered = new Procedure(this.#hostFor(procedure), procedure, checked(handler), options);
+    const registered = new Procedure(this.#hostFor(procedure, options?.invoke), procedure, checked(handler), options);
     return { ready: () => registered.ready(), unregister: this.#add(registered) };
   }
 
@@ -267,9 +268,8 @@ export class Client<A extends types.Api = types.Untyped> {
         return false;
       }
     };
-    const takesOrigin = onError.length !== 1; // as in `report(error, isFatal = false)`, a default may mean something else
     const report = (error: unknown, source?: Source) =>
-      attempt(() => (source && takesOrigin ? onError(error, { ...source, realm }) : onError(error)), console.error);
+      attempt(() => (source && takesOrigin(onError) ? onError(error, { ...source, realm }) : onError(error)), console.error);
     const timedOut = (what: string) =>
       failure(TIMEOUT, `${what} took too long.${this.#error ? ` The client is not connected: ${this.#error.message}` : ""}`);
     const warned = new Set<string>();
@@ -294,12 +294,12 @@ export class Client<A extends types.Api = types.Untyped> {
   }
 
   /** Return the services for the handler of this URI. */
-  #hostFor(pattern: string): Host {
-    return { ...this.#host, aroundHandler: placed(this.#host.aroundHandler, () => this.#place(pattern)) };
+  #hostFor(pattern: string, invoke?: string): Host {
+    return { ...this.#host, aroundHandler: placed(this.#host.aroundHandler, () => this.#place(pattern, invoke)) };
   }
 
-  #place(pattern?: string): Place {
-    return { url: this.#session?.url ?? this.#urls[0], authid: this.#session?.authid, pattern };
+  #place(pattern?: string, invoke?: string): Place {
+    return { url: this.#session?.url ?? this.#urls[0], authid: this.#session?.authid, pattern, invoke };
   }
 
   /** Keep the attachment in every session. Return a function that removes it. */

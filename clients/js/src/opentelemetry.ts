@@ -97,18 +97,24 @@ function handling(message: IncomingCall | Event, place: Place): Operation {
     const isExact = place.pattern === message.topic; // pages subscribe to the topics of single users and rooms
     return messaging("process", message.topic, SpanKind.CONSUMER, isExact ? "" : templateOf(place));
   }
-  if (!message.isJob) return { ...rpc(message.procedure, SpanKind.SERVER, templateOf(place)), signal: message.signal };
+  const isService = message.isJob || place.invoke === "roundrobin" || place.invoke === "random";
+  const template = templateOf(place, isService);
+  if (!message.isJob) return { ...rpc(message.procedure, SpanKind.SERVER, template), signal: message.signal };
   const operation = messaging("process", message.args[0].topic, SpanKind.CONSUMER);
   operation.attributes["messaging.message.id"] = `${message.args[0].id}`;
-  return { ...operation, name: `process ${templateOf(place)}`.trimEnd() };
+  return { ...operation, name: `process ${template}`.trimEnd() };
 }
 
-/** Return the handler's URI with `*` for each id, and for the open components of a pattern. */
-function templateOf({ pattern, authid }: Place): string {
+/**
+ * Return the handler's URI with `*` for each id, and for the open components of a pattern.
+ * Any inner component may name a device, as in `lamp.kitchen.on`. Only a service with interchangeable copies is none.
+ */
+function templateOf({ pattern, authid }: Place, isService = false): string {
   if (!pattern) return "";
-  const masked = (component: string, index: number) => {
+  const masked = (component: string, index: number, all: string[]) => {
     const isOwnName = index > 0 && component === authid; // a service's URIs often start with its name
-    return !component || isOwnName || ID.test(component) ? "*" : component;
+    const mayBeDevice = !isService && index > 0 && index < all.length - 1;
+    return !component || isOwnName || mayBeDevice || ID.test(component) ? "*" : component;
   };
   return pattern.split(".").map(masked).join(".");
 }

@@ -49,7 +49,7 @@ export interface ClientOptions {
   authmethods?: readonly ("cookie" | "tls")[];
   /**
    * Gets errors that belong to no request, such as a refused login or a handler's exception. Default: console.error.
-   * A second parameter without a default value gets the `Origin`. With this type, it may also have another purpose.
+   * A second parameter gets the `Origin`, unless a default such as `false` shows that it has another purpose.
    */
   onError?: (error: unknown, origin?: any) => unknown;
   /** Run around each request and handler. The first is the outermost. */

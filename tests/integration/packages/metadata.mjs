@@ -83,15 +83,34 @@ const checks = {
     );
   },
 
-  async onErrorGetsTheOriginOnlyInAParameterWithoutDefault() {
-    const seconds = [];
-    const callbacks = { old: (_, isFatal = false) => seconds.push(isFatal), new: (_, origin) => seconds.push(origin.procedure) };
-    for (const [name, onError] of Object.entries(callbacks)) {
-      const client = create({ onError });
-      client.register(name, () => JSON.parse("no JSON"));
-      await assert.rejects(client.call(name), { uri: "wamp.error.runtime_error" });
+  async onErrorGetsTheOriginUnlessADefaultShowsAnotherPurpose() {
+    let seen;
+    function report(_, isFatal = false) {
+      seen = isFatal;
     }
-    assert.deepEqual(seconds, [false, "new"]);
+    async function log({ name, message }, origin = {}) {
+      seen = name && message && origin.realm;
+    }
+    const cases = [
+      [(_, origin) => (seen = origin.realm), "realm1"],
+      [(_, origin = {}) => (seen = origin.realm), "realm1"],
+      [(_, origin = null) => (seen = origin?.realm), "realm1"],
+      [(_, { realm } = {}) => (seen = realm), "realm1"],
+      [(_, ...rest) => (seen = rest[0]?.realm), "realm1"],
+      [(...all) => (seen = all[1]?.realm), "realm1"],
+      [log, "realm1"],
+      [report, false],
+      [report.bind(null), false],
+      [(_, label = "app", _extra = {}) => (seen = label), "app"],
+      [(_, options = { level: "warn" }) => (seen = options.level), "warn"],
+    ];
+    for (const [index, [onError, expected]] of cases.entries()) {
+      seen = undefined;
+      const client = create({ onError });
+      client.register(`parse${index}`, () => JSON.parse("no JSON"));
+      await assert.rejects(client.call(`parse${index}`), { uri: "wamp.error.runtime_error" });
+      assert.equal(seen, expected, String(onError));
+    }
   },
 
   async eachHandlerHasItsOwnContext() {

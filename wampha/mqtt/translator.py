@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from itertools import count
 from types import SimpleNamespace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -26,10 +26,10 @@ from wampha.mqtt.wire.packets import EXACTLY_ONCE, TEMPORARY, Publish, Reason, R
 from wampha.mqtt.wire.properties import USER, write_properties
 from wampha.mqtt.wire.strings import STRING_BYTES_MAX, binary, topic_name
 from wampha.names.patterns import PatternIndex
-from wampha.names.uri import check_not_reserved, is_reserved, make_room
+from wampha.names.uri import check_not_reserved, is_reserved
+from wampha.names.uri_cache import UriCache
 from wampha.state.commands import KeptEvent
 
-_Found = TypeVar("_Found")
 # (QoS above 0, retain) -> PUBLISH.Options
 _OPTIONS: Final = {
     (acknowledge, retain): {
@@ -60,8 +60,10 @@ class Translator:
     serializer: Final = SimpleNamespace(SERIALIZER_ID="MQTT")  # for the log
 
     def __init__(self, host: Host, settings: MqttSettings, realm: GuestRealm) -> None:
-        self.published: Final[dict[bytes, Topic]] = {}  # by the bytes in a client's PUBLISH
-        self._delivered: Final[dict[str, Topic | None]] = {}  # by URI; None if it has no MQTT name
+        self._by_name: Final[UriCache[bytes, Topic]] = UriCache()  # by the bytes in a client's PUBLISH
+        self._by_uri: Final[UriCache[str, Topic | None]] = UriCache()  # None if the URI has no MQTT name
+        self.published: Final = self._by_name.entries
+        self._delivered: Final = self._by_uri.entries
         self.realm: Final = realm
         self.request_id: Final = count(1).__next__  # for all its sessions, since no client sees these ids
         self._name: Final = realm.name
@@ -104,9 +106,10 @@ class Translator:
                 check_not_reserved(uri)
             except InvalidUri as error:
                 raise Refused(f"the topic has no WAMP name: {error}", Reason.TOPIC_INVALID) from None
-            topic = _remembered(self.published, raw, self._topic(uri, name))
+            topic = self._topic(uri, name)
+            self._by_name.put(raw, topic)
             if not (self.naming.dots_separate and "." in name):  # subscribers get the same name
-                _remembered(self._delivered, uri, topic)
+                self._by_uri.put(uri, topic)
         return topic
 
     def options(self, packet: Publish, decoded: Decoded, origin: int = 0) -> Options:
@@ -222,12 +225,14 @@ class Translator:
     def _named(self, uri: str) -> Topic | None:
         name = self.naming.topic_of(uri)
         if name is not None and len(name.encode()) <= STRING_BYTES_MAX:
-            return _remembered(self._delivered, uri, self._topic(uri, name))
+            topic = self._topic(uri, name)
+            self._by_uri.put(uri, topic)
+            return topic
         self._host.counters.add("mqtt_events_unnamed")
         if uri not in self._delivered:
             cause = "The topic has no MQTT name. Avoid /, + and % in its components."
             self._host.audit.record("mqtt_undelivered", {"realm": self._name, "topic": uri, "cause": cause})
-        _remembered(self._delivered, uri, None)
+        self._by_uri.put(uri, None)
         return None
 
     def _encoded(self, message: Message, outcome: bytes | Refused) -> None:
@@ -262,9 +267,3 @@ def _is_source(data: bytes, payload: Payload, mapping: Value | Dynamic) -> bool:
         return mapping.parse(data).payload == payload
     except (Refused, Untranscodable):
         return False
-
-
-def _remembered(cache: dict[Any, Any], key: str | bytes, topic: _Found) -> _Found:
-    make_room(cache, key)
-    cache[key] = topic
-    return topic

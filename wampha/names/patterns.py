@@ -9,7 +9,8 @@ from typing import Final, Generic, TypeVar
 
 import attrs
 
-from wampha.names.uri import EXACT, PREFIX, WILDCARD, make_room
+from wampha.names.uri import EXACT, PREFIX, WILDCARD
+from wampha.names.uri_cache import UriCache
 
 T = TypeVar("T")
 
@@ -119,13 +120,14 @@ class PatternIndex(Generic[T]):
     its results until a change could affect them.
     """
 
-    __slots__ = ("_cache", "_lengths", "_tables", "_tree", "size")
+    __slots__ = ("_cache", "_cache_writer", "_lengths", "_tables", "_tree", "size")
 
     def __init__(self) -> None:
         self._tables: Final[dict[str, dict[str, T]]] = {EXACT: {}, PREFIX: {}, WILDCARD: {}}
         self._lengths: dict[int, int] = {}  # prefix length -> number of such prefixes; longest first
         self._tree: _Node[T] = _Node()
-        self._cache: Final[dict[str, tuple[T, ...]]] = {}
+        self._cache_writer: Final[UriCache[str, tuple[T, ...]]] = UriCache()
+        self._cache: Final = self._cache_writer.entries
         self.size = 0  # the number of patterns; faster than `len`
 
     def __len__(self) -> int:
@@ -187,8 +189,7 @@ class PatternIndex(Generic[T]):
         matches = self._cache.get(uri)
         if matches is None:
             matches = tuple(self._search(uri))
-            make_room(self._cache, uri)
-            self._cache[uri] = matches
+            self._cache_writer.put(uri, matches)
         return matches
 
     def matching(self, uri: str) -> tuple[T, ...]:

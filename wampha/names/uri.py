@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from hashlib import blake2b
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from wampha.errors import InvalidArgument, InvalidUri
+from wampha.names.uri_cache import UriCache
 
 EXACT: Final = "exact"
 PREFIX: Final = "prefix"
@@ -19,8 +20,6 @@ _SPACES: Final = r"\t-\r\x1c- \x85\xa0\u1680\u2000-\u200a\u2028\u2029\u202f\u205
 _LOOSE: Final = rf"[^{_SPACES}.#]"
 _STRICT: Final = r"[0-9a-z_]"
 _RESERVED: Final = {"wamp": "the protocol", "wampha": "the router"}  # first component -> its owner
-_CACHED_MAX: Final = 50_000  # entries in a cache by URI: a topic for each client of a full process
-_SHORT: Final = 100  # characters; longer URIs may fill only a fifth of such a cache
 
 
 HISTORY_RESUME: Final = "wampha.history.resume"
@@ -48,22 +47,17 @@ def _grammar(character: str) -> dict[str, re.Pattern[str]]:
 _GRAMMARS: Final = {False: _grammar(_LOOSE), True: _grammar(_STRICT)}
 
 
-def make_room(cache: set[str] | dict[Any, Any], key: str | bytes) -> None:
-    """Clear a cache by URI or topic name if it is too full for this new key."""
-    if len(cache) >= (_CACHED_MAX if len(key) <= _SHORT else _CACHED_MAX // 5):
-        cache.clear()
-
-
 class UriRules:
     """Validates URIs for one realm. It caches valid concrete URIs, so the hot path checks each only once."""
 
-    __slots__ = ("_bytes_max", "_components_max", "_grammar", "_known")
+    __slots__ = ("_bytes_max", "_cache", "_components_max", "_grammar", "_known")
 
     def __init__(self, *, strict: bool, bytes_max: int, components_max: int) -> None:
         self._grammar = _GRAMMARS[strict]
         self._bytes_max: Final = bytes_max
         self._components_max: Final = components_max
-        self._known: Final[set[str]] = set()
+        self._cache: Final[UriCache[str, None]] = UriCache()
+        self._known: Final = self._cache.entries
 
     def adapt(self, *, strict: bool) -> None:
         """Use strict URI rules (only a-z, 0-9, _ and dots) or loose ones from now on."""
@@ -78,8 +72,7 @@ class UriRules:
         if uri in self._known:
             return
         self.check_pattern(EXACT, uri)
-        make_room(self._known, uri)
-        self._known.add(uri)
+        self._cache.put(uri, None)
 
     def check_reason(self, uri: str) -> None:
         """Raise InvalidUri unless `uri` is a valid ERROR or GOODBYE reason.

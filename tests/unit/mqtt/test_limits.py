@@ -66,7 +66,7 @@ def test_connect_has_a_lower_limit_with_room_for_its_longest_fields():
 
 @pytest.mark.limit("_CACHED_MAX")
 def test_the_caches_of_topics_are_limited(monkeypatch):
-    monkeypatch.setattr("wampha.names.uri._CACHED_MAX", 10)
+    monkeypatch.setattr("wampha.names.uri_cache._CACHED_MAX", 10)
     with MqttNode().connect() as client:
         client.subscribe("#")
         for number in range(25):

@@ -78,7 +78,7 @@ def test_a_pattern_that_was_not_added_cannot_be_removed() -> None:
 
 @pytest.mark.limit("_CACHED_MAX")
 def test_the_match_cache_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("wampha.names.uri._CACHED_MAX", 10)
+    monkeypatch.setattr("wampha.names.uri_cache._CACHED_MAX", 10)
     index = index_of((PREFIX, ""))
     for number in range(25):
         index.match(f"topic{number}")

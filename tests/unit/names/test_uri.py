@@ -89,7 +89,7 @@ def test_names_that_merely_start_with_wamp_are_not_reserved() -> None:
 @pytest.mark.parametrize(("length", "count_max"), [(100, 50_000), (101, 10_000)])
 def test_the_cache_of_valid_uris_is_limited(length: int, count_max: int) -> None:
     rules = UriRules(strict=False, bytes_max=200, components_max=5)
-    rules._known.update(map(str, range(count_max - 1)))
+    rules._known.update(dict.fromkeys(map(str, range(count_max - 1))))
     rules.check("a" * length)
     assert len(rules._known) == count_max
     rules.check("b" * length)

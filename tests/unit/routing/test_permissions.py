@@ -215,7 +215,7 @@ def test_denials_of_router_uris_do_not_block_a_pattern_registration() -> None:
 
 @pytest.mark.limit("_CACHED_MAX")
 def test_the_verdict_cache_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("wampha.names.uri._CACHED_MAX", 10)
+    monkeypatch.setattr("wampha.names.uri_cache._CACHED_MAX", 10)
     rules = permissions(("prefix", "", "call"))
     for number in range(25):
         rules.require("call", f"p{number}")

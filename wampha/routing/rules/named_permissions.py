@@ -20,6 +20,7 @@ from typing import Final
 from wampha.names.authids import PLACEHOLDER, PLACEHOLDERS, has_placeholder, uri_component
 from wampha.names.patterns import covers
 from wampha.names.uri import EXACT, PREFIX, WILDCARD, is_reserved
+from wampha.names.uri_cache import UriCache
 from wampha.routing.rules.permissions import ACTIONS, REFUSED, Authorizer, Permission, Permissions, Verdict, verdict_of
 
 # These cannot be a user's name or a part of a valid URI, because they contain `#`.
@@ -131,7 +132,7 @@ class NamedPermissions(Permissions):
     the caches do not grow with the number of sessions.
     """
 
-    __slots__ = ("_by_name", "_literal", "_names", "_rules")
+    __slots__ = ("_by_name", "_literal", "_name_caches", "_names", "_rules")
 
     def __init__(
         self, permissions: Iterable[Permission], *, role: str = "", filtered: bool = False, any_pattern: bool = False
@@ -142,7 +143,8 @@ class NamedPermissions(Permissions):
         self._literal: Final = Permissions(literal)
         self._rules: Final = tuple(rule for each in distinct if has_placeholder(each.uri) for rule in _rules(each))
         # action -> URI -> names -> verdict. `_verdicts` has only the URIs for which the names make no difference.
-        self._by_name: Final[dict[str, dict[str, dict[_Names, Verdict]]]] = {action: {} for action in ACTIONS}
+        self._name_caches: Final = {action: UriCache[str, dict[_Names, Verdict]](VERDICTS_MAX) for action in ACTIONS}
+        self._by_name: Final = {action: cache.entries for action, cache in self._name_caches.items()}
         used = {component for rule in self._rules for component in rule.components}
         # `_OTHERS` stands for a placeholder that the role does not use.
         self._names: _Names = tuple(_UNVERIFIED if each in used else _OTHERS for each in PLACEHOLDERS)
@@ -256,10 +258,7 @@ class NamedPermissions(Permissions):
         if len(clients) > 1:
             for user in users:
                 verdicts[user, _UNVERIFIED] = _for_anybody([verdicts[user, client] for client in clients])
-        cache = self._by_name[action]
-        if len(cache) >= VERDICTS_MAX:
-            cache.clear()
-        cache[uri] = verdicts
+        self._name_caches[action].put(uri, verdicts)
         return verdicts
 
 

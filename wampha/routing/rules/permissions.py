@@ -16,7 +16,8 @@ from typing import Final, Protocol
 from wampha.errors import NotAuthorized
 from wampha.messages.model import NO_OPTIONS, Options
 from wampha.names.patterns import PatternIndex, common
-from wampha.names.uri import EXACT, OPEN_PROCEDURES, PREFIX, WILDCARD, is_reserved, make_room
+from wampha.names.uri import EXACT, OPEN_PROCEDURES, PREFIX, WILDCARD, is_reserved
+from wampha.names.uri_cache import UriCache
 
 ACTIONS: Final = ("call", "register", "publish", "subscribe", "presence")
 # For error messages; the other actions are verbs themselves.
@@ -107,7 +108,17 @@ class Rights(Protocol):
 class Permissions:
     """The static permissions of one role. Verdicts are cached, so a check on the hot path is one dict lookup."""
 
-    __slots__ = ("_any_pattern", "_by_pattern", "_depth", "_everywhere", "_filtered", "_index", "_role", "_verdicts")
+    __slots__ = (
+        "_any_pattern",
+        "_by_pattern",
+        "_caches",
+        "_depth",
+        "_everywhere",
+        "_filtered",
+        "_index",
+        "_role",
+        "_verdicts",
+    )
 
     is_parallel = False
     is_waiting = False
@@ -137,7 +148,8 @@ class Permissions:
         self._filtered: Final = filtered
         self._any_pattern: Final = filtered and any_pattern
         self._role: Final = role
-        self._verdicts: Final[dict[str, dict[str, Verdict]]] = {action: {} for action in ACTIONS}
+        self._caches: Final[dict[str, UriCache[str, Verdict]]] = {action: UriCache() for action in ACTIONS}
+        self._verdicts: Final = {action: cache.entries for action, cache in self._caches.items()}
 
     @property
     def fixed(self) -> Permissions:
@@ -247,9 +259,7 @@ class Permissions:
         verdict = self._everywhere.get(action) or verdict_of(self._index.narrowest(uri), action)
         if uri in OPEN_PROCEDURES and action == "call":
             verdict = PLAIN
-        verdicts = self._verdicts[action]
-        make_room(verdicts, uri)
-        verdicts[uri] = verdict
+        self._caches[action].put(uri, verdict)
         return verdict
 
 

@@ -175,6 +175,7 @@ class FallbackReader:
             raise ProtocolViolation(f"the message is not valid {name}: {reason_of(error)}") from None
         if tree_exceeds(message, depth_max) or (self._family is JSON and json_exceeds(data, depth_max)):
             raise TooDeep(too_deep)
+        validation.convert_float_ids(message)
         return message
 
 

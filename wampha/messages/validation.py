@@ -126,6 +126,16 @@ def is_payload(elements: Sequence[Any]) -> bool:
 SESSION_FORMS: Final[Mapping[int, str]] = {1: "HELLO", 3: "ABORT", 5: "AUTHENTICATE", 6: "GOODBYE"}
 
 
+def convert_float_ids(message: Any) -> None:
+    """Replace each id that is a whole float with an integer. wampy.js sends ids above 2^32 so in CBOR."""
+    has_type = type(message) is list and message and type(message[0]) is int
+    if not has_type or message[0] not in FORMS:
+        return
+    for place, (element, value) in enumerate(zip(FORMS[message[0]].elements, message[1:], strict=False), 1):
+        if element.is_valid is _is_id and type(value) is float and value.is_integer():
+            message[place] = int(value)
+
+
 def check(message: Any) -> None:
     """Raise ProtocolViolation if clients may not send this message type, or if the message has the wrong elements.
 

@@ -46,7 +46,8 @@ WRONG: list[tuple[Any, str]] = [
     ([16, -1, {}, "a"], f"PUBLISH.Request must be {ID}, not -1"),
     ([16, 2**53 + 1, {}, "a"], f"PUBLISH.Request must be {ID}, not 9007199254740993"),
     ([16, 2**64 - 1, {}, "a"], f"PUBLISH.Request must be {ID}, not 18446744073709551615"),
-    ([16, 1.0, {}, "a"], f"PUBLISH.Request must be {ID}, not 1.0"),
+    ([34, 1, 2.0**54], f"UNSUBSCRIBE.SUBSCRIBED.Subscription must be {ID}"),
+    ([16, 1.5, {}, "a"], f"PUBLISH.Request must be {ID}, not 1.5"),
     ([16, "1", {}, "a"], f"PUBLISH.Request must be {ID}, not '1'"),
     ([16, None, {}, "a"], f"PUBLISH.Request must be {ID}, not None"),
     ([16, True, {}, "a"], f"PUBLISH.Request must be {ID}, not True"),
@@ -81,6 +82,17 @@ def test_an_invalid_message_is_refused_with_an_explanation(family: Family, messa
         wire.parse(family, message)
     assert str(refused.value).startswith(sentence)
     assert wire.counters["messages_malformed"] == 1
+
+
+@pytest.mark.parametrize("family", FAMILIES)
+@pytest.mark.parametrize(
+    "message",
+    [[34, 1, 2**33], [66, 2**53, 2**33], [48, 2**33, {}, "a", [2.0]], [8, 68, 2**33, {}, "a"], [70, 2**33, {}]],
+)
+def test_a_whole_float_counts_as_an_id(family: Family, message: list[Any]) -> None:
+    with_floats = [float(each) if type(each) is int and each > 2**32 else each for each in message]
+    parsed, expected = Wire().parse(family, with_floats), Wire().parse(family, message)
+    assert (parsed, repr(parsed)) == (expected, repr(expected))
 
 
 WRONG_ARGUMENTS: list[tuple[Any, str]] = [
@@ -186,7 +198,7 @@ MSGPACK_WRONG = [
     ("94 20 01 80 a1 ff", "the message is not valid MessagePack: 'utf-8' codec"),
     ("95 10 01 80 a1 61 91 c1", "the message is not valid MessagePack"),
     ("95 10 01 80 a1 61 dd ff ff ff ff", "the message is not valid MessagePack: 4294967295 exceeds"),
-    ("94 10 cb 3ff0000000000000 80 a1 61", f"PUBLISH.Request must be {ID}, not 1.0"),
+    ("94 10 cb 3ff8000000000000 80 a1 61", f"PUBLISH.Request must be {ID}, not 1.5"),
 ]
 
 CBOR_WRONG = [
@@ -206,7 +218,7 @@ CBOR_WRONG = [
     ("85 10 01 a0 61 61 81 01 01", "the message is not valid CBOR: extra bytes follow the value"),
     ("85 10 01 a0 61 61 80 ff 00", "the message is not valid CBOR: extra bytes follow the value"),
     ("85 10 01 a0 61 61 80 fb3ff199999999999a 00", "the message is not valid CBOR: extra bytes follow the value"),
-    ("84 10 fb 3ff0000000000000 a0 61 61", f"PUBLISH.Request must be {ID}, not 1.0"),
+    ("84 10 fb 3ff8000000000000 a0 61 61", f"PUBLISH.Request must be {ID}, not 1.5"),
     ("d9 0101 84 10 01 a0 61 61", "a WAMP message must be a list that begins with an integer"),
     ("4c 10 01 a1 66 72657461696e 01 00", "a WAMP message must be a list"),  # binary that resembles a PUBLISH
     ("98 10 01 a1 66 72657461696e 01" + " 00" * 14, "HELLO cannot be read"),  # its length resembles a type

@@ -21,7 +21,7 @@ from tests.support.wampclient import ERROR, INVOCATION
 
 TEMPLATES: Final = {"shops.*": "shops.one", "teams.*": "teams.one"}  # -> a realm of it
 STORES: Final = {
-    "history": [{"uri": "news", "ordered": True}],
+    "history": [{"uri": "news", "ordered": True}, {"uri": "log", "age_s": 1}],
     "queues": [{"name": "work", "uri": "jobs", "call": "work"}],
 }
 
@@ -56,6 +56,16 @@ def store(node: NodeProcess, number: int) -> None:
             session.publish("jobs", [number])
 
 
+def come_and_go(node: NodeProcess, realm: str) -> None:
+    """Use a new realm, and leave only a job's key and an event that soon expires."""
+    with node.session(realm=realm) as session:
+        session.publish("log")
+        session.publish("state", retain=True)
+        session.publish("state", retain=True, _clear=True)
+        session.publish("jobs", [0], transaction_hash=realm, x_key_expires=True)
+    assert finish_jobs(node, realm, 1) == [0]
+
+
 def finish_jobs(node: NodeProcess, realm: str, count: int) -> list[int]:
     with node.session(realm=realm) as worker:
         worker.register("work")
@@ -85,6 +95,7 @@ def test_jobs_durable_sessions_and_tenants_positions_survive_an_upgrade_and_a_ro
             with node.session() as session:
                 assert (session.welcome["agent"] == f"wampha-{reported_version(LAST)}") == (code is release)
             store(node, after)
+            come_and_go(node, f"shops.guest{step}")
 
             for realm, start in starts.items():
                 assert finish_jobs(node, realm, len(numbers)) == numbers

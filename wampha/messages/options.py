@@ -119,6 +119,7 @@ _KNOWN: Final[Mapping[str, Mapping[str, tuple[str, Callable[[Any], bool]]]]] = {
 
 MQTT: Final = "_mqtt"  # the option and detail with the parts of an MQTT message that WAMP lacks
 PUBLISHED_MS: Final = "_published_ms"  # the detail of an MQTT request with the cluster's time of its publication
+KEY_EXPIRES: Final = "x_key_expires"  # the option for a random key that only protects a repeat after a reconnect
 BINARY: Final = "enc_algo"  # with this option, one binary value or string may replace Arguments
 SEALED: Final = frozenset((bytes, str))
 

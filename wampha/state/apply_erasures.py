@@ -8,7 +8,7 @@ from typing import Final
 
 from wampha.names.uri import EXACT
 from wampha.state.apply_context import ApplyContext, Handler
-from wampha.state.apply_histories import on_emptied
+from wampha.state.apply_histories import forget_oldest_losses
 from wampha.state.commands import BELOW, Command, Delete, Erase, Incarnation, Outcome
 from wampha.state.cookie_table import BINDING
 from wampha.state.event_table import Archive, erasure_mark
@@ -41,7 +41,8 @@ class ErasureRules:
                 context.unreported += 1
         else:
             _erase_history(archive, (erase.match, erase.topic))
-        on_emptied(tables.kept)
+        tables.kept.drop_empty(erase.realm)
+        forget_oldest_losses(tables.kept)
         tables.kept.spared = {} if erase.time_ms else {index: tables.kept.erased}
         mark = erasure_mark(erase.realm, erase.time_ms)
         tables.kept.erasures.retained.put(mark.topic, (StoredEvent(index, 0, mark),))
@@ -61,10 +62,8 @@ def _erase_realm(tables: Tables, realm: str, archive: Archive) -> int:
     for pattern in list(archive.histories):
         _erase_history(archive, pattern)
     rest.histories.update(archive.histories)
-    if rest.histories:
+    if realm in tables.kept.archives:
         tables.kept.archives[realm] = rest
-    else:
-        tables.kept.archives.pop(realm, None)
     digests = list(islice(cookies_of(tables, realm), DROPS_MAX))
     for digest in digests:
         tables.cookies.drop(digest)

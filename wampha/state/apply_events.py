@@ -50,7 +50,7 @@ class EventRules:
 
     def _store_batch(self, index: int, batch: StoreBatch) -> Outcome:  # noqa: PLR0912 - helper calls would slow every stored event
         context = self._apply_context
-        kept = self._apply_context.tables.kept
+        kept = context.tables.kept
         if batch.owner not in context.tables.up:
             return context.dead()
         if batch.number != kept.handled_of(batch.owner).number + 1:
@@ -66,7 +66,7 @@ class EventRules:
                 event = StoredEvent(index, place, item.event)
             elif not isinstance(item, EventToStore):
                 run.finish()
-                self._change(item, inbox_changes)
+                self._change(item, inbox_changes, run.shrunk)
                 continue
             elif inbox_changes is not None and type(item) is Posted and kept.is_of_former_holder(item):
                 refused.append(place)
@@ -75,7 +75,7 @@ class EventRules:
                 is_job = apply_histories.is_job(item)
                 if item.key or is_job or item.specs != run.specs:
                     run.finish()
-                if item.key and (first := apply_histories.first_with_key(kept.in_realm(item.realm), item)):
+                if item.key and (first := apply_histories.first_with_key(kept.of(item.realm), item)):
                     repeated.append((place, first))
                     continue
                 event = apply_histories.stored_event(context, index, place, item)
@@ -92,16 +92,22 @@ class EventRules:
             run.events.append(event)
             events.append((item.realm, event))
         run.finish()
+        for place in refused:
+            run.shrunk[batch.requests[place].realm] = None
+        for realm in run.shrunk:
+            kept.drop_empty(realm)
         handled = kept.handled[batch.owner] = Handled(batch.number, index, tuple(refused), tuple(repeated))
         kept.last_index = index
         context.unreported += inbox_changes.work // REFERENCES_PER_CHANGE if inbox_changes else 0
-        early = EarlyEvents.of(batch).places
+        early = EarlyEvents.of(batch).places if run.shrunk else []  # that request is a `Clear`
         context.changes.append(
             EventsStored(index, batch.owner, batch.number, events, handled.refused, repeated, early, 0, inbox_changes)
         )
         return Outcome.OK
 
-    def _change(self, request: Clear | Expire | InboxRequest, inbox_changes: InboxChanges | None) -> None:
+    def _change(
+        self, request: Clear | Expire | InboxRequest, inbox_changes: InboxChanges | None, shrunk: dict[str, None]
+    ) -> None:
         context = self._apply_context
         if isinstance(request, InboxRequest):
             change_inbox(context.tables.kept, request, inbox_changes or InboxChanges())
@@ -109,14 +115,16 @@ class EventRules:
             apply_histories.expire(context, request)
         else:  # the count limits the work per iteration
             context.unreported += context.tables.kept.in_realm(request.realm).clear(request.match, request.topic)
+            shrunk[request.realm] = None
 
 
 class _Run:
     """Consecutive events of one entry for the same histories. Adding them together is several times faster."""
 
-    __slots__ = ("_histories", "_kept", "events", "realm", "specs")
+    __slots__ = ("_histories", "_kept", "events", "realm", "shrunk", "specs")
 
     def __init__(self, kept: EventTable) -> None:
+        self.shrunk: Final[dict[str, None]] = {}  # the realms in which the entry may have left something empty
         self._kept: Final = kept
         self._histories: list[tuple[History, HistorySpec]] = []
         self.realm: str | None = None  # None between two runs
@@ -125,8 +133,9 @@ class _Run:
 
     def begin(self, request: EventToStore) -> None:
         self.finish()
-        in_realm = self._kept.in_realm
-        self._histories = [(in_realm(request.realm).history(spec.match, spec.topic), spec) for spec in request.specs]
+        self._histories = []
+        for spec in request.specs:
+            self._histories.append((self._kept.in_realm(request.realm).history(spec.match, spec.topic), spec))
         self.realm = request.realm
         self.specs = request.specs
 
@@ -143,6 +152,8 @@ class _Run:
                 if history.topic_cuts:
                     self._note_cut(spec, "topic_limit", history.topic_cuts)
                     history.topic_cuts = 0
+                if not history.bytes and self.realm is not None:  # the last event exceeded the history's limit
+                    self.shrunk[self.realm] = None
             self.realm = None
             self.events = []
 

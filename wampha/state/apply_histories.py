@@ -64,9 +64,9 @@ class OrderingRules:
         return Outcome.OK
 
 
-def first_with_key(archive: Archive, request: ExtendedEventToStore) -> int:
+def first_with_key(archive: Archive | None, request: ExtendedEventToStore) -> int:
     """Return the publication id of the stored event with the request's key, or 0 if there is none."""
-    if not request.key:
+    if archive is None or not request.key:
         return 0
     for spec in request.specs:
         if spec.match == JOBS:
@@ -89,7 +89,8 @@ def stored_event(context: ApplyContext, index: int, place: int, request: Extende
     for spec in request.specs:
         if spec.ordered:
             is_ordered = True
-            history = kept.in_realm(request.realm).history(spec.match, spec.topic)
+            archive = kept.archives.get(request.realm) or kept.in_realm(request.realm)  # the caller notes the change
+            history = archive.history(spec.match, spec.topic)
             if history.losses is None:
                 history.losses = Losses(spec.bytes_max, kept.ordering.floor, kept.ordering.floor)
             history.losses.bytes_max = spec.bytes_max
@@ -125,26 +126,21 @@ def expire(context: ApplyContext, request: Expire) -> None:
         history.drop(stored)
     context.unreported += len(expired)
     context.counters.add("history_events_expired", len(expired))
+    context.tables.kept.drop_empty(request.realm)
     if expired and not history.events:
-        on_emptied(context.tables.kept)
+        forget_oldest_losses(context.tables.kept)
 
 
-def on_emptied(kept: EventTable) -> None:
-    """Forget the oldest `Losses` of histories without events, if there are too many. Call it when one loses its last.
+def forget_oldest_losses(kept: EventTable) -> None:
+    """Forget the oldest `Losses` of histories without events, if there are too many.
 
-    Clients can create any number of realms from a template, one after the other.
+    Clients can create any number of realms from a template, one after the other. All releases must do this after the
+    same commands, and with the same limit, because it changes their snapshots.
     """
-    if sum(len(archive.histories) for archive in kept.archives.values()) <= EMPTY_HISTORIES_MAX:
+    empty = kept.index.empty_histories
+    if len(empty) <= EMPTY_HISTORIES_MAX:
         return
-    empty = sorted(
-        (history.losses.newest, realm, pattern)
-        for realm, archive in kept.archives.items()
-        for pattern, history in archive.histories.items()
-        if history.losses is not None and not history.events
-    )
-    for newest, realm, pattern in empty[:-EMPTY_HISTORIES_MAX]:
+    for newest, realm, pattern in sorted(empty)[:-EMPTY_HISTORIES_MAX]:
         kept.ordering.floor = max(kept.ordering.floor, newest)
-        archive = kept.archives[realm]
-        del archive.histories[pattern]
-        if not archive.histories and not archive.has_events():
-            del kept.archives[realm]
+        kept.archives[realm].histories[pattern].losses = None
+        kept.drop_empty(realm)

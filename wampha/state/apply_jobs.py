@@ -57,17 +57,15 @@ class JobRules:
             elif move.target in (JOBS, FAILED_JOBS):
                 event = with_detail(stored.event, ERROR, error) if error else stored.event
                 archive.history(move.target, move.queue).restore(StoredEvent(index, place, event, stored.key))
-        if not source.events:  # clients can create any number of realms from a template, one after the other
-            archive.histories.pop((move.source, move.queue), None)
-        if not (archive.histories or archive.retained):
-            tables.kept.archives.pop(move.realm, None)
+        tables.kept.drop_empty(move.realm)
         self._apply_context.unreported += len(move.jobs)
         return Outcome.OK
 
 
 def realms_with(kept: EventTable, *kinds: str) -> set[str]:
     """Return the realms in which a queue has a history of one of these kinds."""
-    return {realm for realm, archive in kept.archives.items() for kind, _ in archive.histories if kind in kinds}
+    with_kind = kept.index.with_kind
+    return {realm for kind in kinds for realm in with_kind[kind]}
 
 
 def job_at(history: History, index: int, place: int) -> StoredEvent | None:

@@ -122,6 +122,7 @@ def _retain(
 
     if testament.details.get(CLEAR) is True:
         clear_topic()
+        tables.kept.drop_empty(realm)
         return True
     bytes_max = terms.bytes_max + archive.large_bytes  # a standalone node's large events have a budget of their own
     if archive.retain(stored, terms.topics_max, bytes_max):
@@ -129,6 +130,7 @@ def _retain(
         return True
     if not event.lists:  # an event for all receivers would have replaced the others
         clear_topic()
+    tables.kept.drop_empty(realm)
     return False
 
 

@@ -8,17 +8,19 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 import msgspec
 
 from wampha.metrics import Cut
 from wampha.names.uri import MATCHES
+from wampha.state.archive_index import ArchiveIndex, EmptyHistory, Summary
 from wampha.state.batch_notes import DropOldestLarge
 from wampha.state.commands import (
     EXTENDED_INBOXES_SINCE,
     INBOXES_SINCE,
+    JOB_KEYS,
     Clear,
     EventToStore,
     HistorySpec,
@@ -78,6 +80,20 @@ class Archive:
     def has_events(self) -> bool:
         return bool(self.retained) or any(history.events for history in self.histories.values())
 
+    def summary(self, realm: str) -> Summary:
+        size = self.retained.bytes
+        has_data = size > 0
+        kinds = []
+        empty = []
+        for pattern, history in self.histories.items():
+            if history.events.size:
+                size += history.bytes
+                kinds.append(pattern[0])
+                has_data = has_data or pattern[0] != JOB_KEYS
+            elif history.losses is not None:
+                empty.append(EmptyHistory(history.losses.newest, realm, pattern))
+        return Summary(size, has_data, tuple(kinds), tuple(empty))
+
     def retain(self, stored: StoredEvent, topics_max: int, bytes_max: int) -> bool:
         """Retain an event for its topic. Return False, and change nothing, if that would exceed a limit of the realm.
 
@@ -134,8 +150,14 @@ class Archive:
 
 
 class EventTable:
+    """All realms' stored events. To add to an archive, get it from `in_realm`. After a removal, call `drop_empty`."""
+
     def __init__(self) -> None:
         self.archives: Final[dict[str, Archive]] = {}
+        self._changed: Final[dict[str, None]] = {}  # the realms for which `_index` is outdated
+        self._index: Final = ArchiveIndex()
+        # Realm -> pattern -> `History.dropped` of its emptied histories, until the metrics take it. Snapshots omit it.
+        self.emptied: Final[dict[str, dict[tuple[str, str], int]]] = {}
         self.erasures = Archive()  # of the pseudo-realm `ERASURES`
         self.spared: dict[int, int] = {}  # index of a mark that needs no rewrite -> `erased` before; snapshots omit it
         self.handled: Final[dict[Incarnation, Handled]] = {}
@@ -154,6 +176,41 @@ class EventTable:
     def of(self, realm: str) -> Archive | None:
         return self.archives.get(realm)
 
+    @property
+    def index(self) -> ArchiveIndex:
+        if self._changed:
+            for realm in self._changed:
+                if archive := self.archives.get(realm):
+                    self._index.update(realm, archive.summary(realm))
+                else:
+                    self._index.remove(realm)
+            self._changed.clear()
+        return self._index
+
+    def drop_empty(self, realm: str) -> None:
+        """Drop a realm's histories that have neither events nor losses, and then its archive if that is empty.
+
+        Snapshots omit both, and no command depends on them. So the tables stay equal to those of earlier releases.
+        """
+        archive = self.archives.get(realm)
+        if archive is None:
+            return
+        self._changed[realm] = None
+        dropped = self.emptied.setdefault(realm, {})
+        for pattern, history in list(archive.histories.items()):
+            if not history.events.size:
+                dropped[pattern] = dropped.get(pattern, 0) + history.dropped
+                history.dropped = 0
+                if history.losses is None:
+                    del archive.histories[pattern]
+        if not (archive.histories or archive.retained):
+            del self.archives[realm]
+
+    def replace_archives(self, archives: Mapping[str, Archive]) -> None:
+        self._changed.update(dict.fromkeys((*self.archives, *archives)))
+        self.archives.clear()
+        self.archives.update(archives)
+
     def epochs(self) -> list[str]:
         """Return the current epoch, and the earlier ones whose positions are still valid (protocol rule 262)."""
         listed = [epoch for each in self.erasures.retained.of(_EPOCHS) for epoch in each.event.data.decode().split()]
@@ -162,9 +219,10 @@ class EventTable:
     def begin_epoch(self, epoch: str, continued: Sequence[str] = ()) -> None:
         """Set the epoch, and forget the losses, which only the node that founded the cluster may have."""
         self.ordering.epoch = epoch
-        for archive in self.archives.values():
+        for realm, archive in list(self.archives.items()):
             for history in archive.histories.values():
                 history.losses = None
+            self.drop_empty(realm)
         if continued:
             listed = " ".join((epoch, *continued[:_EPOCHS_MAX])).encode()
             event = KeptEvent(0, _EPOCHS, 0, 0, False, b"", b"", 0, 0, listed)
@@ -186,10 +244,7 @@ class EventTable:
 
     def total_bytes(self) -> int:
         """Return the size of all realms' stored events and queues, as their limits count it."""
-        size = sum(table.queue_bytes + table.record_bytes for table in self.inboxes.values())
-        for archive in self.archives.values():
-            size += archive.retained.bytes + sum(history.bytes for history in archive.histories.values())
-        return size
+        return self.index.bytes + sum(table.queue_bytes + table.record_bytes for table in self.inboxes.values())
 
     def inbox_version(self) -> int:
         """Return the command version that a node must read to keep all events of these inboxes."""
@@ -212,7 +267,8 @@ class EventTable:
         return bool(posted.receipt) and (table is None or table.held(posted.inbox, posted.event.publisher) is None)
 
     def in_realm(self, realm: str) -> Archive:
-        """Return the realm's retained events and event histories, creating an empty archive if needed."""
+        """Return the realm's retained events and event histories for a change, creating an empty archive if needed."""
+        self._changed[realm] = None
         archive = self.archives.get(realm)
         if archive is None:
             if realm == ERASURES:

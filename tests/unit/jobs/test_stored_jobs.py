@@ -86,7 +86,7 @@ def test_the_deletion_of_a_topic_or_a_realm_takes_its_jobs(tmp_path: Path) -> No
     write_sample(tmp_path)
     process = Process(tmp_path)
     process.execute(Erase(process.incarnation, "realm1", "exact", "jobs.mail", 1))
-    assert jobs_of(process) == {JOBS: [], FAILED_JOBS: [], JOB_KEYS: [1, 5]}
+    assert jobs_of(process) == {JOB_KEYS: [1, 5]}
     process.execute(Erase(process.incarnation, "realm1", "", "", 1))
     process.settle()
     process.end()

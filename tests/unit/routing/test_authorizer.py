@@ -64,7 +64,7 @@ class Bench:
 
 def test_the_authorizer_is_called_as_crossbar_calls_it() -> None:
     bench = Bench()
-    bench.awaits("publish", "com.topic", acknowledge=True, exclude=[7])
+    bench.awaits("publish", "com.topic", acknowledge=True, exclude=[7], x_key_expires=True)
     (question,) = bench.asked
     subject = {
         "realm": "realm1",

@@ -156,7 +156,7 @@ class Storage:
         `tick` loads them again if the cluster fails before this voter has written a new journal.
         """
         if self.journal and self.journal.tables is None and self.has_events and not self.loading:
-            self.offer.tables.kept.archives.clear()  # in place, because other objects still refer to the tables
+            self.offer.tables.kept.replace_archives({})  # in place, because other objects still refer to the tables
             self.offer.tables.kept.inboxes.clear()
             self.loading = True
 

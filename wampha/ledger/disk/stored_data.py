@@ -64,7 +64,7 @@ class StoredData:
 def persistent_part(tables: Tables) -> Tables:
     """Return tables that share the events and cookies of `tables`, but have no nodes, sessions or routes."""
     part = Tables(newest=min(tables.newest, STORED_VERSION), cookies=tables.cookies)
-    part.kept.archives.update(tables.kept.archives)
+    part.kept.replace_archives(tables.kept.archives)
     part.kept.erasures = tables.kept.erasures
     if tables.kept.inboxes:
         part.newest = tables.kept.inbox_version()

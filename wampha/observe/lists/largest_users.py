@@ -21,7 +21,7 @@ def largest_users(
 ) -> Generator[None, None, list[_Json]]:
     """Return a row for each of the fullest listed stores, the fullest first. Yield after each small step."""
     fills: list[Fill] = []
-    for realm in list(ledger.tables.kept.archives):
+    for realm in list(ledger.tables.kept.index.with_data):
         fills += (fill for fill in users.fills(realm) if is_listed(fill.store))
         yield
     rows = []

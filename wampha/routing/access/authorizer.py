@@ -25,6 +25,7 @@ import msgspec
 from wampha.auth.steps import CallProcedure, Grant, ProcedureResult
 from wampha.errors import LASTING, RAISED, AuthorizationFailed, AwaitingAuthorization, NotAuthorized
 from wampha.messages.model import NO_OPTIONS, Options
+from wampha.messages.options import KEY_EXPIRES
 from wampha.metrics import Counters
 from wampha.names.uri import EXACT, OPEN_PROCEDURES
 from wampha.routing.access.auth_calls import AuthCall, AuthCalls
@@ -191,7 +192,7 @@ class Authorization:
     def _ask(self, key: _Key, options: Options, *, is_early: bool = False, is_settled: bool = True) -> Decision:
         self._counters.add("authorizations_asked")
         decision = self._awaited[key] = Decision()
-        call_options = {name: value for name, value in options.items() if name != "match"}
+        call_options = {name: value for name, value in options.items() if name not in ("match", KEY_EXPIRES)}
         if key.match != EXACT:
             call_options["match"] = key.match
         extra = dict(self._grant.authextra)

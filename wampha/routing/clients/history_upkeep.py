@@ -11,7 +11,7 @@ from wampha.routing.clients.session_manager import SessionManager
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.declarations import Declarations
 from wampha.routing.pubsub.event_store_writer import EventStoreWriter
-from wampha.routing.realms.expiry import HistoryExpiry, RetainedExpiry
+from wampha.routing.realms.expiry import HistoryExpiry, JobKeyExpiry, RetainedExpiry
 from wampha.routing.realms.realm import Realm
 from wampha.routing.realms.realms import Realms
 from wampha.routing.runtime.parts import Part
@@ -39,19 +39,23 @@ class HistoryUpkeep(Part):
         self.declarations: Final = Declarations(ports, events=self)
         self._expiry: Final = HistoryExpiry(ports, event_store_writer, declarations=self.declarations)
         self._retained_expiry: Final = RetainedExpiry(ports, event_store_writer)
+        self._key_expiry: Final = JobKeyExpiry(ports, event_store_writer)
 
     def ticked(self) -> None:
         self.declarations.check()
         self._expiry.ticked()
         self._retained_expiry.ticked()
+        self._key_expiry.ticked()
 
     def installed(self) -> None:
         self.declarations.installed()
+        self._key_expiry.reset()
 
     def reset(self) -> None:
         self.declarations.reset()
         self._expiry.reset()
         self._retained_expiry.reset()
+        self._key_expiry.reset()
 
     def histories_changed(self) -> None:
         realms = list(self._realms.values())

@@ -24,6 +24,7 @@ from wampha.errors import LoginDenied, LoginFailed, ProtocolViolation, SessionRe
 from wampha.routing.access.auth_calls import HASH, OVERLOADED, AuthCall
 from wampha.routing.access.login_limits import Attempt
 from wampha.routing.clients.session_manager import SessionManager
+from wampha.routing.pubsub.event_keys import KEY_LIFETIME_S
 from wampha.routing.sessions.session import Connection
 
 
@@ -96,6 +97,8 @@ class Login:
                 "x_handle": session_manager.former_sessions.handle(session),
                 "x_register_bytes_max": session_manager.register_bytes_max,
             }
+            if session_manager.realm_of(session).rules.queues:
+                details["x_key_lifetime_s"] = KEY_LIFETIME_S
         connection.welcome(session, details)
         session_manager.welcomed(session, self._request)
         self._authentication.granted(self._request, grant, session)

@@ -11,10 +11,12 @@ from wampha.auth.anonymous import METHOD as ANONYMOUS
 from wampha.auth.users import Name, User
 from wampha.errors import InvalidArgument
 from wampha.messages.model import Publish
+from wampha.names.uri import ID_MAX
 from wampha.routing.sessions.session import Session
 from wampha.state.tables import Tables
 
 KEY_BYTES_MAX: Final = 256
+KEY_LIFETIME_S: Final = 3600  # the least time for which a queue knows a finished job's expiring key; WELCOME has it
 
 
 def key_of(publisher: Session, publish: Publish, tables: Tables) -> bytes:
@@ -37,6 +39,14 @@ def key_of(publisher: Session, publish: Publish, tables: Tables) -> bytes:
     if User.of(publisher.grant).kind is Name.UNVERIFIED and not _is_stored(digest, publisher.realm, tables):
         return _digest(digest, Name.UNVERIFIED.value)  # so that it cannot suppress an event of the name's owner
     return digest
+
+
+def expiring_id(digest: bytes) -> int:
+    """Return the publication id that marks a job's key as expiring (protocol rule 321).
+
+    A finished job leaves only its id and this digest, and earlier releases must compute the same digest.
+    """
+    return int.from_bytes(digest) % ID_MAX + 1
 
 
 def _digest(*parts: object) -> bytes:

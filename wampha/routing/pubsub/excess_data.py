@@ -42,7 +42,7 @@ class ExcessData:
     def _searching(self) -> Steps:
         kept = self._ports.ledger.tables.kept
         found: dict[str, Problem] = {}  # by subject, which the realms of a template share
-        for realm in sorted({*kept.archives, *kept.inboxes}):
+        for realm in sorted({*kept.index.with_data, *kept.inboxes}):
             for note in chain(self._history_notes(realm), self._retained_notes(realm), self._inbox_notes(realm)):
                 found.setdefault(note.subject, note)
             yield None

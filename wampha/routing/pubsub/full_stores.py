@@ -14,7 +14,7 @@ from wampha.routing.pubsub.store_users import HISTORY, NEARLY_FULL, Fill, Larges
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.work import Steps, Task
 
-_LOOK_S: Final = 2.0  # between two looks at the sizes of all stores
+_LOOK_S: Final = 2.0  # between two looks at the sizes of the changed stores
 _REALM_S: Final = 0.001  # that pause grows by this much for each realm
 _SEARCHES_PER_LOOK: Final = 3
 _REST_S: Final = 60.0  # between two searches of one store
@@ -37,7 +37,7 @@ class _Watched:
 
 class FullStores(Part):
     def __init__(self, ports: Ports, users: StoreUsers) -> None:
-        self._watched: dict[StoreId, _Watched] = {}
+        self._watched: dict[str, dict[StoreId, _Watched]] = {}  # by realm and store
         self._ports: Final = ports
         self._users: Final = users
         self._look_at = 0.0
@@ -47,28 +47,41 @@ class FullStores(Part):
         if ports.clock.now() < self._look_at or self in ports.work:
             return
         tables = ports.ledger.tables
-        self._look_at = ports.clock.now() + _LOOK_S + _REALM_S * len(tables.kept.archives)
+        self._look_at = ports.clock.now() + _LOOK_S + _REALM_S * len(tables.kept.index.with_data)
         is_leader = tables.leader in ("", ports.ledger.incarnation.name)
-        if is_leader and tables.kept.archives:
+        if is_leader and tables.kept.index.with_data:
             ports.work.run(self, Task(self._look()))
         else:
             self._watched = {}
 
     def _look(self) -> Steps:
-        watched: dict[StoreId, _Watched] = {}
-        due: list[Fill] = []
-        for realm in list(self._ports.ledger.tables.kept.archives):
-            for fill in self._users.fills(realm):
-                state = watched[fill.store] = self._watched.get(fill.store) or _Watched()
-                if fill.store.kind == HISTORY:
-                    self._follow_history(fill, state)
-                if fill.share > NEARLY_FULL and self._ports.clock.now() >= state.searched_at + _REST_S:
-                    due.append(fill)
+        index = self._ports.ledger.tables.kept.index
+        if len(self._watched) > len(index.with_data):
+            self._watched = {realm: stores for realm, stores in self._watched.items() if realm in index.with_data}
+        agenda = index.agenda(FullStores, self._ports.stores.version)
+        now = self._ports.clock.now()
+        due: list[tuple[Fill, _Watched]] = []
+        for realm in agenda.due(now):
+            nearly_full = self._watch(realm)
+            due += ((fill, state) for fill, state in nearly_full if now >= state.searched_at + _REST_S)
+            agenda.postpone(realm, min((state.searched_at + _REST_S for _, state in nearly_full), default=math.inf))
             yield None
-        self._watched = watched
-        due.sort(key=lambda each: watched[each.store].searched_at)
-        for fill in due[:_SEARCHES_PER_LOOK]:
-            yield from self._search(fill, watched[fill.store])
+        due.sort(key=lambda each: each[1].searched_at)
+        for fill, state in due[:_SEARCHES_PER_LOOK]:
+            yield from self._search(fill, state)
+
+    def _watch(self, realm: str) -> list[tuple[Fill, _Watched]]:
+        """Update the states of a realm's stores. Return those that are nearly full."""
+        former = self._watched.pop(realm, {})
+        nearly_full = []
+        for fill in self._users.fills(realm):
+            state = former.get(fill.store) or _Watched()
+            self._watched.setdefault(realm, {})[fill.store] = state
+            if fill.store.kind == HISTORY:
+                self._follow_history(fill, state)
+            if fill.share > NEARLY_FULL:
+                nearly_full.append((fill, state))
+        return nearly_full
 
     def _follow_history(self, fill: Fill, state: _Watched) -> None:
         store = fill.store

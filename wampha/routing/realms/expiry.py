@@ -1,4 +1,4 @@
-"""Delete old events: those beyond their history's `age_s`, and expired retained ones (protocol rules 114, 157).
+"""Delete events beyond their history's `age_s`, expired retained ones, and old job keys (protocol rules 114, 157, 321).
 
 The leader compares the cluster's time with the events' times, and writes the deletions to the log. So all nodes drop
 the same events, also in a quiet history or without an MQTT listener, and the time during which no node ran counts.
@@ -16,10 +16,12 @@ from typing import Final, NamedTuple
 from wampha.metrics import Cut
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.declarations import Declarations
+from wampha.routing.pubsub.event_keys import KEY_LIFETIME_S, expiring_id
 from wampha.routing.pubsub.event_store_writer import EventStoreWriter
 from wampha.routing.realms.history_limits import Ages, contested_ages, cutoff_ms
 from wampha.routing.runtime.work import Steps, Task
-from wampha.state.commands import Expire
+from wampha.state.commands import JOB_KEYS, SINCE, Expire, ExtendedHistorySpec, JobRow, MoveJobs
+from wampha.state.event_table import Archive
 from wampha.state.history import DROPS_MAX, History
 from wampha.state.stored_event import StoredEvent, expiry_ms
 
@@ -39,7 +41,7 @@ _Search = Iterator[Callable[[_Done], None] | None]  # yields a function that sta
 
 
 class _Expiry:
-    """Searches all realms for old events, and deletes them in portions: one write after the other."""
+    """Searches the realms on its agenda for old events, and deletes them in portions: one write after the other."""
 
     def __init__(self, ports: Ports, writer: EventStoreWriter) -> None:
         self._ports: Final = ports
@@ -84,8 +86,15 @@ class _Expiry:
 class RetainedExpiry(_Expiry):
     def _searching(self) -> _Search:
         now_ms = self._ports.ledger.time.now_ms()
-        archives = self._ports.ledger.tables.kept.archives
-        due = [each for each in archives.items() if each[1].retained.expires_ms <= now_ms]
+        kept = self._ports.ledger.tables.kept
+        agenda = kept.index.agenda(RetainedExpiry)
+        due = []
+        for realm in agenda.due(now_ms):
+            archive = kept.archives[realm]
+            if archive.retained.expires_ms <= now_ms:
+                due.append((realm, archive))
+            else:
+                agenda.postpone(realm, archive.retained.expires_ms)
         parts = ((realm, events) for realm, archive in due for events in archive.retained.expired(now_ms))
         while portion := list(islice(parts, _PARTS_MAX)):
             expired = [(realm, each) for realm, events in portion for each in events if self._is_over(realm, each)]
@@ -145,12 +154,18 @@ class HistoryExpiry(_Expiry):
         self._writes_notes = began_at >= self._notes_at
         if self._writes_notes:
             self._notes_at = began_at + _NOTES_S
-        realms = list(self._ports.ledger.tables.kept.archives)
+        agenda = self._ports.ledger.tables.kept.index.agenda(HistoryExpiry, version)
+        now_ms = self._ports.ledger.time.now_ms()
+        realms = agenda.due(now_ms)
         while realms:
             deletions = list[_Deletion]()
             events_left = DROPS_MAX
             while realms and events_left > 0 and len(deletions) < _HISTORIES_MAX:
                 realm = realms.pop()
+                if (first_ms := self._first_expiry_ms(realm)) > now_ms:
+                    agenda.postpone(realm, first_ms)
+                    yield None
+                    continue
                 for deletion in self._due(realm, events_left):
                     deletions.append(deletion)
                     events_left -= deletion.request.events_max
@@ -162,6 +177,21 @@ class HistoryExpiry(_Expiry):
             yield partial(self._delete, deletions)
         self._enforced_at = began_at
         self._enforced_version = version
+
+    def _first_expiry_ms(self, realm: str) -> float:
+        """Return a time before which no event of the realm expires. A former history's events may do so at any time."""
+        archive = self._ports.ledger.tables.kept.of(realm) or Archive()
+        stores = self._ports.stores.of(realm)
+        first_ms = math.inf
+        for pattern, history in archive.event_histories().items():
+            if not history.events:
+                continue
+            spec = stores.history_index.get(*pattern)
+            if spec is None or stores.replacing(pattern):
+                return -math.inf
+            if isinstance(spec, ExtendedHistorySpec) and spec.age_ms:
+                first_ms = min(first_ms, history.events[0].event.time_ms + spec.age_ms)
+        return first_ms
 
     def _due(self, realm: str, events_left: int) -> Iterator[_Deletion]:
         archive = self._ports.ledger.tables.kept.of(realm)
@@ -216,3 +246,73 @@ class HistoryExpiry(_Expiry):
             done()
 
         self._writer.store_all([each.request for each in deletions], count)
+
+
+class JobKeyExpiry(_Expiry):
+    """Deletes the expiring keys of finished jobs, one to two lifetimes after the job's end.
+
+    A key has no time, but a log index. So each node notes its own index once in each lifetime.
+    """
+
+    def __init__(self, ports: Ports, writer: EventStoreWriter) -> None:
+        super().__init__(ports, writer)
+        self._expired_index = 0  # the jobs up to here finished at least one lifetime ago
+        self._noted_index = 0  # the next `_expired_index`
+        self._note_at = -math.inf
+
+    def ticked(self) -> None:
+        ledger = self._ports.ledger
+        now = self._ports.clock.now()
+        if now >= self._note_at and ledger.serving():
+            self._expired_index = self._noted_index
+            self._noted_index = ledger.applied
+            self._note_at = now + KEY_LIFETIME_S
+            self._search_at = now
+        if now >= self._search_at:
+            super().ticked()
+
+    def reset(self) -> None:
+        """Also forget the indexes, because the node may follow another log from now on."""
+        super().reset()
+        self._expired_index = 0
+        self._noted_index = 0
+        self._note_at = -math.inf
+
+    def _may_write(self) -> bool:
+        has_used_jobs = self._ports.ledger.tables.newest >= SINCE[MoveJobs]
+        return has_used_jobs and super()._may_write()
+
+    def _searching(self) -> _Search:
+        last_index = self._expired_index
+        agenda = self._ports.ledger.tables.kept.index.agenda(JobKeyExpiry)
+        for realm in agenda.due(last_index):
+            queues = self._keys_in(realm)
+            is_finished = True
+            for queue, keys in queues.items():
+                for start in range(0, len(keys), DROPS_MAX):
+                    if rows := self._expired(keys[start : start + DROPS_MAX], last_index):
+                        is_finished = False  # the deletion may fail
+                        yield partial(self._delete, realm, queue, rows)
+                    yield None
+            if is_finished and all(keys[-1].index <= last_index for keys in self._keys_in(realm).values()):
+                agenda.postpone(realm)
+            yield None
+        if last_index == self._expired_index:
+            self._search_at = self._note_at
+
+    def _keys_in(self, realm: str) -> dict[str, list[StoredEvent]]:
+        """Return the keys of each queue's finished jobs, oldest first."""
+        archive = self._ports.ledger.tables.kept.of(realm) or Archive()
+        return {queue: keys.copy_events() for (kind, queue), keys in archive.histories.items() if kind == JOB_KEYS}
+
+    @staticmethod
+    def _expired(keys: list[StoredEvent], last_index: int) -> tuple[JobRow, ...]:
+        return tuple(
+            (each.index, each.place, each.event.publication, "")
+            for each in keys
+            if each.index <= last_index and each.event.publication == expiring_id(each.key)
+        )
+
+    def _delete(self, realm: str, queue: str, rows: tuple[JobRow, ...], done: _Done) -> None:
+        ledger = self._ports.ledger
+        ledger.propose(MoveJobs(ledger.incarnation, realm, queue, JOB_KEYS, "", rows), lambda _: done())

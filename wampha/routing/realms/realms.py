@@ -28,6 +28,11 @@ NO_SUCH_ROLE: Final = "wamp.error.no_such_role"
 _CHECK_INTERVAL_S: Final = 1.0  # between two checks for empty realms
 _STEP_REALMS: Final = 50  # that get their new rules in one step: about 3 ms
 _COUNT_CACHE_S: Final = 1.0  # how long the count of dynamic realms is cached; realms opened here count at once
+_PROBLEM_S: Final = 300.0  # after the last refusal; longer than the alert's wait
+_FULL: Final = (
+    "refuses the clients of new realms, because the templates have {} realms with sessions or stored data; raise "
+    "limits.dynamic_realms_max, or delete the data of past tenants, which `wampha stored` lists"
+)
 
 
 class RealmHost(Protocol):
@@ -60,6 +65,7 @@ class Realms(Part):
         self._changed: dict[Realm, frozenset[str]] = {}  # updated realm -> roles that `adapt` has not yielded yet
         self._empty: Final[dict[Realm, float]] = {}  # dynamic or closed realm -> since when it is empty
         self._check_at = ports.clock.now()
+        self._reserved_index: int | None = None  # the log index at the last look for components' procedures
         self._dynamic_names: set[str] = set()  # dynamic realms at the last count, plus those opened here since
         self._count_at = ports.clock.now()
         self._received: Final[dict[str, int]] = {}  # message type -> count in dropped realms
@@ -120,6 +126,7 @@ class Realms(Part):
             raise SessionRefused(NO_SUCH_ROLE, f"Realm {name!r} has no role {role!r}.")
         if not self._exists_in_cluster(name) and self._cached_count() >= self._limits.dynamic_realms_max:
             self._counters.add("dynamic_realms_refused")
+            self._counters.problems.report("realms_full", _FULL.format(len(self._dynamic_names)), for_s=_PROBLEM_S)
             raise SessionUnavailable(
                 Unavailable.uri,
                 "The limit of dynamic realms is reached (`limits.dynamic_realms_max`); try again later.",
@@ -156,6 +163,7 @@ class Realms(Part):
             self._counters.add("dynamic_realms_opened")
             self._dynamic_names.add(rules.name)
             self._empty[realm] = self._clock.now()
+        self._reserved_index = None
         self._host.realm_opened(realm)
         return realm
 
@@ -168,13 +176,12 @@ class Realms(Part):
     def _exists_in_cluster(self, name: str) -> bool:
         """Return True if the replicated tables show a session, route, registration or stored event in the realm."""
         tables = self._ledger.tables
-        archive = tables.kept.of(name)
         return (
             bool(tables.session_table.within(name))
             or name in tables.routes
             or name in tables.registrations
             or name in tables.kept.inboxes
-            or (archive is not None and archive.has_events())
+            or name in tables.kept.index.with_data
         )
 
     def _cached_count(self) -> int:
@@ -190,7 +197,7 @@ class Realms(Part):
             tables.routes,
             tables.registrations,
             tables.session_table.realms(),
-            tables.kept.realms(),
+            tables.kept.index.with_data,
             tables.kept.inboxes,
         )
         known = names & self._dynamic_names
@@ -250,6 +257,7 @@ class Realms(Part):
         rules = self._catalog.rules_for(name)
         if rules is not None:
             roles = realm.adapt(rules)
+            self._reserved_index = None
         else:
             roles = frozenset(realm.rules.roles if realm.open else ())
             realm.close()
@@ -281,7 +289,8 @@ class Realms(Part):
         if (now := self._clock.now()) < self._check_at:
             return
         self._check_at = now + _CHECK_INTERVAL_S
-        if self not in self._work:
+        if self not in self._work and self._reserved_index != self._ledger.applied:
+            self._reserved_index = self._ledger.applied
             self._work.begin(self, in_steps(list(self.by_name.values()), self._reserve_for_components, _STEP_REALMS))
         for realm, since in list(self._empty.items()):
             if realm.name in self._outdated:  # the reload may make it a static realm

@@ -178,7 +178,7 @@ def test_without_erase_no_rewrite_becomes_due_and_an_earlier_one_stays_due() -> 
     due = kept.erased
     for topic in ("com.ann.chat", "com.bob.chat"):
         assert isinstance(place.clear(topic, {"erase": False}), Result)
-    assert kept.erased == due > 0 and not kept.in_realm("realm1").histories["prefix", "com."].events
+    assert kept.erased == due > 0 and ("prefix", "com.") not in kept.in_realm("realm1").histories
     place.clear("com.ann.chat")
     assert kept.erased > due
 

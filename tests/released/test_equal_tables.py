@@ -1,0 +1,91 @@
+"""While tenants come and go, the last release and today's code apply one log to equal tables."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import msgspec
+import pytest
+
+from tests.support import releases
+from wampha.metrics import Counters
+from wampha.state import apply_histories, commands
+from wampha.state.commands import FAILED_JOBS, JOB_KEYS, JOBS, ExtendedHistorySpec, Incarnation
+from wampha.state.event_table import Archive, EventTable
+from wampha.state.machine import Machine
+
+OWNER = Incarnation("a", 1)
+REALMS = [f"tenant.{number}" for number in range(6)]
+SPECS = [
+    ExtendedHistorySpec("prefix", "a", 2, 900),
+    ExtendedHistorySpec("prefix", "a.", 2, 900, ordered=True),
+    ExtendedHistorySpec(JOBS, "mail", 900, 900),
+]
+ENTRIES = 4000
+EMPTY_MAX = 2
+
+
+def random_request(rng: Random) -> Any:
+    realm = rng.choice(REALMS)
+    data = bytes(rng.choice([1, 1, 1000]))  # the largest fits into no store
+    event = commands.KeptEvent(rng.randrange(1, 2**53), "a.b", 0, 1, False, b"", b"", 1, 1, data)
+    specs = tuple(spec for spec in SPECS if rng.random() < 0.4)
+    store = commands.ExtendedEventToStore(realm, event, rng.random() < 0.3, specs, rng.choice([b"", b"1", b"2"]))
+    expire = commands.Expire(realm, "prefix", rng.choice(["a", "a."]), 1, 9)
+    return rng.choice([store, store, expire, expire, commands.Clear(realm, rng.choice(["exact", "prefix"]), "a.b")])
+
+
+def random_command(rng: Random, kept: EventTable) -> commands.Command:
+    realm = rng.choice(REALMS)
+    requests = tuple(random_request(rng) for _ in range(rng.randint(1, 4)))
+    batch = commands.ExtendedStoreBatch(OWNER, kept.handled_of(OWNER).number + 1, 9, 900, requests)
+    source, target = rng.choice([(JOBS, JOB_KEYS), (JOBS, FAILED_JOBS), (FAILED_JOBS, ""), (JOB_KEYS, "")])
+    rows = []
+    if history := (kept.of(realm) or Archive()).histories.get((source, "mail")):
+        rows = [(each.index, each.place, each.event.publication, "") for each in history.events]
+    move = commands.MoveJobs(OWNER, realm, "mail", source, target, tuple(rows))
+    erase = commands.Erase(OWNER, realm, *rng.choice([("", ""), ("exact", "a.b"), ("prefix", "a.")]), 1)
+    return rng.choice([batch, batch, move, move, erase])
+
+
+def check_bookkeeping(kept: EventTable) -> None:
+    for archive in kept.archives.values():
+        assert archive.retained or archive.histories
+        assert all(history.events or history.losses for history in archive.histories.values())
+    summaries = {realm: archive.summary(realm) for realm, archive in kept.archives.items()}
+    assert kept.total_bytes() == sum(each.size for each in summaries.values())
+    assert kept.index.with_data.keys() == {realm for realm, each in summaries.items() if each.has_data}
+    assert kept.index.with_kind[JOBS] == {realm for realm, each in summaries.items() if JOBS in each.kinds}
+
+
+def test_each_entry_gives_equal_snapshots_and_leaves_nothing_empty(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    limit = apply_histories.EMPTY_HISTORIES_MAX
+    monkeypatch.setattr(apply_histories, "EMPTY_HISTORIES_MAX", EMPTY_MAX)
+    rng, machine = Random(1), Machine(Counters())
+    fixed = {1: commands.Up(OWNER, (), "", "", commands.VERSION), 50: commands.DeclareOrdered(OWNER, 1, (), "epoch")}
+    entries, snapshots = [], {}
+    for index in range(1, ENTRIES):
+        entries.append(commands.encode(fixed.get(index) or random_command(rng, machine.tables.kept)))
+        assert machine.apply(index, entries[-1]) is commands.Outcome.OK
+        snapshots[index] = machine.snapshot()
+        if index % 500 == 0:
+            machine.restore(snapshots[index])
+        if rng.random() < 0.5:  # no result may depend on when the index was last read
+            check_bookkeeping(machine.tables.kept)
+    assert machine.tables.kept.ordering.floor
+
+    installs = {index: snapshots[index] for index in range(700, ENTRIES, 700)}
+    replayed = subprocess.run(
+        [sys.executable, str(Path(__file__).with_name("replay.py"))],
+        input=msgspec.msgpack.encode((entries, installs, EMPTY_MAX)),
+        env={"PYTHONPATH": str(releases.unpacked(releases.LAST, tmp_path / "release"))},
+        stdout=subprocess.PIPE,
+        check=True,
+    )
+    their_limit, theirs = msgspec.msgpack.decode(replayed.stdout)
+    assert their_limit == limit
+    assert not [index for index, snapshot in snapshots.items() if snapshot != theirs[index - 1]]

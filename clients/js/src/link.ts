@@ -105,6 +105,7 @@ export class Link extends Scope {
   /** The largest message that was sent. `request` is 0 for an answer to a call. */
   largest = { bytes: 0, uri: "", request: 0 };
   /** The node knows delayed jobs. */
+  keyLifetimeS = 0; // of a finished job's expiring key; 0 if the node lets none expire
   canDelay = false;
   /** A node before 0.12.0 does not announce it. */
   registerBytesMax?: number;
@@ -411,6 +412,7 @@ export class Link extends Scope {
     const { authid, authrole, authmethod = "anonymous", authextra, x_handle = "" } = details;
     this.#handle = x_handle;
     this.registerBytesMax = details.x_register_bytes_max;
+    this.keyLifetimeS = details.x_key_lifetime_s ?? 0;
     this.canDelay = Boolean(details.roles?.broker?.features?.x_job_delay);
     this.session = { id, authid, authrole, url: this.url, node: authextra?.x_cb_node };
     if (authmethod !== "anonymous") this.identity = JSON.stringify([authid, authrole, authmethod]);

@@ -49,6 +49,7 @@ interface Request {
   readonly meta?: Kwargs;
   readonly publishOptions?: Kwargs; // a call has none
   readonly command?: Command; // makes a publication wait for a device's reply
+  readonly hasRandomKey?: boolean;
   readonly repeatable?: boolean;
   readonly onPart?: (request: Request, ...part: Parameters<OnPart>) => void;
   readonly timeoutS: number;
@@ -63,9 +64,18 @@ interface Request {
   cancel?: (reason?: string) => void;
   mayHaveRun: boolean; // in an earlier attempt
   publisher?: string; // the identity of that attempt
+  keyKnownUntilMs?: number; // by the wall clock, which also runs while the machine sleeps
 }
 
-type Fields = Pick<Request, "uri" | "repeatable" | "publishOptions" | "command" | "onPart">;
+type Fields = Pick<Request, "uri" | "repeatable" | "publishOptions" | "hasRandomKey" | "command" | "onPart">;
+
+/** Return the option that lets a job queue forget a random key, if the request times out long before that. */
+function keyExpiry(request: Request, link: Link): Kwargs | undefined {
+  const knownS = link.keyLifetimeS / 2; // a repeat may take the other half to arrive
+  if (!request.hasRandomKey || request.timeoutS > knownS) return;
+  request.keyKnownUntilMs ??= Date.now() + 1000 * knownS;
+  return { x_key_expires: true };
+}
 
 /** The unanswered calls and publications. They are sent in order, also after a reconnect. */
 export class Requests {
@@ -125,13 +135,13 @@ export class Requests {
     if (key && typeof key !== "string") throw new TypeError("`key` must be a string.");
     const hash = key || randomKey();
     const publishOptions = { exclude_me: false, transaction_hash: hash, _delay_s: this.#usableDelay(delayS), ...inSnakeCase(others) };
-    return this.#add(args, { kwargs, meta, timeoutS }, { uri, publishOptions });
+    return this.#add(args, { kwargs, meta, timeoutS }, { uri, publishOptions, hasRandomKey: !key });
   }
 
   request(uri: string, args: Args, given: RequestOptions): Promise<any> {
     const options = readOptions(given, { ...STREAM_OPTIONS, replyTo: "string" }, this.#host);
     const command = new Command(uri, options.replyTo ?? `${uri}.reply`, options.timeoutS ?? this.#host.timeoutS);
-    return this.#add(args, options, { uri, command, publishOptions: { exclude_me: false, transaction_hash: randomKey() } });
+    return this.#add(args, options, { uri, command, hasRandomKey: true, publishOptions: { exclude_me: false, transaction_hash: randomKey() } });
   }
 
   /** Warn of a wrong delay. The router keeps a job with a longer one as failed, so it never starts early. */
@@ -203,9 +213,11 @@ export class Requests {
     const topics = [...new Set(doubtful.map((request) => request.uri))];
     const answers = topics.length ? await Promise.all(topics.map((topic) => link.position(topic).catch(ignore))) : [];
     if (link.error || this.#closed) return;
-    const keyed = new Set(topics.filter((_, index) => answers[index]?.ordered || answers[index]?.keys));
+    const answersByTopic = new Map(topics.map((topic, index) => [topic, answers[index]]));
     for (const request of doubtful) {
-      if (!keyed.has(request.uri) || request.publisher !== link.identity) this.#giveUp(request);
+      const answer = answersByTopic.get(request.uri);
+      const isKnownJob = answer?.keys && Date.now() < (request.keyKnownUntilMs ?? Infinity);
+      if (!(answer?.ordered || isKnownJob) || request.publisher !== link.identity) this.#giveUp(request);
     }
     this.#link = link;
     for (const request of this.#pending) this.#send(request, link);
@@ -246,7 +258,7 @@ export class Requests {
     if (publishOptions?._delay_s && !link.canDelay) return this.#fail(request, failure("wamp.error.feature_not_supported", NO_DELAYS), false);
     link.hasSent = true;
     const [answer, cancel] = publishOptions
-      ? [link.publish(uri, payload, { ...meta, ...publishOptions, ...command?.options(meta?._mqtt) })]
+      ? [link.publish(uri, payload, { ...meta, ...publishOptions, ...keyExpiry(request, link), ...command?.options(meta?._mqtt) })]
       : link.startCall(uri, payload, onPart?.bind(undefined, request), meta);
     Object.assign(request, { sentOn: link, id: link.lastRequest, cancel });
     answer.then(

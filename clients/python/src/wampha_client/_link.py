@@ -163,6 +163,7 @@ class Link(Scope):
         self.may_retry = False  # the node has refused the login because its authenticator crashed
         self.can_delay = False  # the node knows delayed jobs
         self.register_bytes_max: int | None = None  # a node before 0.12.0 does not announce it
+        self.key_lifetime_s = 0.0  # of a finished job's expiring key; 0 if the node lets none expire
         self.has_sent = False  # a publication or a call of the application
         self.joined: Final[Outcome[Session]] = self.guard(Outcome())
         self.identity: object = None  # the publisher for which the router compares keys, if it lasts
@@ -415,6 +416,7 @@ class Link(Scope):
         extra = details.get("authextra") or {}
         self._handle = details.get("x_handle", "")
         self.register_bytes_max = details.get("x_register_bytes_max")
+        self.key_lifetime_s = details.get("x_key_lifetime_s", 0.0)
         self.can_delay = "x_job_delay" in details.get("roles", {}).get("broker", {}).get("features", {})
         if details.get("authmethod", "anonymous") != "anonymous":
             self.identity = authid, role, details["authmethod"]

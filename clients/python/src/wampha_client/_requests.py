@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import math
 import secrets
+import time
 from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping
 from contextvars import copy_context
@@ -54,6 +56,9 @@ class Request:
     refusal: WampError | None = None  # the reason for the latest repeat
     may_have_run: bool = False  # in an earlier attempt
     publisher: object = None  # the identity of that attempt
+    timeout_s: float = math.inf
+    has_random_key: bool = False
+    key_known_until: float = math.inf  # by the wall clock, which also runs while the machine sleeps
 
     @classmethod
     def publication(
@@ -62,7 +67,7 @@ class Request:
         if not isinstance(key, str | None):
             raise TypeError("`key` must be a string.")
         options = {"transaction_hash": key or secrets.token_hex(16), **options}
-        return cls(topic, payload, meta, options)
+        return cls(topic, payload, meta, options, has_random_key=not key)
 
     @property
     def kind(self) -> Literal["call", "publish", "request"]:
@@ -75,15 +80,24 @@ class Request:
         """True for a publication that was sent on an earlier connection, and may need a repeat."""
         return bool(self.publish_options) and self.may_have_run and not (self.command and self.command.is_held)
 
-    def options(self) -> dict[str, Any]:
+    def options(self, link: Link) -> dict[str, Any]:
         """Return the options for a PUBLISH that is sent now."""
         options = {**(self.meta or {}), **(self.publish_options or {})}
+        known_s = link.key_lifetime_s / 2  # a repeat may take the other half to arrive
+        if self.has_random_key and self.timeout_s <= known_s:
+            options["x_key_expires"] = True
+            self.key_known_until = min(self.key_known_until, time.time() + known_s)
         if self.command:
             given = options.get("_mqtt")
             if not isinstance(given, dict):
                 given = {}
             options["_mqtt"] = given | self.command.properties()
         return options
+
+    def release(self) -> None:
+        """Free the payloads of a finished request. A timer, or the traceback of its error, may still refer to it."""
+        self.payload = ""
+        self.on_part = None
 
     def fail(self, error: WampError, *, may_have_run: bool) -> None:
         may_have_run = may_have_run or self.may_have_run
@@ -215,6 +229,7 @@ class Requests:
             request.abandon(failure(_QUEUE_FULL, message))
         else:
             self._queue(request, timeout_s)
+        request.outcome.when_done(request.release)
 
     def _start_timer(self, request: Request, timeout_s: float | None) -> None:
         def expire() -> None:
@@ -228,7 +243,8 @@ class Requests:
                 request.abandon(failure(error.uri, error.message + cause), x_reason=error.uri)
 
         request.stop_timer()
-        request.stop_timer = self._host.loop.later(timeout_s or self._host.timeout_s, expire)
+        request.timeout_s = timeout_s or self._host.timeout_s
+        request.stop_timer = self._host.loop.later(request.timeout_s, expire)
 
     def _queue(self, request: Request, timeout_s: float | None) -> None:
         self._start_timer(request, timeout_s)
@@ -280,7 +296,8 @@ class Requests:
                 return
             for request in doubtful:
                 answer = answers[request.uri].value or {}
-                if not (answer.get("ordered") or answer.get("keys")) or request.publisher != link.identity:
+                is_known_job = answer.get("keys") and time.time() < request.key_known_until
+                if not (answer.get("ordered") or is_known_job) or request.publisher != link.identity:
                     request.give_up()
             self._link = link
             for request in list(self._pending):
@@ -333,7 +350,7 @@ class Requests:
             if request.publish_options.get("_delay_s") and not link.can_delay:
                 request.fail(failure("wamp.error.feature_not_supported", _NO_DELAYS), may_have_run=False)
                 return
-            answer: Outcome[Any] = link.publish(request.uri, request.payload, request.options())
+            answer: Outcome[Any] = link.publish(request.uri, request.payload, request.options(link))
         elif request.uri in self._paused:
             return
         else:

@@ -12,6 +12,10 @@ T = TypeVar("T")
 Undo = Callable[[], object]
 
 
+def _do_nothing(**_options: str) -> None:
+    pass
+
+
 class Outcome(Generic[T]):
     """A value or an error that arrives once.
 
@@ -24,7 +28,7 @@ class Outcome(Generic[T]):
         self.is_done = False
         self.value: Any = None
         self.error: BaseException | None = None
-        self.cancel: Callable[..., object] = lambda **_: None  # stops the work that would settle it
+        self.cancel: Callable[..., object] = _do_nothing  # stops the work that would settle it
 
     def settle(self, value: Any = None, error: BaseException | None = None) -> None:
         """Set the outcome, unless it has one."""
@@ -32,6 +36,7 @@ class Outcome(Generic[T]):
             self.is_done = True
             self.value = value
             self.error = error
+            self.cancel = _do_nothing  # it often forms a cycle, which would keep a payload until a full collection
             callbacks = list(self._callbacks)
             self._callbacks.clear()
             for callback in callbacks:
@@ -61,23 +66,23 @@ class Outcome(Generic[T]):
 def run(coroutine: Coroutine[Any, None, T], context: Context | None = None) -> Outcome[T]:
     """Start a coroutine that awaits only outcomes. It continues as soon as each is settled, and so keeps all order."""
     outcome: Outcome[T] = Outcome()
-
-    def step() -> None:
-        try:
-            awaited = coroutine.send(None) if context is None else context.run(coroutine.send, None)
-        except StopIteration as stop:
-            value = stop.value
-            error = None
-        except Exception as raised:
-            value = None
-            error = raised
-        else:
-            awaited.when_done(step)
-            return
-        outcome.settle(value, error)
-
-    step()
+    _step(coroutine, context, outcome)
     return outcome
+
+
+def _step(coroutine: Coroutine[Any, None, T], context: Context | None, outcome: Outcome[T]) -> None:
+    try:
+        awaited = coroutine.send(None) if context is None else context.run(coroutine.send, None)
+    except StopIteration as stop:
+        value = stop.value
+        error = None
+    except Exception as raised:
+        value = None
+        error = raised
+    else:
+        awaited.when_done(lambda: _step(coroutine, context, outcome))
+        return
+    outcome.settle(value, error)
 
 
 class Interrupted(Exception):

@@ -12,6 +12,7 @@ from wampha.cli.configuration import configuration
 from wampha.cli.configure.check_calls import call_notes
 from wampha.cli.configure.check_defaults import defaults_note, defaults_summary
 from wampha.cli.configure.check_directory import check_directory
+from wampha.cli.configure.check_proxies import busy_client_notes
 from wampha.cli.escapes import escape_controls
 from wampha.cli.exit_status import CommandFailed
 from wampha.cli.operate.admin import SOCKET_NAME
@@ -60,7 +61,8 @@ def check(path: Path | None, cbdir: str | None) -> None:
     try:
         if cbdir is not None or path is None or _is_only_in_node_directory(path):
             path = _in_node_directory(cbdir, path)
-        loaded = examine_crossbar(path) if is_node_file(path) else examine(path)
+        is_crossbar = is_node_file(path)
+        loaded = examine_crossbar(path) if is_crossbar else examine(path)
         if loaded.refusals:
             raise ConfigError(loaded.refusals)
         directory_warnings = check_directory(loaded.settings, path)
@@ -83,6 +85,7 @@ def check(path: Path | None, cbdir: str | None) -> None:
         *_mqtt_advice(loaded.settings),
         *([] if loaded.defaults.are_applied else call_notes(loaded.settings)),  # no earlier release ran such a file
         *_baggage_advice(loaded.settings),
+        *busy_client_notes(loaded.settings, is_crossbar=is_crossbar),
         *(f"note: {each.message}" for each in store_notes(loaded.settings)),
         *{_COMMON_NAMES for _, auth in auths if auth.tls and (auth.tls.role or auth.tls.type != "static")},
         *host_notes,

@@ -38,11 +38,11 @@ def run(*arguments: str | Path) -> Result:
 
 
 def converted(tmp_path: Path, data: Any, **environment: str) -> tuple[dict[str, Any], list[str]]:
-    """Convert a file and check that the output loads. Return its data and the notes."""
+    """Convert a file and check that the output loads. Return its data and the notes, without the warnings."""
     source, target = tmp_path / "config.json", tmp_path / "config.yaml"
     source.write_text(json.dumps(data, indent="\t"))
     result = run(source, "-o", target)
-    left = [line for line in result.stderr.splitlines() if not line.startswith("wampha: ")]
+    left = [line for line in result.stderr.splitlines() if not line.startswith(("wampha: ", "warning: "))]
     missing = [line for line in left if line.startswith("missing: ")]
     assert result.exit_code == (2 if missing else 0), result.output
     load(target, environment)

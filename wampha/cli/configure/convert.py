@@ -47,7 +47,8 @@ def crossbar_config(source: Path, target: Path | None) -> None:
         conversion = read_and_convert(source, Relocation(source.parent, target.parent) if target else Relocation())
     except ConfigError as error:
         raise CommandFailed(Exit.FAILED, str(error)) from None
-    _write(conversion.text(source.name), target, conversion.different, conversion.missing)
+    notes = [*conversion.different, *conversion.cluster_warnings()]
+    _write(conversion.text(source.name), target, notes, conversion.missing)
 
 
 @convert.command("mosquitto-config")

@@ -44,6 +44,10 @@ _REQUIRED: Final[Mapping[PathInFile, str]] = {
 _PLACEHOLDER_REALM: Final = "realm1"  # Wampha requires a realm; no client can join this one
 _DATA: Final = "wampha-data"  # in the node directory, where Crossbar keeps its data too
 _TRUSTED: Final = "trusted"  # Crossbar's built-in role in every realm, which may do everything
+_MOVES: Final = (
+    "can move to another node. Its files stay behind, and its clients stay connected, so the new instance does not see "
+    "them join. To keep it on one machine, list it under `components` only in that node's file"
+)
 # Keys that restrict access -> path length of the listener or web path that must be removed if the key is invalid.
 _GUARDS: Final = {"tls": 2, "networks": 4, "github_secret": 4}
 
@@ -61,11 +65,20 @@ class Conversion:
         """Format the path in the Crossbar file that corresponds best to a path in the converted settings."""
         return format_path(self.origins.source_path(self.settings, path))
 
+    def cluster_warnings(self) -> list[str]:
+        """Return a warning for each component that a cluster may move. A standalone node needs none."""
+        return [
+            f'warning: {self.source_path(("components", index))}: in a cluster, "{component["name"]}" {_MOVES}'
+            for index, component in enumerate(self.settings.get("components", ()))
+            if component.get("run") == "one"
+        ]
+
     def text(self, source: str) -> str:
         """Return the settings as YAML. A leading comment names the file `source`, and lists the differences."""
         lines = [f"Made from {source} by: wampha convert crossbar-config"]
         for title, notes in (("Missing here", self.missing), ("Different here", self.different)):
             lines += [f"{title}:", *(f"  {line}" for line in notes)] if notes else []
+        lines += self.cluster_warnings()
         return written(lines, self.settings, Dumper=_Dumper, width=120)
 
 

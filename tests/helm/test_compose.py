@@ -93,7 +93,7 @@ def test_prometheus_scrapes_the_ports_of_the_nodes() -> None:
     port = settings.monitoring.endpoint.split(":")[1]
     assert targets["targets"] == [f"{name}:{port}" for name in NODES]
     servers = re.findall(r"^ +server (\S+) (\S+)$", CONFIGURATION, re.MULTILINE)
-    assert servers == [(name, f"{name}:8080") for name in NODES]
+    assert servers == [(name, f"{name}:8080") for name in NODES] * 2  # in both backends
     assert f"check port {port}" in CONFIGURATION
 
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import ssl
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -11,22 +9,25 @@ from dataclasses import dataclass
 from functools import partial
 from http.client import HTTPConnection, HTTPSConnection
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import pytest
 
-from tests.integration.proxies import line, program, shown, to_loopback
+from tests.integration.proxies import (
+    Site,
+    apache,
+    caddy,
+    line,
+    relay,
+    stunnel,
+    trusting_context,
+    varnish,
+    write_certificate,
+)
 from tests.support.longpoll import LongPollClient
 from tests.support.nodes import ALL_RIGHTS, MEANT, START_S, Cluster, eventually, is_joined
 from tests.support.ports import free_ports
 from tests.support.wampclient import WAIT_S, Session
-from wampha.certs import Authority, write
-
-MODULES: Final = Path("/usr/lib/apache2/modules")  # Debian's path
-APACHE: Final = (
-    *("mpm_event", "authz_core", "ssl", "headers", "proxy", "proxy_http", "proxy_balancer", "proxy_hcheck"),
-    *("slotmem_shm", "lbmethod_bybusyness"),
-)
 
 
 @dataclass
@@ -48,7 +49,6 @@ def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
         "protocols": ["websocket"],
         "auth": anonymous,
         "paths": [{"path": "/ws/lp", "type": "longpoll"}],
-        "get_status": 200,
     }
     for node in cluster:
         node.settings["realms"] = [{"name": "realm1", "roles": [MEANT]}]
@@ -69,66 +69,23 @@ def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
         cluster.end()
 
 
-def keys(folder: Path) -> dict[str, str]:
-    """Return replacements for the certificate paths in the guide."""
-    return {"/etc/ssl/app.pem": f"{folder}/proxy.pem", "/etc/ssl/app.key": f"{folder}/proxy.key"}
-
-
-def apache(nodes: Nodes, folder: Path, port: int) -> list[str]:
-    loaded = [f"LoadModule {name}_module {MODULES}/mod_{name}.so" for name in APACHE]
-    account = ["User www-data", "Group www-data"] if os.geteuid() == 0 else []
-    own = [f"Listen 127.0.0.1:{port}", f"PidFile {folder}/pid", f"DefaultRuntimeDir {folder}", "ErrorLog /dev/stderr"]
-    site = shown("Apache", {"*:443": f"*:{port}", "/srv/app": "/", **keys(folder), **to_loopback(nodes.forwarded)})
-    (folder / "apache.conf").write_text("\n".join([*loaded, *account, *own, site]))
-    return [program("apache2"), "-f", f"{folder}/apache.conf", "-DFOREGROUND"]
-
-
-def caddy(nodes: Nodes, folder: Path, port: int) -> list[str]:
-    # The nodes have no monitoring ports here.
-    own = {
-        "app.example.com": f"http://127.0.0.1:{port}",
-        "health_uri /readyz": "health_uri /ws",
-        "health_port 9180": "",
-    }
-    site = shown("Caddy", {**own, "/srv/app": str(folder), **to_loopback(nodes.forwarded)})
-    (folder / "Caddyfile").write_text("{\nadmin off\n}\n" + site)
-    return [program("caddy"), "run", "--config", f"{folder}/Caddyfile"]
-
-
-def stunnel(nodes: Nodes, folder: Path, port: int) -> list[str]:
-    service = shown(
-        "stunnel", {"accept = 443": f"accept = 127.0.0.1:{port}", **keys(folder), **to_loopback(nodes.told)}
-    )
-    (folder / "stunnel.conf").write_text("foreground = yes\npid =\n" + service)
-    return [program("stunnel4"), f"{folder}/stunnel.conf"]
-
-
-def varnish(nodes: Nodes, folder: Path, port: int) -> list[str]:
-    addresses = {
-        f'"10.1.0.1{number}"; .port = "8080"': f'"127.0.0.1"; .port = "{port}"'
-        for number, port in enumerate(nodes.forwarded.values())
-    }
-    (folder / "default.vcl").write_text(shown("Varnish", addresses))
-    place = ["-F", "-j", "none", "-n", f"{folder}/varnish", "-a", f"127.0.0.1:{port}", "-s", "malloc,16m"]
-    return [program("varnishd"), *place, "-f", f"{folder}/default.vcl"]
-
-
 @pytest.mark.parametrize(("make", "tls"), [(apache, True), (caddy, False), (stunnel, True), (varnish, False)])
 def test_the_documented_example_keeps_client_addresses_and_skips_a_dead_node(
-    nodes: Nodes, tmp_path: Path, make: Callable[[Nodes, Path, int], list[str]], tls: bool
+    nodes: Nodes, tmp_path: Path, make: Callable[[Site], list[str]], tls: bool
 ) -> None:
     (port,) = free_ports(1)
-    write(tmp_path, "proxy", *Authority.new(1, "a CA").sign("localhost", [], 1))
-    command = make(nodes, tmp_path, port)
+    write_certificate(tmp_path)
+    site = Site.on_loopback(tmp_path, port, nodes.told if make is stunnel else nodes.forwarded)
 
     def join(address: str = "127.0.0.51") -> Session:
         return Session(port, connected=line(port, address, tls=tls))
 
     with ExitStack() as stack:
         log = stack.enter_context((tmp_path / "proxy.log").open("wb"))
-        process = subprocess.Popen(command, cwd=tmp_path, stdout=log, stderr=subprocess.STDOUT)
-        stack.callback(process.wait, START_S)
-        stack.callback(process.terminate)
+        for command in (relay(site), make(site)):
+            process = subprocess.Popen(command, cwd=tmp_path, stdout=log, stderr=subprocess.STDOUT)
+            stack.callback(process.wait, START_S)
+            stack.callback(process.terminate)
         eventually(partial(is_joined, join), START_S, "a session", (tmp_path / "proxy.log").read_text)
         for address in ("127.0.0.52", "127.0.0.53"):
             with join(address) as session:
@@ -155,6 +112,4 @@ def dial(port: int, tls: bool) -> HTTPConnection:
     source = ("127.0.0.54", 0)
     if not tls:
         return HTTPConnection("127.0.0.1", port, timeout=WAIT_S, source_address=source)
-    context = ssl.create_default_context()
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    return HTTPSConnection("127.0.0.1", port, timeout=WAIT_S, source_address=source, context=context)
+    return HTTPSConnection("127.0.0.1", port, timeout=WAIT_S, source_address=source, context=trusting_context())

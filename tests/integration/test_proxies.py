@@ -19,7 +19,7 @@ from typing import Any, Final
 
 import pytest
 
-from tests.integration.proxies import answers, line, program, shown, to_loopback
+from tests.integration.proxies import Site, answers, haproxy_example, line, nginx, program, write_certificate
 from tests.support.longpoll import LongPollClient
 from tests.support.nodes import ALL_RIGHTS, MEANT, START_S, Cluster, eventually
 from tests.support.ports import free_ports
@@ -38,7 +38,6 @@ from tests.support.wampclient import (
     WebSocketConnection,
     connect,
 )
-from wampha.certs import Authority, write
 
 REUSING: Final = """
 listen requests
@@ -101,32 +100,17 @@ def listeners(port: int, forwarded: int, told: int, encrypted: int) -> list[dict
     ]
 
 
-def of_nginx(place: Place, folder: Path) -> str:
-    """Return the complete nginx configuration."""
-    own = {"listen 443": f"listen 127.0.0.1:{place.nginx}", "/srv/app": str(folder)}
-    keys = {"/etc/ssl/app.pem": f"{folder}/proxy.pem", "/etc/ssl/app.key": f"{folder}/proxy.key"}
-    kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
-    return (
-        f"daemon off; master_process off; pid {folder}/nginx.pid; error_log stderr; events {{}}\n"
-        f"http {{ access_log off; {' '.join(f'{kind}_temp_path {folder}/{kind};' for kind in kinds)}\n"
-        + shown("nginx", {**own, **keys, **to_loopback(place.forwarded)})
-        + "}"
-    )
-
-
-def of_haproxy(port: int, nodes: dict[str, int]) -> str:
-    """Return the HAProxy example for these node ports. Omit health checks: the nodes have no monitoring port."""
-    own = {"listen wampha": f"listen at-{port}", "bind :8080": f"bind 127.0.0.1:{port}"}
-    return shown(
-        "HAProxy", {**own, "option httpchk GET /readyz": "", "check port 9180 inter 1s": "", **to_loopback(nodes)}
-    )
+def of_haproxy(folder: Path, port: int, nodes: dict[str, int]) -> str:
+    """Return the HAProxy example for these node ports, under a name of its own."""
+    own = {"wampha": f"at-{port}", "bind :8080": f"bind 127.0.0.1:{port}"}
+    return haproxy_example(Site.on_loopback(folder, port, nodes), "HAProxy", own)
 
 
 @pytest.fixture(scope="module")
 def place(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Place]:
-    nginx, haproxy = program("nginx"), program("haproxy")
+    haproxy = program("haproxy")
     folder = tmp_path_factory.mktemp("proxies")
-    write(folder, "proxy", *Authority.new(1, "a CA").sign("localhost", [], 1))
+    write_certificate(folder)
     cluster = Cluster(folder, patient=True)
     forwarded, told, encrypted = (dict(zip("abc", free_ports(3), strict=True)) for _ in range(3))
     for node in cluster:
@@ -135,13 +119,13 @@ def place(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Place]:
         node.settings["realms"] = [{"name": "realm1", "roles": [MEANT]}]
         node.settings["limits"] = {"address_failures_max": FAILURES_MAX}
     made = Place(cluster, *free_ports(4), forwarded, told)
-    (folder / "nginx.conf").write_text(of_nginx(made, folder))
-    passing = of_haproxy(made.haproxy, told) + of_haproxy(made.haproxy_tls, encrypted)
+    nginx_command = nginx(Site.on_loopback(folder, made.nginx, forwarded))
+    passing = of_haproxy(folder, made.haproxy, told) + of_haproxy(folder, made.haproxy_tls, encrypted)
     (folder / "haproxy.cfg").write_text(passing + REUSING.format(made.haproxy_http, forwarded["a"]))
     with ExitStack() as stack:
         log = stack.enter_context((folder / "proxies.log").open("wb"))
         stack.callback(cluster.end)
-        for command in ([nginx, "-p", str(folder), "-c", "nginx.conf"], [haproxy, "-db", "-f", "haproxy.cfg"]):
+        for command in (nginx_command, [haproxy, "-db", "-f", "haproxy.cfg"]):
             process = subprocess.Popen(command, cwd=folder, stdout=log, stderr=subprocess.STDOUT)
             stack.callback(process.wait, START_S)
             stack.callback(process.terminate)

@@ -10,6 +10,7 @@ import shlex
 import shutil
 import socket
 import subprocess
+import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -20,6 +21,7 @@ import pytest
 
 from tests.helm.charts import CHART, RELEASE
 from tests.support.nodes import error_lines, eventually
+from tests.support.releases import LAST, ROOT
 from tests.support.wampclient import ConnectionEndedError, Session
 
 SCRIPTS: Final = Path(__file__).with_name("cluster")
@@ -39,6 +41,12 @@ own_cluster_only: Final = pytest.mark.skipif(
 def image(suffix: str = "") -> dict[str, Any]:
     repository, tag = f"{IMAGE}{suffix}".rsplit(":", 1)
     return {"image": {"repository": repository, "tag": tag}}
+
+
+def earlier_chart(directory: Path) -> Path:
+    archive = subprocess.check_output(["git", "-C", ROOT, "archive", LAST, "helm/wampha"])
+    subprocess.run(["tar", "-x", "-C", directory], input=archive, check=True)
+    return directory / "helm" / "wampha"
 
 
 def realm(*uris: str, **settings: Any) -> dict[str, Any]:
@@ -65,9 +73,18 @@ class Release:
 
     # ---- commands
 
-    def run(self, program: str, *arguments: str | Path, given: bytes = b"") -> subprocess.CompletedProcess[bytes]:
+    def _in_namespace(self, program: str) -> list[str]:
         option = "--context" if program == "kubectl" else "--kube-context"
-        command = [program, "--namespace", self.namespace, *([option, CONTEXT] if CONTEXT else []), *arguments]
+        return [program, "--namespace", self.namespace, *([option, CONTEXT] if CONTEXT else [])]
+
+    def shell(self, script: str) -> None:
+        """Run a script with `kubectl` and `wampha` in the test's directory."""
+        kubectl = f'kubectl() {{ command {shlex.join(self._in_namespace("kubectl"))} "$@"; }}\n'
+        environment = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+        subprocess.run(["sh", "-ec", kubectl + script], cwd=self.directory, env=environment, timeout=WAIT_S, check=True)
+
+    def run(self, program: str, *arguments: str | Path, given: bytes = b"") -> subprocess.CompletedProcess[bytes]:
+        command = [*self._in_namespace(program), *arguments]
         return subprocess.run(command, input=given, capture_output=True, timeout=2 * WAIT_S, check=False)
 
     def output(self, program: str, *arguments: str | Path, given: bytes = b"") -> bytes:
@@ -149,7 +166,8 @@ class Release:
 
     def addresses(self, listener: str = "wamp") -> list[tuple[str, int]]:
         (port,) = [each["nodePort"] for each in self.get("service", FULL)["spec"]["ports"] if each["name"] == listener]
-        return [(host, port) for host in sorted({pod["status"]["hostIP"] for pod in self.pods().values()})]
+        hosts = {pod["status"]["hostIP"] for pod in self.pods().values() if "hostIP" in pod["status"]}
+        return [(host, port) for host in sorted(hosts)]
 
     def connect(self, listener: str = "wamp") -> socket.socket:
         return socket.create_connection(self.addresses(listener)[0], 10)

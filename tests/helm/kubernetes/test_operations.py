@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import signal
+import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -15,20 +16,23 @@ import pytest
 import yaml
 
 from tests.helm.charts import CHART, RELEASE
-from tests.helm.images import ROOT
 from tests.helm.kubernetes import traffic
-from tests.helm.kubernetes.release import FULL, SCRIPTS, VOTERS, Release, helm3, image, own_cluster_only
-from tests.support.releases import LAST
+from tests.helm.kubernetes.release import (
+    FULL,
+    SCRIPTS,
+    VOTERS,
+    Release,
+    earlier_chart,
+    helm3,
+    image,
+    own_cluster_only,
+    realm,
+)
+from tests.support.wampclient import EVENT, Session
 
 pytestmark = pytest.mark.long("make test-kubernetes")
 
 APART: Final = {"topologySpread": {"host": "DoNotSchedule"}}
-
-
-def earlier_chart(directory: Path) -> Path:
-    archive = subprocess.check_output(["git", "-C", ROOT, "archive", LAST, "helm/wampha"])
-    subprocess.run(["tar", "-x", "-C", directory], input=archive, check=True)
-    return directory / "helm" / "wampha"
 
 
 def starts(release: Release) -> int:
@@ -129,6 +133,43 @@ def test_drains_and_a_power_failure_leave_the_voters_apart(release: Release) -> 
             release.until(lambda: "node_absent" in str(release.status().get("problems")), f"{machines[1]} is off")
         release.settle("its voter has rejoined by itself")
     assert release.machines() == machines
+
+
+def idle_subscriber(release: Release, pod: str) -> Session:
+    """Return a session that the Service's cluster address has led to this pod."""
+    address = release.get("service", FULL)["spec"]["clusterIP"], 8080
+
+    def attempt() -> Session | None:
+        session = Session(0, connected=socket.create_connection(address, 10))
+        if session.welcome["authextra"]["x_cb_node"] != pod:
+            session.close()
+            return None
+        session.subscribe("news")
+        return session
+
+    return release.until(attempt, f"a subscriber is at {pod}")
+
+
+@own_cluster_only
+def test_the_service_leaves_a_client_without_pings_on_a_dead_machine(release: Release) -> None:
+    def is_in_service() -> bool:
+        (endpoints,) = release.get("endpointslices", f"--selector=kubernetes.io/service-name={FULL}")["items"]
+        return any(each["nodeName"] == machine and each["conditions"]["ready"] for each in endpoints["endpoints"])
+
+    release.apply({**APART, "config": {"realms": [realm("*", session_details="crossbar")]}})
+    machine = release.machines()[1]
+    with idle_subscriber(release, VOTERS[1]) as subscriber:
+        # Otherwise the kernel could still close the connections of the killed processes.
+        subprocess.run([SCRIPTS / "node.sh", "unplug", machine.removeprefix("node")], check=True)
+        with powered_off(machine):
+            release.report(f"{machine} is off")
+            release.until(lambda: not is_in_service(), "the Service has dropped its pod")
+            with pytest.raises(TimeoutError):
+                subscriber.next(EVENT, timeout_s=60)
+        release.settle(f"{machine} is back")
+        with pytest.raises(TimeoutError):
+            subscriber.next(EVENT)
+        release.report("the subscriber still has its dead connection")
 
 
 @own_cluster_only

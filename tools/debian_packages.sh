@@ -25,6 +25,9 @@ describe() {
     mosquitto-clients)
         packages="mosquitto-clients" tests="tests with Mosquitto's clients"
         has mosquitto_sub ;;
+    postgresql)
+        packages="postgresql" tests="the test with Buildbot"
+        has /usr/lib/postgresql/*/bin/initdb ;;
     brokers)
         packages="nats-server mosquitto" tests="comparisons with other brokers"
         has nats-server mosquitto ;;

@@ -5,10 +5,12 @@ from __future__ import annotations
 from typing import Any, Final
 
 import pytest
+import yaml
 
 from tests.helm.charts import NAMESPACE, Refused, notes, render
 from tests.helm.lookups import cluster
 from tests.helm.pods import Object, configuration, find, of_kind
+from tests.support.releases import ROOT
 
 ANYBODY: Final = {"anonymous": {"role": "anonymous"}}
 ROUTE: Final = {"enabled": True, "parentRefs": [{"name": "gateway"}]}
@@ -113,6 +115,22 @@ def test_the_network_policy_accepts_extra_ingress_and_egress_rules() -> None:
     rule = {"ports": [{"port": 4143, "protocol": "TCP"}]}
     (policy,) = of_kind(render({"networkPolicy": {"extraIngress": [rule], "extraEgress": [rule]}}), "NetworkPolicy")
     assert policy["spec"]["ingress"][-1] == policy["spec"]["egress"][-1] == rule
+
+
+def test_the_sidecar_example_has_a_voters_variables_and_mounts_and_passes_the_network_policy() -> None:
+    objects = render(yaml.safe_load((ROOT / "examples/observer/values.yaml").read_text()))
+    template = yaml.safe_load((ROOT / "examples/observer/sidecar.yaml").read_text())["spec"]["template"]
+    (observer,) = template["spec"]["initContainers"]
+    (voters,) = of_kind(objects, "StatefulSet")
+    (voter,) = voters["spec"]["template"]["spec"]["containers"]
+    for section, key in (("env", "name"), ("volumeMounts", "mountPath")):
+        assert {each[key] for each in voter[section]} <= {each[key] for each in observer[section]}
+    (policy,) = of_kind(objects, "NetworkPolicy")
+    (port,) = (each["containerPort"] for each in voter["ports"] if each["name"] == "peers")
+    for direction, peers in (("ingress", "from"), ("egress", "to")):
+        rule = policy["spec"][direction][-1]
+        assert rule[peers][0]["podSelector"]["matchLabels"].items() <= template["metadata"]["labels"].items()
+        assert rule["ports"] == [{"port": port, "protocol": "TCP"}]
 
 
 def test_a_service_can_be_dual_stack() -> None:

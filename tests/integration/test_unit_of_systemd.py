@@ -11,9 +11,12 @@ from pathlib import Path
 from typing import Any, Final
 
 import pytest
+import yaml
 
+from tests.support.manual import blocks
 from tests.support.systemd import boot, why_impossible
 from wampha.certs import CA, Authority, write
+from wampha.cluster.handshake import Refusal
 
 ROOT: Final = Path(__file__).parents[2]
 UNIT: Final = ROOT / "packaging" / "systemd" / "wampha.service"
@@ -145,3 +148,63 @@ def test_a_node_with_tls_runs_under_the_restrictions_of_the_unit(tmp_path: Path)
         "stopped 0",
         "Result=success",
     ]
+
+
+# ---- the manual's observer, and an application that depends on it
+
+GUIDE: Final = "docs/migrate/high-availability.md"
+APPLICATION: Final = """#!/bin/bash
+exec 3<> /dev/tcp/127.0.0.1/8080 && echo connected >> /out/starts || echo refused >> /out/starts
+exec sleep infinity
+"""
+OBSERVER_TRIAL: Final = f"""
+ln -s /opt/python/bin/{PYTHON} /opt/wampha/bin/python
+useradd --system --user-group --no-create-home wampha
+touch /out/starts /out/log
+await() {{ until [ "$(grep -c "$2" "$3")" -ge "$1" ]; do sleep 0.1; done; }}
+systemctl start --no-block application
+await 1 "cannot be reached" /out/log
+echo "without a voter: $(systemctl is-active application)"
+systemctl start voter
+await 1 "{Refusal.PROOF.value}" /out/log
+echo "with a wrong secret: $(systemctl is-active application)"
+cp /etc/wampha/right.secret /etc/wampha/cluster.secret
+systemctl restart wampha
+await 1 . /out/starts
+systemctl kill --signal=KILL wampha
+await 2 . /out/starts
+systemctl restart wampha
+await 3 . /out/starts
+cat /out/starts
+"""
+
+
+def test_an_application_waits_for_its_observer_and_restarts_with_it(tmp_path: Path) -> None:
+    if (reason := why_impossible()) is not None:
+        pytest.skip(reason)
+    authority = Authority.of(tmp_path, nodes=True)
+    for name in ("node-0", "master-0"):
+        write(tmp_path, name, *authority.sign(name, (), days=1))
+    observer = yaml.safe_load(*blocks(GUIDE, "yaml"))
+    observer["cluster"] |= {"advertise": "127.0.0.1:8071", "voters": [{"name": "node-0", "address": "127.0.0.1:8171"}]}
+    voter = json.dumps(observer | {"monitoring": None})
+    changes = {"master-0": "node-0", ":80": ":81", "/run/wampha": "/run/voter", "cluster.secret": "right.secret"}
+    for old, new in changes.items():
+        voter = voter.replace(old, new)
+    unit = UNIT.read_text()
+    voter_unit = unit.replace("config.yaml", "voter.yaml").replace("Directory=wampha", "Directory=voter")
+    files = {
+        **INSTALLED,
+        **{f"/etc/wampha/nodes/{path.name}": path.read_text() for path in tmp_path.iterdir()},
+        "/etc/wampha/config.yaml": json.dumps(observer),
+        "/etc/wampha/voter.yaml": voter,
+        "/etc/wampha/cluster.secret": "w" * 48,
+        "/etc/wampha/right.secret": "r" * 48,
+        "/application": APPLICATION,
+        "/etc/systemd/system/wampha.service": unit.replace("[Service]", "[Service]\nStandardOutput=append:/out/log"),
+        "/etc/systemd/system/voter.service": voter_unit,
+        "/etc/systemd/system/application.service": "[Service]\nExecStart=/application\n",
+        "/etc/systemd/system/application.service.d/observer.conf": "".join(blocks(GUIDE, "ini")),
+    }
+    told = boot(tmp_path, files, PLACES, OBSERVER_TRIAL, within_s=150)
+    assert told.splitlines() == ["without a voter: inactive", "with a wrong secret: inactive", *["connected"] * 3]

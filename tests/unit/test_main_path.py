@@ -44,6 +44,7 @@ RUN_BY: Final = {
     "build/rooms": "integration/test_jobs_and_rooms_pages.py",
     "build/tracing": "integration/packages/test_tracing.py",
     "operate/load-balancers": "integration/proxies.py",
+    "migrate/high-availability": "endurance/watches/buildbot.py",
     "migrate/mosquitto": "integration/mqtt/mosquitto/test_converted.py",
 }
 HASH: Final = re.findall(r"ticket_hash: (\S+)", PAGES["build/logins"])[0]
@@ -111,7 +112,7 @@ def completed(shown: dict[str, Any]) -> dict[str, Any]:
 
 @pytest.mark.parametrize("code", in_language("yaml", but=("# per node", "builtin:json-schema")))
 def test_a_configuration_loads(directory: Path, code: str) -> None:
-    """Integration tests start the two configurations that this test omits."""
+    """Integration tests start the configurations that this test omits."""
     (directory / "config.yaml").write_text(yaml.safe_dump(completed(yaml.safe_load(code))))
     try:
         problems = [] if load(directory / "config.yaml", VARIABLES).realms else ["no realm"]

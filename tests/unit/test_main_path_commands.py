@@ -108,7 +108,7 @@ def check_run(words: list[str], page: str) -> None:
 
 
 def check_compose(words: list[str], page: str) -> None:
-    flags = {"up": ("--build", "--wait"), "down": ("--volumes",), "exec": (), "kill": ()}[words[0]]
+    flags = {"up": ("--build", "--wait"), "down": ("--volumes",), "exec": (), "kill": (), "restart": ()}[words[0]]
     _, rest = split_options(words[1:], flags, ())
     assert set(rest[:1]) <= set(yaml.safe_load(read("docker-compose.yml"))["services"]), f"no service {rest[0]}"
     if rest[1:]:
@@ -124,6 +124,8 @@ def check_kubectl(words: list[str], page: str) -> None:
         check(shlex.join(words[words.index("--") + 1 :]), page)
     elif words[0] == "port-forward":
         assert f"}}{words[-1]}{{" in read("helm/wampha/templates/_helpers.tpl"), f"the chart has no port {words[-1]}"
+    elif words[0] in ("create", "apply"):
+        assert page in read("tests/helm/kubernetes/test_sidecar.py"), "no test runs this command"
     else:
         assert words[:2] in (["describe", "pod"], ["rollout", "restart"]), "add a check for this command"
 
@@ -133,7 +135,7 @@ def check_systemctl(words: list[str], _: str) -> None:
     (name,) = names or ["wampha"]
     unit = (ROOT / UNIT).with_name(name if "." in name else f"{name}.service")
     assert unit.is_file(), f"there is no unit {unit.name}"
-    assert words[0] in ("start", "restart", "reload", "status", "enable"), "unknown action"
+    assert words[0] in ("start", "restart", "reload", "status", "enable", "daemon-reload"), "unknown action"
     setting = {"reload": "ExecReload", "enable": "WantedBy"}.get(words[0], "ExecStart")
     assert f"\n{setting}=" in unit.read_text(), f"the unit lacks {setting}"
 

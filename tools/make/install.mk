@@ -37,7 +37,7 @@ $(READY): $(ROUTER)
 
 # Rarely used tools have separate environments. The fuzzer runs test code, so it also needs the development packages.
 .venv-fuzz/.ready: $(LOCKS)/requirements-dev.lock
-.venv-frameworks/.ready .venv-fuzz/.ready .venv-release/.ready: .venv-%/.ready: $(LOCKS)/requirements-%.lock
+.venv-buildbot/.ready .venv-frameworks/.ready .venv-fuzz/.ready .venv-release/.ready: .venv-%/.ready: $(LOCKS)/requirements-%.lock
 	$(PYTHON) -m venv --clear .venv-$*
 	.venv-$*/bin/python tools/install.py $(addprefix -r ,$^)
 	touch $@
@@ -94,8 +94,8 @@ browser systemd mosquitto-clients:
 scenario-tools: # without the brokers, the page of figures notes that they are missing
 	@$(DEBIAN) chaos brokers
 
-.PHONY: has-chaos has-containers has-browser
-has-chaos has-containers has-browser: has-%:
+.PHONY: has-chaos has-containers has-browser has-postgresql
+has-chaos has-containers has-browser has-postgresql: has-%:
 	@$(DEBIAN) --check $*
 
 # Tests scrape nodes with Prometheus and check alert rules with promtool. Extract only these two programs, because the

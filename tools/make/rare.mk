@@ -134,7 +134,7 @@ lock: $(READY) # update the lock files to the newest allowed versions
 	$(COMPILE) --upgrade --extra plugins --output-file $(LOCKS)/requirements.lock setup.cfg
 	$(COMPILE) --upgrade --extra dev --constraint $(LOCKS)/requirements.lock \
 		--output-file $(LOCKS)/requirements-dev.lock setup.cfg
-	for tool in coverage frameworks fuzz release; do $(COMPILE) --upgrade \
+	for tool in buildbot coverage frameworks fuzz release; do $(COMPILE) --upgrade \
 		--constraint $(LOCKS)/requirements-dev.lock --output-file $(LOCKS)/requirements-$$tool.lock $(LOCKS)/requirements-$$tool.in || exit 1; done
 	$(COMPILE) --no-deps --output-file $(LOCKS)/requirements-websocket.lock $(LOCKS)/requirements-websocket.in
 	$(COMPILE) --upgrade --constraint $(LOCKS)/requirements.lock \

@@ -29,6 +29,7 @@ PLACES: Final = {
     "clients/js/README.md": "wampha-client-",
     "examples/chat/www/wampha-client.js": "@wampha/client ",
     "examples/inbox/package-lock.json": _NPM_PACKAGE,
+    "examples/observer/sidecar.yaml": "wampha:",
 }
 
 

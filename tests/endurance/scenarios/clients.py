@@ -9,6 +9,7 @@ from tests.endurance.connections import Way
 from tests.endurance.scenario import Row, Rows, Setup, Size, Step
 from tests.endurance.sharing.careless import CARELESS
 from tests.endurance.watches import bursts as work
+from tests.endurance.watches.buildbot import OBSERVERS, Buildbot
 from tests.endurance.watches.careless import GROWTH_MB_MAX, CarelessClients, wait_s_max
 from tests.endurance.watches.churn import Churn
 from tests.endurance.watches.large import LargeMessages
@@ -98,7 +99,15 @@ def careless(size: Size) -> Rows:
     yield Row(setup, [CarelessClients(size(1, 10))], steps)
 
 
+def buildbot(size: Size) -> Rows:
+    """The restarts are a rolling upgrade. A failed leader stays away until it is declared dead."""
+    setup = Setup(observers=OBSERVERS, election_timeout_s=size(2, None), run_dir=True)
+    upgrade = [Step("restart", at) for at in size("", "abc")]
+    yield Row(setup, [Buildbot()], [*upgrade, Step("kill", "leader", 10), Step("power-off", "leader", 15)])
+
+
 ALL: Final = (
+    buildbot,
     careless,
     churn,
     leavers,

@@ -21,7 +21,9 @@ from tests.helm.images import build
 from tests.helm.kubernetes.release import SCRIPTS
 from tests.support.releases import LAST
 
-FILES: Final = [str(Path(__file__).with_name(f"test_{name}.py")) for name in ("operations", "features", "volumes")]
+FILES: Final = [
+    str(Path(__file__).with_name(f"test_{name}.py")) for name in ("operations", "features", "volumes", "sidecar")
+]
 IMAGE: Final = "localhost/wampha-kubernetes:test"
 
 

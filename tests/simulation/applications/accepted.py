@@ -38,7 +38,8 @@ def _has_queued_calls(application: Application) -> bool:
 
 
 def _has_failing_copy(application: Application) -> bool:
-    return application.incident.kind == "crash" and application.jobs is None
+    has_errors = application.incident.kind == "crash" or application.refusals is not None
+    return has_errors and application.jobs is None
 
 
 def _has_authorizer(application: Application) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 import pytest
@@ -49,6 +50,16 @@ def shops(site: Tenants) -> tuple[Shop, Shop]:
 @pytest.fixture
 def shop(site: Tenants) -> Shop:
     return Shop(site, site.twins()[0])
+
+
+@contextmanager
+def at_once(site: Tenants) -> Iterator[None]:
+    """Let the node v1 read all that the block sends in one event-loop iteration."""
+    site.pause("v1")
+    yield
+    site.settle()
+    site.wake("v1")
+    site.run(0.3)
 
 
 def past(member: Member, topic: str) -> list[Any]:
@@ -106,6 +117,9 @@ def test_takeovers_and_revocations_stay_in_their_realm(site: Tenants, shops: tup
 
 def test_the_ids_of_another_realm_are_unknown(site: Tenants, shops: tuple[Shop, Shop]) -> None:
     own, other = shops
+    site.member(*other.user).subscribe("t.plain.ann")  # the tables index a route with several nodes differently
+    site.settle()
+    other.admin.take()
     session = other.ann.id
     calls = [
         ("session.get", session),
@@ -164,14 +178,18 @@ def test_the_sessions_of_a_dead_node_keep_their_realm(site: Tenants) -> None:
     own, other = (site.member(realm, "ann", "staff", "v2", resumable=True) for realm in realms)
     for admin, member in zip(admins, (own, other), strict=True):
         admin.subscribe("t.", match="prefix")
+        member.register("echo")
         for topic in ("t.plain.open", "t.feed.open"):
             for lists in ({}, {"exclude_authid": ["backend"]}):
                 testament = (topic, [member.user.realm], {})
                 member.results("wamp.session.add_testament", *testament, scope="detached", publish_options=lists)
+    watcher = site.member(*admins[1].user)  # the first realm has none
+    watcher.subscribe("wamp.registration.on_unregister")
     site.kill("v2")
     site.run(8)
     site.start("v2")
     site.until_serving()
+    assert watcher.events() == [other.id]
     assert [each.events() for each in admins] == [[realm, realm] for realm in realms]
     assert refusal(admins[0].results, "wamp.session.kill", other.id) == "no_such_session"
     assert admins[0].results("wamp.session.kill_by_authid", "ann") == [[own.id]]
@@ -186,20 +204,17 @@ def test_simultaneous_meta_events_and_keys_stay_in_their_realm(site: Tenants) ->
     members = [site.member(realm, "ann", "staff", "v1") for realm in realms]
     admins = [site.member(realm, "backend", "admin") for realm in realms]
     for admin in admins:
+        admin.publish("t.feed.open", retain=True)
         for topic in ("t.feed.open", "wamp.session.on_leave"):
             admin.subscribe(topic)
-    site.pause("v1")  # so that it reads both connections in one iteration
-    for member in members:
-        member.start(PUBLISH, {"_key": "key"}, "t.feed.open", [member.user.realm])
-    site.settle()
-    site.wake("v1")
-    site.settle()
-    site.pause("v1")
-    for member in members:
-        member.close()
-    site.settle()
-    site.wake("v1")
-    site.run(0.3)
+    with at_once(site):
+        for member in members:
+            member.start(PUBLISH, {}, "t.feed.staff")  # the next events then share a log entry
+            member.start(PUBLISH, {"_key": "key", "retain": True, "_clear": True}, "t.feed.open", [member.user.realm])
+    with at_once(site):
+        for member in members:
+            member.close()
+    assert [each.results("wampha.retained.list", "t.feed.open") for each in admins] == [[[]], [[]]]
     assert [each.events() for each in admins] == [[each.user.realm, each.id] for each in members]
 
 

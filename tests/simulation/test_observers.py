@@ -76,3 +76,19 @@ def test_observers_alone_reach_one_another_while_the_voters_elect() -> None:
         for client in (subscriber, publisher):
             client.finish()
         world.run(0.5)
+
+
+def test_the_leader_remembers_only_the_latest_of_many_past_observers() -> None:
+    with World(1, voters=3, observers=0) as world:
+        world.start_all()
+        world.until_serving()
+        for name in ("w0", "w1", "w2"):
+            world.start(name)
+            world.until_serving([name])
+            world.kill(name)
+            world.run(6.0)
+        raft = world.leader.node.cluster.raft
+        book = raft._member.book
+        names = {*raft._peers.hung_up, *raft._peers._last_life, *raft._member.engine._leader._told}
+        names.update(each.name for each in (*book.records, *book.dying))
+        assert names.isdisjoint(("w0", "w1"))

@@ -237,6 +237,16 @@ class LeaseBook:
             for record in self.records.values():
                 record.seen = min(now, record.seen + seconds)
 
+    def forget_departed(self, tables: Tables, now: float) -> None:
+        """Forget the silent nodes that are no members and hold no lease. A term can outlast any number of observers."""
+        for node in self.records.keys() - tables.up.keys():
+            record = self.records[node]
+            if now > max(record.end, self._inherited_end, record.seen + self._timing.silence_s):
+                del self.records[node]
+                self.dying.discard(node)
+                if node.name not in self._voters:
+                    self._echoes.pop(node.name, None)
+
     def mark_dying(
         self, own: Incarnation, tables: Tables, now: float, hung_up: Mapping[str, float]
     ) -> list[Incarnation]:

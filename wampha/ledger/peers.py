@@ -45,7 +45,7 @@ class Peers:
             Go: self._on_go,
             Listed: self._on_listed,
         }
-        self._last_life: Final[dict[str, int]] = {}  # every peer ever connected -> its latest life id
+        self._last_life: Final[dict[str, int]] = {}  # voter or connected observer -> its latest life id
         self.hung_up: Final[dict[str, float]] = {}  # peer that closed its link and has not reconnected -> since when
         self._reported = 0  # the applied index in this node's last ping
         self._unanswered: Final[dict[str, tuple[Ping, float]]] = {}  # peer -> its last ping, and when that arrived
@@ -80,13 +80,26 @@ class Peers:
         if self.connected.pop(name, None) is None:
             return False
         self._roster.on_down(name)
+        if name not in self._voters:  # the engine forgets what an observer has acknowledged
+            self._last_life.pop(name, None)
         if hung_up:
+            self._forget_departed()
             self.hung_up[name] = self._now()
         if self._identity.member:
             self._identity.member.engine.peer_down(name)
         if self._identity.bootstrap:
             self._identity.bootstrap.on_link_lost(name)
         return True
+
+    def _forget_departed(self) -> None:
+        """Forget the peers that hung up long ago and are no members. An observer's name may never return."""
+        member = self._identity.member
+        if member is None:
+            return
+        members = {each.name for each in member.tables.up}
+        for name, since in list(self.hung_up.items()):
+            if name not in members and self._now() - since > self._timing.silence_s:
+                del self.hung_up[name]
 
     def discount_pause(self, seconds: float, now: float) -> None:
         """Postpone declaring disconnected peers dead by `seconds`, for which this process was paused (rule 26)."""

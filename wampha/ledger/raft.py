@@ -500,6 +500,7 @@ class RaftLedger:
         if member:
             if member.book:
                 member.book.discount_pause(paused_s, now)
+                member.book.forget_departed(member.tables, now)
                 dying = member.book.mark_dying(self.incarnation, member.tables, now, self._peers.hung_up)
                 self._membership.propose_down(dying, member.book.term)
             if not self._cluster_identity.leaving:

@@ -311,3 +311,16 @@ def test_rule_26_the_silence_of_a_new_member_counts_from_its_joining() -> None:
     assert book.mark_dying(ME, up, 60.0, {}) == []
     assert book.mark_dying(ME, up, 60.0 + D - 0.1, {}) == []
     assert book.mark_dying(ME, up, 60.0 + D + 0.1, {}) == [B]
+
+
+def test_only_silent_nodes_that_are_no_members_are_forgotten() -> None:
+    book = an_old_book(0.0)
+    for node in (B, C, W):
+        book.record_ping(node, START, 0.0)
+        book.record_echo(node.name, 0.0, 0.0)
+    book.dying.update((B, W))
+    book.forget_departed(tables(ME, B), D - 0.1)
+    assert set(book.records) == {B, C, W}
+    book.forget_departed(tables(ME, B), D + 0.1)
+    assert set(book.records) == book.dying == {B}
+    assert [book.echo(name) for name in "bcw"] == [0.0, 0.0, -math.inf]

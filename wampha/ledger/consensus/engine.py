@@ -250,6 +250,8 @@ class Engine:
         self._install_clock()
         self._transport.disconnected(peer)
         self._snapshots.on_link_lost(name)
+        if name not in self._others:
+            self._leader.forget_observer(peer)
         if self._replica.leader == peer:
             self._replica.lose_leader()
             self.postpone(*self._timing.failover_s, at_most=True)

@@ -166,6 +166,10 @@ class Replica:
 
     # ---- the leader's view of its peers
 
+    def forget_response(self, observer: Peer) -> None:
+        """Delete the time of an observer's last response. The library records it, but reads only those of voters."""
+        self._lib._SyncObj__lastResponseTime.pop(observer, None)
+
     def is_caught_up(self, peer: Peer) -> bool:
         """Return True if the peer has acknowledged the whole log, and no entry is due to be sent to it again."""
         lib = self._lib

@@ -128,6 +128,12 @@ class Leader:
             replica.next_index[peer] = replica.match_index[peer] + 1
         self.force_next_flush()
 
+    def forget_observer(self, peer: Peer) -> None:
+        """Forget a disconnected observer, whose name may never return."""
+        self._told.pop(peer.name, None)
+        self._batches.pop(peer, None)
+        self._replica.forget_response(peer)
+
     def send_entries(self) -> None:
         """Send each connected peer the entries that it lacks, or a heartbeat. Note if the time ran out first."""
         replica = self._replica

@@ -260,6 +260,20 @@ MEASUREMENTS: Final = {
             Line("calls to the hanging worker", "calls to the hanging"),
         ),
     ),
+    "balancers": Measurement(
+        "Load balancers",
+        "The manual's load balancers run as printed, in front of three nodes. Autobahn|JS, wampy.js, paho-mqtt and two "
+        "publishers connect to each node through each of them. A power failure drops all packets of a node.",
+        (
+            Line("power failure until the disconnect, with HAProxy", "(?!direct|nginx,).*disconnected after"),
+            Line("the same with nginx alone", "nginx, (?!late).*disconnected after"),
+            Line("the same if the client starts to send 4 s later", "nginx, late.*disconnected after"),
+            Line("the same for a direct paho-mqtt with `keepalive=5`", "direct.*disconnected after"),
+            Line("other direct clients that are still connected after 30 s, of 5", "direct.*still", total=True),
+            Line("time until a lost client's session ends, with `ping_timeout_s: 3600`", "(?!direct|Caddy).*lasts"),
+            Line("the same behind Caddy", "Caddy.*lasts"),
+        ),
+    ),
     "workers": Measurement(
         "Worker failover",
         "The three workers of a standalone node are killed in turn, under 2,000 events a second.",

@@ -18,7 +18,7 @@ from tests.support.core import EVERYTHING, Cluster, Node, Peer
 from wampha.limits import Limits
 from wampha.messages.model import Abort, Error, Goodbye, Interrupt, Invocation, Registered, Revoked
 from wampha.messages.payload import Payload
-from wampha.routing.rpc.waiting import WaitPolicy
+from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
 from wampha.state.commands import Down
 
 CALLS = 2500

@@ -39,11 +39,11 @@ from wampha.ledger.peers import Peers
 from wampha.ledger.raft import RaftLedger
 from wampha.ledger.timing import Timing
 from wampha.routing.reconciler import REGISTRATIONS, TABLES, Rows
+from wampha.routing.rpc.call_history import FailedAttempts
+from wampha.routing.rpc.choice.invocation_policy import RoundRobin
 from wampha.routing.rpc.dealer import Dealer
-from wampha.routing.rpc.invocation_policy import RoundRobin
 from wampha.routing.rpc.invocations import Callees
 from wampha.routing.rpc.registrations import LocalRegistrations
-from wampha.routing.sessions.call_attempts import FailedAttempts
 from wampha.state.apply_context import ApplyContext
 from wampha.state.apply_nodes import NodeRules
 from wampha.state.apply_registrations import RegistrationRules

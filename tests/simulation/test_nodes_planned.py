@@ -17,9 +17,9 @@ from tests.simulation.nodes.world import World
 from wampha.config.realms import ProcedureSettings
 from wampha.config.schema import Settings
 from wampha.routing.rpc import call_router
-from wampha.routing.rpc.call_delays import CallDelays
-from wampha.routing.rpc.failover import Failovers
-from wampha.routing.rpc.waiting import WaitPolicy
+from wampha.routing.rpc.waiting.failover import Failovers
+from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
+from wampha.routing.rpc.waiting.for_failover import CallDelays
 
 BEAT_S = 0.04
 FAR_S = (0.12, 0.13)

@@ -12,7 +12,7 @@ import pytest
 
 from tests.simulation.nodes.run import Setting, first_found, run
 from tests.simulation.nodes.world import World
-from wampha.routing.rpc import invocation_policy
+from wampha.routing.rpc.choice import invocation_policy
 from wampha.routing.rpc.dealer import Dealer
 
 Patch = pytest.MonkeyPatch

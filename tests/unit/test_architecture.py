@@ -29,4 +29,9 @@ def test_the_table_of_layers_is_in_import_order() -> None:
 def test_classes_use_the_reserved_words_only_as_the_style_guide_defines_them() -> None:
     named = re.compile(r"^class \w*(?:Fence|Claim|Barrier|Held)", re.M)
     found = {str(module) for module in MODULES if named.search((ROOT / "wampha" / module).read_text())}
-    assert found == {"ledger/claims.py", "ledger/frames.py", "routing/rpc/held_calls.py", "state/session_updates.py"}
+    assert found == {
+        "ledger/claims.py",
+        "ledger/frames.py",
+        "routing/rpc/waiting/for_lease.py",
+        "state/session_updates.py",
+    }

@@ -46,8 +46,8 @@ CORE_IMPORTS = {
     "routing.ports routing.replies routing.router routing.sessions.session",
     "jobs": "routing.access.internal_session routing.cluster_queries routing.job_reports routing.ports "
     "routing.pubsub.retention "
-    "routing.replies routing.rpc.dealer routing.rpc.invocation_policy routing.rpc.job_calls "
-    "routing.sessions.call_timeouts routing.sessions.session state.apply_jobs state.apply_registrations "
+    "routing.replies routing.rpc.dealer routing.rpc.choice.invocation_policy routing.rpc.job_calls "
+    "routing.rpc.call_timeouts routing.sessions.session state.apply_jobs state.apply_registrations "
     "state.commands state.history state.job_notes state.stored_event state.tables",
     "mqtt": "guests routing.access.auth_calls routing.cluster_queries routing.inboxes.owned routing.inboxes.inboxes "
     "routing.ports routing.rules.slow_policy routing.runtime.empty state.inbox_requests "

@@ -8,7 +8,7 @@ from wampha.extension import Host
 from wampha.jobs.job import FINISHED, Ending, Job, QueueId, ending_of, timeout_after
 from wampha.messages.model import Error
 from wampha.routing.access.internal_session import InternalSession, is_progress
-from wampha.routing.sessions.call_timeouts import Timeouts
+from wampha.routing.rpc.call_timeouts import Timeouts
 from wampha.routing.sessions.session import PendingCall
 
 _LATE_MAX: Final = 1000  # calls that await a late result beyond their grace period

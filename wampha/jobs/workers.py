@@ -15,8 +15,8 @@ from wampha.jobs.job import FINISHED, End, Ending, Job
 from wampha.jobs.queue import Queue
 from wampha.jobs.survey import Survey
 from wampha.limits import KIB
+from wampha.routing.rpc.choice.invocation_policy import SPREADING
 from wampha.routing.rpc.dealer import Dealer
-from wampha.routing.rpc.invocation_policy import SPREADING
 from wampha.state.apply_registrations import LAST
 from wampha.state.tables import Callee, Registration
 

@@ -28,11 +28,11 @@ from wampha.routing.order.link_order import asks_for_arrival, marked_position
 from wampha.routing.order.parts import OrderParts
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.realms.realms import Realms
+from wampha.routing.rpc.call_history import NotTaken
 from wampha.routing.rpc.calls import KILLNOWAIT, Calls
-from wampha.routing.rpc.held_calls import not_delivered
 from wampha.routing.rpc.job_calls import JOB, WorkerCutOff
+from wampha.routing.rpc.waiting.for_lease import not_delivered
 from wampha.routing.runtime.parts import Part
-from wampha.routing.sessions.call_attempts import NotTaken
 from wampha.state.commands import Incarnation
 
 _DELAYED_BYTES_MAX: Final = 1024 * KIB  # per link; above this, the node stops reading from the link

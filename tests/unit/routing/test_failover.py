@@ -21,8 +21,8 @@ from wampha.errors import RetryLater
 from wampha.limits import Limits
 from wampha.messages.model import Error, Event, Invocation, Registered, Result
 from wampha.messages.payload import Payload
-from wampha.routing.rpc import call_delays, failover, restarts
-from wampha.routing.rpc.waiting import REPEATS_MAX
+from wampha.routing.rpc.waiting import failover, restarts
+from wampha.routing.rpc.waiting.failover_policy import REPEATS_MAX
 from wampha.routing.rules.auth_procedures import COMPONENT
 from wampha.routing.rules.permissions import Permission, Permissions
 from wampha.routing.rules.procedure_rules import ProcedureRule
@@ -655,7 +655,7 @@ def test_the_parts_of_a_waiting_call_are_limited() -> None:
 @pytest.mark.limit("_RELEASED_MAX", "_RELEASED_BYTES_MAX")
 @pytest.mark.parametrize("limit", [("_RELEASED_MAX", 2), ("_RELEASED_BYTES_MAX", 150)])
 def test_waiting_calls_are_routed_in_portions(scene: Scene, monkeypatch: pytest.MonkeyPatch, limit: Any) -> None:
-    monkeypatch.setattr(call_delays, *limit)
+    monkeypatch.setattr(for_failover, *limit)
     scene.backend("b", "p")
     scene.kill("b")
     values = [letter * 100 for letter in "vwxyz"]

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from wampha.names.patterns import PatternIndex
-from wampha.routing.rpc.invocation_policy import RoundRobin, choose, cycle_start
-from wampha.routing.sessions.call_attempts import FailedAttempts, NotTaken, candidates
+from wampha.routing.rpc.call_history import FailedAttempts, NotTaken, candidates
+from wampha.routing.rpc.choice.invocation_policy import RoundRobin, choose, cycle_start
 from wampha.state.commands import Incarnation
 from wampha.state.tables import Callee, Registration
 

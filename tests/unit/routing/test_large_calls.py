@@ -16,8 +16,8 @@ from wampha.messages.model import Error, Interrupt, Invocation, Result
 from wampha.messages.payload import Payload
 from wampha.messages.relayed import Query
 from wampha.routing.replies import CALL
-from wampha.routing.rpc.call_bytes import CallsTaken
-from wampha.routing.rpc.caller_pacing import STALL_S
+from wampha.routing.rpc.flow.call_bytes import CallsTaken
+from wampha.routing.rpc.flow.caller_pacing import STALL_S
 from wampha.routing.rules.procedure_rules import ProcedureRule
 
 PIECE = Payload.of(["x" * (512 * KIB)])

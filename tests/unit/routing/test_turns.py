@@ -20,7 +20,7 @@ from wampha.messages.model import Call, Error, Invocation, Result, Subscribed, S
 from wampha.messages.payload import Payload
 from wampha.routing.access import auth_calls
 from wampha.routing.meta.authorizers import PURGE, Revoked
-from wampha.routing.rpc.call_queues import CallQueues
+from wampha.routing.rpc.waiting.for_any_slot import CallQueues
 from wampha.routing.rules.permissions import Authorizer, Permissions
 from wampha.routing.rules.procedure_rules import ProcedureRule
 from wampha.routing.rules.realm_rules import RealmRules

@@ -35,6 +35,7 @@ from wampha.routing.pubsub.parts import StoreParts
 from wampha.routing.pubsub.retention import Retention
 from wampha.routing.pubsub.subscription_events import SubscriptionEvents
 from wampha.routing.pubsub.subscriptions import MetaEvents, Subscriptions
+from wampha.routing.rpc.call_timeouts import MILLISECOND_S
 from wampha.routing.rpc.dealer import Dealer
 from wampha.routing.rpc.holders import Holders
 from wampha.routing.rpc.invalid_payloads import InvalidPayloadCalls
@@ -47,7 +48,6 @@ from wampha.routing.rules.rate_limit import RateLimiter
 from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.runtime.work import NEW_RULES, in_steps
 from wampha.routing.sessions.announcements import Announcements
-from wampha.routing.sessions.call_timeouts import MILLISECOND_S
 from wampha.routing.sessions.entitlement import Entitlement
 from wampha.routing.sessions.message_steps import CallStep, MessageStep
 from wampha.routing.sessions.payload_checks import PayloadChecks

@@ -13,19 +13,19 @@ from wampha.errors import Unavailable
 from wampha.messages.payload import Payload
 from wampha.names.uri import EXACT, is_reserved
 from wampha.routing.ports import Ports
-from wampha.routing.rpc.call_bytes import FREED
+from wampha.routing.rpc.call_history import NotTaken, candidates
 from wampha.routing.rpc.call_sender import CallSender, has_one_part
-from wampha.routing.rpc.callee_choice import CalleeChoice
 from wampha.routing.rpc.calls import canceled_by_caller, forget_attempt
+from wampha.routing.rpc.choice.callee_choice import CalleeChoice
+from wampha.routing.rpc.choice.invocation_policy import has_limits
 from wampha.routing.rpc.delayed_calls import DelayedCalls
-from wampha.routing.rpc.invocation_policy import has_limits
+from wampha.routing.rpc.flow.call_bytes import FREED
 from wampha.routing.rpc.invocations import Callees
 from wampha.routing.rpc.meta_procedures import Procedures
 from wampha.routing.rpc.parts import CallParts
-from wampha.routing.rpc.queue_policy import QueuePolicy
 from wampha.routing.rpc.registrations import LocalRegistrations
-from wampha.routing.rpc.waiting import WaitPolicy
-from wampha.routing.sessions.call_attempts import NotTaken, candidates
+from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
+from wampha.routing.rpc.waiting.queue_policy import QueuePolicy
 from wampha.routing.sessions.session import PendingCall
 from wampha.state.tables import Callee, Registration
 
@@ -259,7 +259,7 @@ class CallRouter:
             pending.failed_attempts().stop_waiting()
             self._queues.add(pending, row, self, self._queueing.awaited_nodes(row, callee.owner))
 
-    # ---- delayed calls (`call_delays.py`)
+    # ---- delayed calls (`for_failover.py`)
 
     def delay(self, pending: PendingCall) -> bool:
         """Delay the call and return True if earlier calls of its caller are delayed, or may come back undelivered.
@@ -376,7 +376,7 @@ class CallRouter:
                 if not pending.ended:
                     self.route_part(pending, more, payload)
 
-    # ---- a shared procedure's queue (`call_queues.py`)
+    # ---- a shared procedure's queue (`for_any_slot.py`)
 
     def _queue_or_send(self, pending: PendingCall, row: Registration, callees: Sequence[Callee]) -> bool:
         """Send the call to a callee that seems free, or queue it behind the earlier calls (rule 243).

@@ -14,15 +14,15 @@ from wampha.messages.options import BINARY
 from wampha.messages.payload import Payload
 from wampha.messages.relayed import Invoke, InvokeMore
 from wampha.routing.ports import Ports
-from wampha.routing.rpc.call_bytes import FREED
-from wampha.routing.rpc.callee_choice import CalleeChoice
+from wampha.routing.rpc.call_history import NotTaken
 from wampha.routing.rpc.calls import KILLNOWAIT, forget_attempt
+from wampha.routing.rpc.choice.callee_choice import CalleeChoice
+from wampha.routing.rpc.flow.call_bytes import FREED
 from wampha.routing.rpc.invocation_details import details_for_callee
 from wampha.routing.rpc.invocations import Callees
 from wampha.routing.rpc.job_calls import job_call_error
 from wampha.routing.rpc.parts import CallParts
 from wampha.routing.rpc.registrations import LocalRegistration, LocalRegistrations
-from wampha.routing.sessions.call_attempts import NotTaken
 from wampha.routing.sessions.entitlement import may_serve
 from wampha.routing.sessions.session import PendingCall
 from wampha.state.tables import Callee, Registration

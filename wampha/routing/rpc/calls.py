@@ -23,12 +23,12 @@ from wampha.messages.relayed import CallEnd, CancelInvoke, Reply
 from wampha.metrics import MEASURES
 from wampha.routing.ports import Client, Ports
 from wampha.routing.replies import BY_ROUTER, CALL, error_payload, refusal
-from wampha.routing.rpc.held_calls import HeldCalls
+from wampha.routing.rpc.call_history import NotTaken
+from wampha.routing.rpc.call_timeouts import Timeouts
 from wampha.routing.rpc.job_calls import JOB, Mark, free_overdue_slot
 from wampha.routing.rpc.outcomes import CallOutcomes, CallWatcher
+from wampha.routing.rpc.waiting.for_lease import HeldCalls
 from wampha.routing.runtime.empty import NO_ITEMS
-from wampha.routing.sessions.call_attempts import NotTaken
-from wampha.routing.sessions.call_timeouts import Timeouts
 from wampha.routing.sessions.session import BaseCall, IncomingCall, LastCalls, PendingCall, Session
 from wampha.state.commands import Incarnation
 from wampha.state.tables import Callee, Registration

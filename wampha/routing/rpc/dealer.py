@@ -2,7 +2,7 @@
 
 A call takes this way:
 
-1. `Dealer.call` checks and authorizes it, and opens it in `calls.py`. `call_admission.py` may pause its caller first.
+1. `Dealer.call` checks and authorizes it, and opens it in `calls.py`. `flow_control.py` may pause its caller first.
 2. `call_router.py` finds its registration, and chooses a callee or lets the call wait.
 3. `call_sender.py` hands it to that callee, or to the callee's node.
 4. `invocations.py` sends the INVOCATION on the callee's node, and gets the YIELD or ERROR.
@@ -23,24 +23,24 @@ from wampha.messages.options import BINARY
 from wampha.messages.relayed import PROGRESS, RESULT, CallEnd, Reply
 from wampha.names.uri import is_reserved
 from wampha.routing.ports import Ports
-from wampha.routing.rpc.call_admission import CallAdmission
 from wampha.routing.rpc.call_answers import CallAnswers
-from wampha.routing.rpc.call_bytes import LARGE_CALL_BYTES
+from wampha.routing.rpc.call_history import NotTaken
 from wampha.routing.rpc.call_router import CallRouter
 from wampha.routing.rpc.call_sender import CallSender
-from wampha.routing.rpc.callee_choice import CalleeChoice
+from wampha.routing.rpc.call_timeouts import MILLISECOND_S
 from wampha.routing.rpc.calls import KILLNOWAIT
+from wampha.routing.rpc.choice.callee_choice import CalleeChoice
+from wampha.routing.rpc.flow.call_bytes import LARGE_CALL_BYTES
+from wampha.routing.rpc.flow.flow_control import CallAdmission
 from wampha.routing.rpc.invocations import Callees
 from wampha.routing.rpc.job_calls import JOB
 from wampha.routing.rpc.meta_procedures import Procedures
 from wampha.routing.rpc.parts import CallParts
-from wampha.routing.rpc.queue_policy import QueuePolicy
 from wampha.routing.rpc.registrations import LocalRegistrations
-from wampha.routing.rpc.waiting import WaitPolicy
+from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
+from wampha.routing.rpc.waiting.queue_policy import QueuePolicy
 from wampha.routing.rules.permissions import PLAIN
 from wampha.routing.rules.realm_rules import RealmRules
-from wampha.routing.sessions.call_attempts import NotTaken
-from wampha.routing.sessions.call_timeouts import MILLISECOND_S
 from wampha.routing.sessions.details import call_details
 from wampha.routing.sessions.realm_scope import RealmScope
 from wampha.routing.sessions.session import Departure, PendingCall, Session

@@ -1,4 +1,4 @@
-"""Store the calls that `call_delays.py` delays, and count their number and size."""
+"""Store the calls that `for_failover.py` delays, and count their number and size."""
 
 from __future__ import annotations
 

@@ -29,18 +29,18 @@ from wampha.routing import replies
 from wampha.routing.ports import Ports
 from wampha.routing.replies import error_payload
 from wampha.routing.rpc.call_answers import CallAnswers
+from wampha.routing.rpc.call_history import NotTaken
 from wampha.routing.rpc.calls import KILLNOWAIT
-from wampha.routing.rpc.early_calls import EarlyCall, EarlyCalls
-from wampha.routing.rpc.free_slots import FreeCallee
-from wampha.routing.rpc.held_calls import not_delivered
+from wampha.routing.rpc.choice.invocation_policy import SPREADING
 from wampha.routing.rpc.invocation_details import details_for_callee
-from wampha.routing.rpc.invocation_policy import SPREADING
 from wampha.routing.rpc.job_calls import JOB
 from wampha.routing.rpc.parts import CallParts
 from wampha.routing.rpc.registrations import LocalRegistration, LocalRegistrations
-from wampha.routing.rpc.waiting import WaitPolicy
+from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
+from wampha.routing.rpc.waiting.for_lease import not_delivered
+from wampha.routing.rpc.waiting.for_registered import EarlyCall, EarlyCalls
+from wampha.routing.rpc.waiting.free_slots import FreeCallee
 from wampha.routing.rules.realm_rules import RealmRules
-from wampha.routing.sessions.call_attempts import NotTaken
 from wampha.routing.sessions.realm_scope import RealmScope
 from wampha.routing.sessions.session import ConcurrencySlots, IncomingCall, PendingCall, Session
 from wampha.state.apply_registrations import LAST, SINGLE

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from wampha.errors import Canceled, Unavailable, WampError
-from wampha.routing.sessions.call_attempts import NotTaken
+from wampha.routing.rpc.call_history import NotTaken
 from wampha.routing.sessions.session import BaseCall, Session
 
 JOB: Final = "x_job"  # in INVOCATION.Details; the router forwards no such option of a client's CALL

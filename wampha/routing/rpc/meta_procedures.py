@@ -21,8 +21,8 @@ from wampha.routing.cluster_queries import QueryResult
 from wampha.routing.order.kinds import QUERY, TRAFFIC
 from wampha.routing.order.pipeline import Step
 from wampha.routing.ports import Ports
+from wampha.routing.rpc.call_history import not_registered
 from wampha.routing.rpc.calls import Calls
-from wampha.routing.sessions.call_attempts import not_registered
 from wampha.routing.sessions.readindex import ReadIndex
 from wampha.routing.sessions.realm_scope import RealmScope
 from wampha.routing.sessions.session import PendingCall, Session, audit_fields

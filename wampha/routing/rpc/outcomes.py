@@ -23,8 +23,8 @@ from wampha.errors import (
 from wampha.names.uri import HISTORY_POSITION
 from wampha.routing.failures import CALLS, UNREGISTERED, FailureKey
 from wampha.routing.ports import Ports
+from wampha.routing.rpc.choice.callee_record import CRASH
 from wampha.routing.rpc.job_calls import JOB
-from wampha.routing.sessions.callee_record import CRASH
 from wampha.routing.sessions.session import PendingCall
 
 SUCCESS: Final = "success"

@@ -8,18 +8,18 @@ from typing import Final, Protocol
 from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.gaps import Gaps
 from wampha.routing.ports import Ports
-from wampha.routing.rpc.away_callees import AwayCallees
-from wampha.routing.rpc.call_bytes import CallBytes
-from wampha.routing.rpc.call_delays import CallDelays
-from wampha.routing.rpc.call_queues import CallQueues
-from wampha.routing.rpc.callee_health import CalleeHealth, HealthHost
-from wampha.routing.rpc.caller_pacing import CallerPacing
 from wampha.routing.rpc.calls import Calls
-from wampha.routing.rpc.failover import Failovers
-from wampha.routing.rpc.free_slots import FreeSlots, SlotHost
-from wampha.routing.rpc.full_connections import FullConnections
-from wampha.routing.rpc.largest_users import LargestUsers
-from wampha.routing.rpc.restarts import Restarts
+from wampha.routing.rpc.choice.away_callees import AwayCallees
+from wampha.routing.rpc.choice.callee_health import CalleeHealth, HealthHost
+from wampha.routing.rpc.flow.call_bytes import CallBytes
+from wampha.routing.rpc.flow.caller_pacing import CallerPacing
+from wampha.routing.rpc.flow.full_connections import FullConnections
+from wampha.routing.rpc.waiting.failover import Failovers
+from wampha.routing.rpc.waiting.for_any_slot import CallQueues
+from wampha.routing.rpc.waiting.for_failover import CallDelays
+from wampha.routing.rpc.waiting.free_slots import FreeSlots, SlotHost
+from wampha.routing.rpc.waiting.largest_users import LargestUsers
+from wampha.routing.rpc.waiting.restarts import Restarts
 from wampha.routing.rules.procedure_rules import ProcedureRule
 from wampha.routing.runtime.parts import Group
 

@@ -2,7 +2,7 @@
 
 A procedure is *failing over* in two phases. First its callees are still listed, but their nodes have an *outage*: no
 link, or no lease. Then the log removes them, which leaves a *vacancy* (`state/vacancies.py`). A drain leads directly to
-the second phase. `call_delays.py` keeps the calls that wait meanwhile.
+the second phase. `for_failover.py` keeps the calls that wait meanwhile.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from wampha.names.uri import is_reserved
 from wampha.routing.cluster_queries import SLOW_LINK_S, ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Ports
 from wampha.routing.rpc.calls import Calls
-from wampha.routing.rpc.restarts import Restarts
+from wampha.routing.rpc.waiting.restarts import Restarts
 from wampha.routing.rules.procedure_rules import longest_wait_s
 from wampha.routing.runtime.parts import Part
 from wampha.state.commands import Incarnation

@@ -8,9 +8,9 @@ from typing import Final
 from wampha.errors import NotAuthorized, Unavailable, WampError
 from wampha.names.workers import node_of
 from wampha.routing.ports import Ports
-from wampha.routing.rpc.failover import Failovers
+from wampha.routing.rpc.call_history import NotTaken, Returned, callee_lost
+from wampha.routing.rpc.waiting.failover import Failovers
 from wampha.routing.rules.procedure_rules import ProcedureRule, ProcedureRules
-from wampha.routing.sessions.call_attempts import NotTaken, Returned, callee_lost
 from wampha.routing.sessions.session import PendingCall
 from wampha.state.tables import Callee, Registration
 

@@ -8,8 +8,8 @@ from typing import Final
 
 from wampha.limits import MIB
 from wampha.routing.ports import Cancellable, Ports
-from wampha.routing.rpc.away_callees import AwayCallees
-from wampha.routing.rpc.invocation_policy import SPREADING
+from wampha.routing.rpc.choice.away_callees import AwayCallees
+from wampha.routing.rpc.choice.invocation_policy import SPREADING
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import Session
 from wampha.state.tables import Callee, Registration

@@ -17,12 +17,12 @@ import attrs
 
 from wampha.problems import PROBLEMS_MAX, Problem
 from wampha.routing.ports import Cancellable, Ports
-from wampha.routing.rpc.away_callees import AwayCallees
-from wampha.routing.rpc.invocation_policy import SPREADING
+from wampha.routing.rpc.choice.away_callees import AwayCallees
+from wampha.routing.rpc.choice.callee_record import MEMORY_S
+from wampha.routing.rpc.choice.invocation_policy import SPREADING
 from wampha.routing.rpc.registrations import LocalRegistration
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.work import Steps, in_steps
-from wampha.routing.sessions.callee_record import MEMORY_S
 from wampha.routing.sessions.session import Session, audit_fields
 
 _CHECK_S: Final = 0.25

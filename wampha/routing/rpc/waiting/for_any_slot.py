@@ -16,9 +16,9 @@ import attrs
 
 from wampha.routing.cluster_queries import SLOW_LINK_S, ClusterQueries, QueryResult
 from wampha.routing.ports import Ports
-from wampha.routing.rpc.callee_choice import CalleeChoice
 from wampha.routing.rpc.calls import is_overtaken
-from wampha.routing.rpc.free_slots import REST_S, CallsQueued, SlotFree, Waiting
+from wampha.routing.rpc.choice.callee_choice import CalleeChoice
+from wampha.routing.rpc.waiting.free_slots import REST_S, CallsQueued, SlotFree, Waiting
 from wampha.routing.runtime.fair_queue import FairQueue
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import IncomingCall, PendingCall

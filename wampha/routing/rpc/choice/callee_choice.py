@@ -11,13 +11,8 @@ import attrs
 from wampha.names.patterns import PatternIndex
 from wampha.names.uri import EXACT
 from wampha.routing.ports import Ports
-from wampha.routing.rpc.away_callees import AwayCallees
-from wampha.routing.rpc.invocation_policy import SPREADING, RoundRobin, has_limits
-from wampha.routing.rpc.local_preference import LocalPreference
-from wampha.routing.rpc.waiting import WaitPolicy
-from wampha.routing.rules.procedure_rules import ProcedureRules
-from wampha.routing.rules.realm_rules import RealmRules
-from wampha.routing.sessions.callee_record import (
+from wampha.routing.rpc.choice.away_callees import AwayCallees
+from wampha.routing.rpc.choice.callee_record import (
     CRASHES,
     DOUBT_S,
     MANY,
@@ -26,6 +21,11 @@ from wampha.routing.sessions.callee_record import (
     ErrorRun,
     ProcedureNorm,
 )
+from wampha.routing.rpc.choice.invocation_policy import SPREADING, RoundRobin, has_limits
+from wampha.routing.rpc.choice.local_preference import LocalPreference
+from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
+from wampha.routing.rules.procedure_rules import ProcedureRules
+from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.sessions.session import PendingCall
 from wampha.state.apply_registrations import SINGLE
 from wampha.state.tables import Callee, Registration

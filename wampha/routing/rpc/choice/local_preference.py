@@ -10,8 +10,8 @@ import math
 from collections.abc import Container, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from wampha.routing.rpc.away_callees import AwayCallees
-from wampha.routing.sessions.callee_record import DOUBT_S, CalleeRecord, ProcedureNorm
+from wampha.routing.rpc.choice.away_callees import AwayCallees
+from wampha.routing.rpc.choice.callee_record import DOUBT_S, CalleeRecord, ProcedureNorm
 from wampha.state.commands import Incarnation
 from wampha.state.tables import Callee, Registration
 

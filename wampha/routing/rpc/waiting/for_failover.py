@@ -30,9 +30,9 @@ from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.delayed_calls import DelayedCalls, DelayedTotals
-from wampha.routing.rpc.failover import Failovers
-from wampha.routing.rpc.largest_users import LargestUsers
-from wampha.routing.rpc.waiting import WaitPolicy
+from wampha.routing.rpc.waiting.failover import Failovers
+from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
+from wampha.routing.rpc.waiting.largest_users import LargestUsers
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.work import Steps, Task
 from wampha.routing.sessions.session import PendingCall, Session

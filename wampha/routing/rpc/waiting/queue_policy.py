@@ -6,13 +6,13 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from wampha.routing.ports import Ports
+from wampha.routing.rpc.call_history import NotTaken
 from wampha.routing.rpc.calls import is_overtaken
-from wampha.routing.rpc.invocation_policy import SPREADING
+from wampha.routing.rpc.choice.invocation_policy import SPREADING
 from wampha.routing.rpc.invocations import Callees
 from wampha.routing.rpc.parts import CallParts
 from wampha.routing.rpc.registrations import LocalRegistrations
-from wampha.routing.rpc.waiting import WaitPolicy
-from wampha.routing.sessions.call_attempts import NotTaken
+from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
 from wampha.routing.sessions.session import PendingCall
 from wampha.state.apply_registrations import SINGLE
 from wampha.state.commands import Incarnation

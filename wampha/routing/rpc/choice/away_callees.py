@@ -18,7 +18,7 @@ import msgspec
 from wampha.errors import Unavailable
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Ports
-from wampha.routing.rpc.invocation_policy import SPREADING
+from wampha.routing.rpc.choice.invocation_policy import SPREADING
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import Session
 from wampha.state.apply_registrations import LAST

@@ -1,6 +1,6 @@
 """Decide whether a caller must pause before its next call opens (protocol rules 126, 248).
 
-The limits belong to the whole node (`caller_pacing.py`, `call_delays.py`). This module applies them to a realm's calls.
+The limits belong to the whole node (`caller_pacing.py`, `for_failover.py`). This module applies them to a realm's calls.
 """
 
 from __future__ import annotations
@@ -10,11 +10,11 @@ from typing import Final
 from wampha.errors import Canceled, RetryLater, Unavailable
 from wampha.messages.model import Call
 from wampha.names.uri import is_reserved
-from wampha.routing.rpc.call_bytes import LARGE_CALL_BYTES
 from wampha.routing.rpc.call_router import CallRouter
 from wampha.routing.rpc.calls import KILLNOWAIT
+from wampha.routing.rpc.flow.call_bytes import LARGE_CALL_BYTES
 from wampha.routing.rpc.parts import CallParts
-from wampha.routing.rpc.queue_policy import QueuePolicy
+from wampha.routing.rpc.waiting.queue_policy import QueuePolicy
 from wampha.routing.sessions.session import PendingCall, Session
 
 

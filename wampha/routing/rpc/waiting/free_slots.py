@@ -1,6 +1,6 @@
 """Offer the free concurrency slots of this node's callees to the nodes with queued calls (protocol rule 244).
 
-`call_queues.py` has the callers' side.
+`for_any_slot.py` has the callers' side.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ from wampha.messages.payload import Family, Payload
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.rpc.calls import Calls
-from wampha.routing.rpc.waiting import WaitPolicy
+from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import BaseCall, PendingCall, Session
 from wampha.state.commands import Incarnation

@@ -15,8 +15,8 @@ from wampha.errors import RetryLater, Unavailable
 from wampha.limits import MIB
 from wampha.messages.model import NO_OPTIONS, Call, Interrupt
 from wampha.routing.ports import Cancellable, Ports
-from wampha.routing.rpc.call_bytes import LARGE_CALL_BYTES, CallBytes, CallingUser
-from wampha.routing.rpc.full_connections import CLOSED, FLOODED, FULL, OVERFULL, FullConnections
+from wampha.routing.rpc.flow.call_bytes import LARGE_CALL_BYTES, CallBytes, CallingUser
+from wampha.routing.rpc.flow.full_connections import CLOSED, FLOODED, FULL, OVERFULL, FullConnections
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import Session, audit_fields
 

@@ -175,7 +175,7 @@ class Fire:
             calls = node.router._rpc.calls
             assert not any(calls._outgoing.values())
             assert not any(calls._incoming.values())
-            assert not (calls.held._calls or calls.held._free_slots)
+            assert not (node.router._rpc.held.has_calls or node.router._rpc.held._free_slots)
             assert not node.router._rpc.delays.by_caller
             assert not node.router._rpc.delays.totals.calls and node.router._rpc.delays.totals.bytes == 0
             assert not calls._timeouts._heap

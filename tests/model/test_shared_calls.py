@@ -282,7 +282,7 @@ class Fire:
         assert not any(calls._outgoing.values())
         assert not any(calls._incoming.values())
         assert not calls._loads
-        assert not (calls.held._calls or calls.held._free_slots)
+        assert not (node.router._rpc.held.has_calls or node.router._rpc.held._free_slots)
         assert not calls._timeouts._heap
         assert calls._timeouts._timer is None
         assert node.counters["calls"] == node.counters["calls_ended"]

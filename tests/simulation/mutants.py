@@ -39,7 +39,7 @@ from wampha.ledger.peers import Peers
 from wampha.ledger.raft import RaftLedger
 from wampha.ledger.timing import Timing
 from wampha.routing.reconciler import REGISTRATIONS, TABLES, Rows
-from wampha.routing.rpc.call_history import FailedAttempts
+from wampha.routing.rpc.call_history import CallHistory
 from wampha.routing.rpc.choice.invocation_policy import RoundRobin
 from wampha.routing.rpc.dealer import Dealer
 from wampha.routing.rpc.invocations import Callees
@@ -124,7 +124,7 @@ def _called_without_a_lease(original: Any, self: Callees, source: Any, invoke: A
 
 @_wrapped("3-session", Callees, "invoke")
 def _whoever_offers_it_is_called(original: Any, self: Callees, source: Any, invoke: Any) -> None:
-    registrations = [local for key, local in self._active.items() if key[0] == invoke.registration]
+    registrations = [local for key, local in self.active.items() if key[0] == invoke.registration]
     local = registrations[0] if registrations else None
     original(self, source, msgspec.structs.replace(invoke, callee=local.session.id) if local else invoke)
 
@@ -134,7 +134,7 @@ def _called_before_registered(
     original: Any, self: Callees, *args: Any, registrations: LocalRegistrations, **kwargs: Any
 ) -> None:
     original(self, *args, registrations=registrations, **kwargs)
-    self._active = _Registered(registrations)
+    self.active = _Registered(registrations)
 
 
 class _Registered:
@@ -478,7 +478,7 @@ def _every_call_begins_a_cycle(original: Any, self: RoundRobin, *args: Any, **kw
 
 
 # A callee gets a call twice.
-_replaced("38-once", FailedAttempts, "free", lambda self, callees: list(callees))
+_replaced("38-once", CallHistory, "free", lambda self, callees: list(callees))
 
 
 @_wrapped("38-lost", Dealer, "declined")

@@ -17,9 +17,9 @@ from tests.simulation.nodes.client import Client
 from tests.simulation.nodes.load import Load
 from tests.simulation.nodes.run import Setting, run
 from tests.simulation.nodes.world import World
-from wampha.routing.rpc.delayed_calls import DelayedCalls
 from wampha.routing.rpc.waiting.failover import Failovers
 from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
+from wampha.routing.rpc.waiting.for_failover import DelayedCalls
 from wampha.routing.rules.procedure_rules import ProcedureRules
 from wampha.state.vacancies import Vacancies
 

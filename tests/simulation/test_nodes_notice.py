@@ -21,9 +21,9 @@ from wampha.messages.relayed import Forward
 from wampha.routing.meta import testaments
 from wampha.routing.meta.sessions import SessionApi
 from wampha.routing.pubsub.subscription import Subscription
+from wampha.routing.rpc.call_states import IncomingCall, PendingCall
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.invocations import Callees
-from wampha.routing.sessions.session import IncomingCall
 from wampha.state.apply_registrations import RegistrationRules
 from wampha.state.apply_routes import RouteRules
 from wampha.state.apply_sessions import SessionRules
@@ -47,7 +47,7 @@ def delivers_calls_by_the_caller_s_table(patch: Patch) -> None:
     """Rule 3: a callee that is leaving may still be called."""
 
     def invoke(self: Callees, source: Any, invoke: Any) -> None:
-        for local in list(self._active.values()):
+        for local in list(self.active.values()):
             if local.key.uri == invoke.procedure:
                 served = IncomingCall(source, invoke.call, invoke.caller)
                 self._calls.add_incoming(served)
@@ -113,6 +113,14 @@ def leaves_calls_waiting_when_a_node_is_lost(patch: Patch) -> None:
 
 def leaves_calls_waiting_when_a_callee_is_lost(patch: Patch) -> None:
     patch.setattr(Callees, "leave", lambda self, session: None)
+
+
+def ends_a_call_that_is_still_forwarded(patch: Patch) -> None:
+    patch.setattr(PendingCall, "take_back", lambda self: None)
+
+
+def leaves_a_call_without_a_place(patch: Patch) -> None:
+    patch.setattr(IncomingCall, "end", lambda self: None)
 
 
 def answers_a_call_with_the_next_one_s_result(patch: Patch) -> None:
@@ -216,6 +224,8 @@ BRIEF = replace(CALM, seconds=2.0)
         (loses_a_local_event, {"P2/P5"}, BRIEF, 0),
         (leaves_calls_waiting_when_a_node_is_lost, {"P6"}, with_faults("restart_observer"), 4),
         (leaves_calls_waiting_when_a_callee_is_lost, {"P6"}, with_faults("client_unread"), 0),
+        (ends_a_call_that_is_still_forwarded, {"transition"}, BRIEF, 0),
+        (leaves_a_call_without_a_place, {"transition"}, BRIEF, 0),
         (answers_a_call_with_the_next_one_s_result, {"P6"}, CALM, 1),
         (gives_a_procedure_to_whoever_asks_last, {"P1"}, BRIEF, 0),
         (delivers_behind_unsubscribed, {"P2", "left over"}, BRIEF, 0),

@@ -39,6 +39,10 @@ ROUTING = (
 )
 ROUTER = ("router", "session_parts", "relay", "tracer", "traffic_meter")  # the files that use the folders
 
+# The folders of `routing/rpc/`. They build on the files that track calls, and the rest of the dealer uses them.
+RPC = ("calls", "choice", "waiting", "flow", "pinned", "dealer")
+CALLS = ("call_history", "call_order", "call_states", "call_timeouts", "calls", "outcomes")
+
 # Extension -> the modules of the core (`routing/`, `state/` and `guests.py`) that it imports.
 CORE_IMPORTS = {
     "components": "routing.ports routing.rules.auth_procedures routing.singletons",
@@ -46,7 +50,8 @@ CORE_IMPORTS = {
     "routing.ports routing.replies routing.router routing.sessions.session",
     "jobs": "routing.access.internal_session routing.cluster_queries routing.job_reports routing.ports "
     "routing.pubsub.retention "
-    "routing.replies routing.rpc.dealer routing.rpc.choice.invocation_policy routing.rpc.job_calls "
+    "routing.replies routing.rpc.dealer routing.rpc.choice.invocation_policy "
+    "routing.rpc.call_states routing.rpc.pinned.named_runs "
     "routing.rpc.call_timeouts routing.sessions.session state.apply_jobs state.apply_registrations "
     "state.commands state.history state.job_notes state.stored_event state.tables",
     "mqtt": "guests routing.access.auth_calls routing.cluster_queries routing.inboxes.owned routing.inboxes.inboxes "
@@ -171,6 +176,26 @@ def test_the_folders_of_routing_form_layers() -> None:
     assert inside
     upward = [each for each in inside if _place_in_routing(each.module) > _place_in_routing(_module_of(each.file))]
     assert [str(each) for each in upward] == []
+
+
+def _place_in_rpc(module: str) -> int:
+    name = module.removeprefix("wampha.routing.rpc.").partition(".")[0]
+    if (PACKAGE / "routing/rpc" / name).is_dir():
+        return RPC.index(name)
+    return RPC.index("calls" if name in CALLS else "dealer")
+
+
+def test_the_folders_of_the_dealer_form_layers() -> None:
+    of_dealer = [each for each in all_imports() if each.file.is_relative_to(PACKAGE / "routing/rpc")]
+    inside = [each for each in of_dealer if each.is_of("wampha.routing.rpc")]
+    assert inside
+    upward = [each for each in inside if _place_in_rpc(each.module) > _place_in_rpc(_module_of(each.file))]
+    assert [str(each) for each in upward] == []
+
+
+def test_the_dealer_knows_jobs_only_by_their_names_on_the_wire() -> None:
+    text = "".join(file.read_text() for file in (PACKAGE / "routing/rpc").rglob("*.py"))
+    assert set(re.findall(r"(?i)\w*job\w*", text)) == {"x_job", "_job_runs", "JOB_RUNS_SINCE"}
 
 
 def test_nothing_imports_an_extension_except_the_configuration_and_the_command_line() -> None:

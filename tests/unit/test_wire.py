@@ -73,6 +73,12 @@ def test_a_change_in_a_renamed_structure_is_noticed(group: str) -> None:
     assert "cluster.frame" in broken
 
 
+def test_a_renamed_structure_may_get_only_optional_fields() -> None:
+    piece = WITH_PART["cluster.Piece"]
+    assert breaks("links", WITH_PART, {**RENAMED, "routing.new.Part": [*piece, "new: int, optional"]}) == []
+    assert "cluster.frame" in breaks("links", WITH_PART, {**RENAMED, "routing.new.Part": [*piece, "new: int"]})
+
+
 def test_renaming_a_field_that_is_encoded_by_name_is_noticed() -> None:
     _, before = last_release()
     links = shapes()["links"]

@@ -178,14 +178,8 @@ def breaks(group: str, before: Mapping[str, list[str]], now: Mapping[str, list[s
     The state allows no change, because nodes that understand less of an entry would build different tables.
     """
     if group == "links":  # without the appended fields, also where one structure contains another
-        now = {
-            name: [
-                each
-                for at, each in enumerate(fields)
-                if at < len(before.get(name, fields)) or not each.endswith(_OPTIONAL)
-            ]
-            for name, fields in now.items()
-        }
+        gone = [fields for name, fields in before.items() if name not in now]
+        now = {name: _without_appended(fields, before.get(name), gone) for name, fields in now.items()}
     old = {name: _as_sent(name, before) for name in before}
     new = {name: _as_sent(name, now) for name in now}
     renamed = [new[name] for name in new if name not in old]
@@ -202,6 +196,13 @@ def breaks(group: str, before: Mapping[str, list[str]], now: Mapping[str, list[s
         if not known and not (group == "links" and fields[0].startswith((_QUESTION, _PART))):
             found.append(name)
     return sorted(found)
+
+
+def _without_appended(fields: list[str], former: list[str] | None, gone: list[list[str]]) -> list[str]:
+    """Omit a structure's new optional fields. A renamed one has no `former`, but starts like one of `gone`."""
+    if former is None:
+        former = max((each for each in gone if fields[: len(each)] == each), key=len, default=fields)
+    return [each for at, each in enumerate(fields) if at < len(former) or not each.endswith(_OPTIONAL)]
 
 
 def _as_sent(name: str, structures: Mapping[str, list[str]]) -> list[str]:

@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Any, Final, Protocol
 
 from wampha.extension import Host
-from wampha.jobs.job import FINISHED, Ending, Job, QueueId, ending_of, timeout_after
+from wampha.jobs.job import FINISHED, CallErrors, Ending, Job, QueueId, ending_of, timeout_after
 from wampha.messages.model import Error
 from wampha.routing.access.internal_session import InternalSession, is_progress
+from wampha.routing.rpc.call_states import PendingCall
 from wampha.routing.rpc.call_timeouts import Timeouts
-from wampha.routing.sessions.session import PendingCall
 
 _LATE_MAX: Final = 1000  # calls that await a late result beyond their grace period
 _GRACE_SHARE: Final = 0.1  # of the timeout; an interrupted handler keeps its slot this long, so that it can clean up
@@ -38,7 +38,7 @@ class Attempts:
         self.timeouts: Final[Timeouts[Attempt]] = Timeouts(clock=host.clock, expired=self._time_out)
         self._clock: Final = host.clock
         self._ledger: Final = host.ledger
-        self._calls: Final = host.router.internal_sessions.calls
+        self._calls: Final = host.router.pinned_calls
 
     def _time_out(self, attempt: Attempt) -> None:
         """Fail an attempt at its timeout, and free its slot after the grace period. The timer repeats until it ends."""
@@ -58,7 +58,7 @@ class Attempts:
         attempt.timed_out_at = self._clock.now()
         attempt.follower.ended(attempt, timeout_after(attempt.timeout_s))
         if not attempt.call.ended:  # a node that is declared dead ends its calls silently
-            self._calls.time_out_job(attempt.call)
+            self._calls.time_out(attempt.call, CallErrors.overdue())
 
     def _keep_or_abandon(self, attempt: Attempt) -> None:
         """Keep an overdue call, without its slot, while its result could still finish the job."""
@@ -67,16 +67,16 @@ class Attempts:
         if attempt not in self._late:
             self._late.add(attempt)
             attempt.job.overdue_call = attempt.call
-            self._calls.free_job_slot(attempt.call)
+            self._calls.free_slot(attempt.call)
         if len(self._late) > _LATE_MAX or attempt.queue.job_at(self._ledger.tables, attempt.job.order) is None:
-            self._calls.abandon_job(attempt.call)
+            self._calls.abort(attempt.call, CallErrors.overdue())
 
     def free_slot(self, job: Job) -> None:
         """Free the slot that a package of 0.11.0 has kept for a job. Called when the job's next call has one."""
         call = job.overdue_call
         job.overdue_call = None
         if call is not None and not call.ended:
-            self._calls.free_job_slot(call)
+            self._calls.free_slot(call)
 
     def end(self, attempt: Attempt) -> None:
         """Forget an overdue attempt whose call has ended."""
@@ -133,4 +133,4 @@ class Attempt:
         """Stop following the attempt, and leave its worker undisturbed."""
         self._attempts.timeouts.end(self.timeout)
         if not self.call.ended:
-            self.session.forget_job(self.call)
+            self.session.forget_pinned(self.call)

@@ -198,11 +198,11 @@ class Dispatcher:
         attempt.started_ms = route.now_ms
         attempt.can_join = job.worker in self._survey.joining
         mark = mark_of(queue.id.name, job, route.now_ms)
-        attempt.call = route.session.open_job(queue.settings.call, payload, mark, attempt.answered)
+        attempt.call = route.session.open_pinned(queue.settings.call, payload, mark, attempt.answered)
         self._worker_of[attempt] = worker
         self._workers.begin(worker, job, len(payload.data))
         self.started_at = self.served_at
-        route.session.dealer.send_job(attempt.call, route.row, worker.callee)
+        route.session.dealer.send_pinned(attempt.call, route.row, worker.callee)
         if job.overdue_call or job.named_run:
             self._replace_former_runs(job)
 

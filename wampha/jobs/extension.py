@@ -17,7 +17,7 @@ from wampha.config.yaml_document import Document
 from wampha.extension import Extension, Host
 from wampha.jobs.attempts import Attempts
 from wampha.jobs.dispatcher import Dispatcher
-from wampha.jobs.job import Job, QueueId
+from wampha.jobs.job import CallErrors, Job, QueueId
 from wampha.jobs.keeper import AdoptJobs, Keeper
 from wampha.jobs.outcomes import OutcomeKey, Outcomes
 from wampha.jobs.queue import JobParts, Queue
@@ -100,7 +100,7 @@ class JobsExtension(Extension):
         router.cluster_queries.answer(JobsAtNode, self._reporter.report, answers=NodeReport)
         router.cluster_queries.answer(AdoptJobs, self._adopt, answers=list[int])
         router.cluster_queries.answer(StopRun, partial(stop_run, self.host), answers=bool)
-        router.internal_sessions.calls.keep_job_calls = self._keeper.inherit
+        router.pinned_calls.attach(CallErrors(), self._keeper)
 
     # ---- for operators
 

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 import attrs
 
 from wampha.config.jobs import QueueSettings
-from wampha.errors import Canceled, TimedOut, Unavailable
+from wampha.errors import Canceled, TimedOut, Unavailable, WampError
 from wampha.jobs.replaced_runs import StopRun
 from wampha.limits import JOB_DELAY_MAX_S
 from wampha.messages.model import Error
@@ -19,8 +19,7 @@ from wampha.messages.payload import Payload, Untranscodable
 from wampha.routing.access.internal_session import error_text
 from wampha.routing.pubsub.retention import details_of
 from wampha.routing.replies import BY_ROUTER
-from wampha.routing.rpc.job_calls import WorkerCutOff
-from wampha.routing.sessions.session import PendingCall
+from wampha.routing.rpc.call_states import PendingCall
 from wampha.state.apply_jobs import ERROR, job_at
 from wampha.state.commands import JOBS, KeptEvent
 from wampha.state.history import History
@@ -72,6 +71,33 @@ class Ending(NamedTuple):
     kind: End
     error: str = ""  # "URI: text"
     delay_s: float | None = None  # the worker's wish, with `End.LATER`
+
+
+class WorkerCutOff(WampError):
+    """A job's worker cannot be reached, or is lost and has declared its calls repeatable. It may have got the call."""
+
+    uri = "wampha.job.cut_off"
+
+
+class CallErrors:
+    """The errors with which the dealer ends a job's call. That call is pinned, so it is never queued or rerouted."""
+
+    @staticmethod
+    def not_taken() -> Unavailable:
+        return Unavailable("The worker did not take the job.")
+
+    @staticmethod
+    def callee_lost(*, is_repeatable: bool) -> WampError:
+        message = "The worker's session ended while it ran the job."
+        return WorkerCutOff(message) if is_repeatable else Canceled(message, {"outcome": "unknown"})
+
+    @staticmethod
+    def link_broken() -> WampError:
+        return WorkerCutOff("The link to the worker's node broke while it ran the job.")
+
+    @staticmethod
+    def overdue() -> TimedOut:
+        return TimedOut("The job gave no result within its queue's `timeout_s`.", {"outcome": "unknown"})
 
 
 FINISHED: Final = Ending(End.FINISHED)

@@ -12,8 +12,7 @@ from wampha.jobs.job import End, Ending, Job, QueueId
 from wampha.jobs.marks import Ticket, ticket_in
 from wampha.jobs.queue import JobParts, Queue
 from wampha.routing.cluster_queries import QueryResult, Question
-from wampha.routing.rpc.job_calls import JOB
-from wampha.routing.sessions.session import IncomingCall
+from wampha.routing.rpc.call_states import PIN, Forwarded, Running
 from wampha.state.commands import JOB_KEYS, JOB_RUNS_SINCE, JOBS, Incarnation
 
 PURPOSE: Final = "kept jobs"  # of the router's session that follows adopted calls
@@ -61,8 +60,8 @@ class Keeper:
     def _passed_on(self, done: Callable[[], None], result: QueryResult) -> None:
         adopted = {(member, number) for member, numbers in result.answers.items() for number in numbers}
         for attempt in list(self.attempts):
-            call = attempt.call
-            if call.target is not None and call.callee is None and (call.target.owner, call.number) in adopted:
+            state = attempt.call.state
+            if isinstance(state, Forwarded) and (state.node, state.number) in adopted:
                 del self.attempts[attempt]
                 attempt.forget()
         done()
@@ -73,14 +72,14 @@ class Keeper:
         """Take over the jobs that local workers run for node `source`. Return the numbers of their calls."""
         if self._is_closed:
             return []
-        calls = self._host.router.internal_sessions.calls.incoming_jobs(source)
-        return [served.number for served in calls if not served.interrupted and self._adopt(served)]
+        calls = self._host.router.pinned_calls.adoptable(source)
+        return [number for number, running in calls.items() if self._adopt(running)]
 
-    def _adopt(self, served: IncomingCall) -> bool:
-        worker = served.callee
+    def _adopt(self, running: Running) -> bool:
+        worker = running.callee
         sessions = self._host.router.internal_sessions
-        ticket = ticket_in(served.invocation_details[JOB])
-        if worker is None or ticket is None:
+        ticket = ticket_in(running.details[PIN])
+        if ticket is None:
             return False
         job = self._job_of(worker.realm, ticket)
         session = sessions.of(worker.realm, PURPOSE)
@@ -91,8 +90,8 @@ class Keeper:
         attempt = Attempt(self._parts.attempts, self, queue.id, job, queue.settings.timeout_s)
         attempt.session = session
         attempt.started_ms = self._host.ledger.time.now_ms()
-        attempt.can_join = worker in sessions.joining_workers(worker.realm)
-        attempt.call = session.adopt_job(served, queue.settings.call, attempt.answered)
+        attempt.can_join = worker in sessions.named_runs(worker.realm)
+        attempt.call = session.adopt_pinned(running, queue.settings.call, attempt.answered)
         self.attempts[attempt] = None
         return True
 
@@ -111,8 +110,8 @@ class Keeper:
                 self._parts.outcomes.move(QueueId(realm, ticket.queue), job, JOB_KEYS)
 
     def _results_for(self, source: Incarnation) -> Iterator[tuple[str, Ticket]]:
-        for member, realm, mark in self._host.router.internal_sessions.calls.finished_jobs:
-            if member == source and (ticket := ticket_in(mark)) is not None:
+        for realm, mark in self._host.router.pinned_calls.results_for(source):
+            if (ticket := ticket_in(mark)) is not None:
                 yield realm, ticket
 
     # ---- the end of an attempt
@@ -166,7 +165,7 @@ class Keeper:
         """Note the jobs of the local workers as lost. The other workers' nodes adopt the rest when this one leaves."""
         self._is_closed = True
         for attempt in list(self.attempts):
-            if attempt.call.callee is not None:
+            if isinstance(attempt.call.state, Running):
                 self.ended(attempt, Ending(End.LOST))
 
     def clear(self) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from wampha.jobs.job import Job
-from wampha.routing.rpc.job_calls import Mark
+from wampha.routing.rpc.pinned.named_runs import Mark
 from wampha.state.stored_event import Order
 
 

@@ -18,7 +18,7 @@ from wampha.jobs.marks import Ticket, ticket_in
 from wampha.jobs.outcomes import Outcomes
 from wampha.jobs.replaced_runs import StopRun, ask_to_stop
 from wampha.routing.cluster_queries import QueryResult, Question
-from wampha.routing.rpc.job_calls import Mark
+from wampha.routing.rpc.pinned.named_runs import Mark
 from wampha.routing.sessions.session import Session
 from wampha.state.commands import JOB_RUNS_SINCE, Incarnation
 from wampha.state.stored_event import Order
@@ -142,7 +142,7 @@ class Reporter:
     def _joining_workers(self, realm: str, procedure: str) -> Iterator[tuple[Session, Callee, list[Mark]]]:
         """Yield the procedure's local callees that can join running jobs, each with the runs that it has named."""
         router = self._host.router
-        joining = router.internal_sessions.joining_workers(realm)
+        joining = router.internal_sessions.named_runs(realm)
         own = router.internal_sessions.of(realm, PURPOSE) if joining else None
         row = None if own is None else own.dealer.registration(procedure)
         if row is None:

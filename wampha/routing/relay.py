@@ -7,7 +7,6 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final
 
-from wampha.errors import Canceled
 from wampha.limits import KIB
 from wampha.messages.payload import NOTHING
 from wampha.messages.relayed import (
@@ -28,9 +27,8 @@ from wampha.routing.order.link_order import asks_for_arrival, marked_position
 from wampha.routing.order.parts import OrderParts
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.realms.realms import Realms
-from wampha.routing.rpc.call_history import NotTaken
-from wampha.routing.rpc.calls import KILLNOWAIT, Calls
-from wampha.routing.rpc.job_calls import JOB, WorkerCutOff
+from wampha.routing.rpc.call_states import Running
+from wampha.routing.rpc.parts import CallParts
 from wampha.routing.rpc.waiting.for_lease import not_delivered
 from wampha.routing.runtime.parts import Part
 from wampha.state.commands import Incarnation
@@ -61,13 +59,21 @@ def _size(relayed: Relayed) -> int:
 
 class Relay(Part):
     def __init__(
-        self, ports: Ports, queries: ClusterQueries, order: OrderParts, *, realms: Realms, calls: Calls, meta: MetaApis
+        self,
+        ports: Ports,
+        queries: ClusterQueries,
+        order: OrderParts,
+        *,
+        realms: Realms,
+        rpc: CallParts,
+        meta: MetaApis,
     ) -> None:
         self._delayed: Final[dict[Incarnation, _Delayed]] = {}  # by sender
         self._bypasses: Final[dict[Incarnation, Cancellable]] = {}  # the timers of `link_broke`
         self._log_delivery: Final = order.log_delivery
         self._realms: Final = realms.by_name
-        self._calls: Final = calls
+        self._calls: Final = rpc.calls
+        self._pinned: Final = rpc.pinned
         self._cluster_queries: Final = queries
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
@@ -79,7 +85,7 @@ class Relay(Part):
             Invoke: self._invoked,
             InvokeMore: self._invoked_more,
             Reply: self._replied,
-            CancelInvoke: calls.cancel_incoming,
+            CancelInvoke: self._canceled,
             Query: self._asked,
             QueryReply: queries.answered,
             SessionsReported: self._reported,
@@ -109,9 +115,8 @@ class Relay(Part):
 
         Called when that node has died, or its link has lost messages.
         """
-        keep_job_calls = self._calls.keep_job_calls
-        if keep_job_calls is not None and (self._ledger.tables.is_dead(peer) or self._node.has_restarted(peer)):
-            keep_job_calls(peer)
+        if self._ledger.tables.is_dead(peer) or self._node.has_restarted(peer):
+            self._pinned.node_died(peer)
         for pending, reason in self._calls.node_lost(peer):
             self._realms[pending.caller.realm].dealer.declined(pending, reason)
         self._cluster_queries.node_lost(peer)
@@ -124,15 +129,7 @@ class Relay(Part):
     def _bypass(self, peer: Incarnation) -> None:
         del self._bypasses[peer]
         for pending in [each for each in self._calls.outgoing(peer) if each.caller.is_internal]:
-            dealer = self._realms[pending.caller.realm].dealer
-            if peer in dealer.failovers.unlinked and dealer.available(pending.call.procedure) and not pending.ended:
-                self._calls.abandon(pending, KILLNOWAIT, Canceled.uri)
-                if JOB in pending.details:
-                    self._calls.refuse(
-                        pending, WorkerCutOff("The link to the worker's node broke while it ran the job.")
-                    )
-                else:
-                    dealer.declined(pending, NotTaken.UNREACHABLE)
+            self._realms[pending.caller.realm].dealer.bypass(pending, peer)
 
     def reset(self) -> None:
         """Drop the delayed messages. Called when this node stops or is declared dead."""
@@ -192,8 +189,13 @@ class Relay(Part):
     def _invoked_more(self, source: Incarnation, part: InvokeMore) -> None:
         served = self._calls.find_incoming(source, part.call)
         if served is not None:
-            assert served.callee is not None, "a served call has a callee"
-            self._realms[served.callee.realm].dealer.callees.invoke_more(served, part)
+            running = served.state
+            assert isinstance(running, Running), "a progressive call is never queued for its callee"
+            self._realms[running.callee.realm].dealer.callees.invoke_more(served, running, part)
+
+    def _canceled(self, source: Incarnation, cancel: CancelInvoke) -> None:
+        if not self._pinned.note_overdue(source, cancel):
+            self._calls.cancel_incoming(source, cancel)
 
     def _replied(self, source: Incarnation, reply: Reply) -> None:
         find = self._calls.find_outgoing if reply.answer is PROGRESS else self._calls.pop_outgoing

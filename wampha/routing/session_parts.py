@@ -59,7 +59,7 @@ class SessionParts(Group):
             local=self.local_procedures,
             realms=self.realms,
             ids=ports.ids,
-            calls=calls.calls,
+            rpc=calls,
             timeout_s=ports.limits.authenticator_timeout_s,
         )
         manager = SessionManager(
@@ -127,7 +127,7 @@ class SessionParts(Group):
         self.announcements: Final = Announcements(
             ports, order, read_index=self.read_index, updates=updates, meta=self.meta
         )
-        self.relay: Final = Relay(ports, queries, order, realms=self.realms, calls=calls.calls, meta=self.meta)
+        self.relay: Final = Relay(ports, queries, order, realms=self.realms, rpc=calls, meta=self.meta)
         self.traffic_meter: Final = TrafficMeter(
             realms=realms, calls=calls.calls, ledger=ports.ledger, clock=ports.clock
         )

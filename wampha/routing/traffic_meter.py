@@ -20,8 +20,9 @@ from wampha.metrics import MEASURES
 from wampha.names.uri import EXACT, is_reserved
 from wampha.routing.ports import Clock, Ledger
 from wampha.routing.realms.realm import Realm
+from wampha.routing.rpc.call_states import PendingCall
 from wampha.routing.rpc.calls import Calls
-from wampha.routing.sessions.session import PendingCall, Session
+from wampha.routing.sessions.session import Session
 
 # The kinds of rates. The first two are by session id, the others by subscription and registration id.
 PUBLICATIONS: Final = "publications"

@@ -12,7 +12,7 @@ from wampha.jobs.extension import JobsExtension
 from wampha.jobs.failed_jobs import FailedJobs
 from wampha.jobs.keeper import Keeper
 from wampha.jobs.outcomes import Outcomes
-from wampha.routing.rpc import registrations
+from wampha.routing.rpc.pinned import named_runs
 from wampha.state.commands import FAILED_JOBS, Outcome
 
 _decided = Outcomes._decided
@@ -58,5 +58,5 @@ MUTANTS = {
     "failure-has-no-event": Mutant(FailedJobs, "add", _skips_the_event, ("unreported",)),
     "stop-forgets-pauses": Mutant(Dispatcher, "hand_over", _forgets_pauses, ("attempts", "early")),
     "no-node-adopts": Mutant(Keeper, "_adopt", lambda *_: False, ("repeated", "concurrency")),
-    "named-runs-are-ignored": Mutant(registrations, "marks_in", lambda _: [], ("repeated", "failed early")),
+    "named-runs-are-ignored": Mutant(named_runs, "marks_in", lambda _: [], ("repeated", "failed early")),
 }

@@ -29,6 +29,7 @@ from tests.simulation.nodes.network import Network
 from tests.simulation.nodes.reactor import SimReactor
 from tests.simulation.nodes.sockets import Socket
 from tests.simulation.nodes.timeline import Process, Timeline
+from tests.simulation.nodes.transitions import Transitions
 from tests.simulation.nodes.watch import Watch, WatchedMachine
 from tests.simulation.nodes.wire import SPEECHES
 from tests.support.core import StepClock
@@ -166,7 +167,9 @@ class World:
         self.watch = Watch(self)
         self._folder = tempfile.TemporaryDirectory(prefix="wampha-simulation-")
         self._looking = True
+        self._transitions = Transitions(self.violated)
         self._systems = ExitStack()
+        self._systems.enter_context(self._transitions.watching())
         self._systems.enter_context(patch.object(outbox, "has_been_closed", Socket.has_been_closed))  # else polled
         # The measured time ends a batch of log entries, so a busy machine would change the run.
         self._systems.enter_context(patch.object(MonotonicClock, "now", lambda _: self.timeline.time))
@@ -321,6 +324,7 @@ class World:
     def _look(self) -> None:
         if self._looking:
             self.watch.look()
+            self._transitions.look()
             self.timeline.after(LOOK_S, self._look)
 
     # ---- inspection

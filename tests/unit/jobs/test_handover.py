@@ -10,8 +10,7 @@ from wampha.jobs.view import JobState
 from wampha.messages.model import Interrupt, Registered
 from wampha.messages.payload import Payload
 from wampha.routing.pubsub import retention
-from wampha.routing.rpc import calls as call_table
-from wampha.routing.rpc import job_calls, registrations
+from wampha.routing.rpc.pinned import named_runs, pinned_calls
 from wampha.state.job_notes import JobNote, note_in
 
 EMPTY = {"mail": (0, 0)}
@@ -139,9 +138,9 @@ def test_a_job_runs_again_if_the_node_that_adopted_it_dies():
     assert finish(world, world.worker("b")) == [0]
 
 
-@pytest.mark.limit("_FINISHED_JOBS_MAX")
+@pytest.mark.limit("_PINNED_RESULTS_MAX")
 def test_the_newest_results_that_a_dead_dispatcher_has_missed_are_not_lost(monkeypatch):
-    monkeypatch.setattr(call_table, "_FINISHED_JOBS_MAX", 2)
+    monkeypatch.setattr(pinned_calls, "_PINNED_RESULTS_MAX", 2)
     world = World("a", "b", "c")
     worker, running = start(world, "c", 3)
     world.crash("a")
@@ -401,19 +400,19 @@ def test_a_malformed_list_of_runs_is_ignored(option):
 
 @pytest.mark.limit("MARKS_MAX", "_MARK_LISTS_MAX", "_MARK_CHARACTERS_MAX")
 def test_the_runs_that_a_worker_names_are_limited(monkeypatch):
-    monkeypatch.setattr(registrations, "_MARK_LISTS_MAX", 2)
+    monkeypatch.setattr(named_runs, "_MARK_LISTS_MAX", 2)
     mark = ["mail 1 1", "run", "1 0 0 0 1"]
-    assert job_calls.marks_in([["x" * 500, "run", "ticket"], mark]) == [mark]
+    assert named_runs.marks_in([["x" * 500, "run", "ticket"], mark]) == [mark]
     world = World("a")
     worker = world.client("a", "worker")
     for procedure in "xyz":
         worker.register(procedure, _job_runs=[mark] * 2001)
     world.cluster.settle()
-    (kept,) = world["a"].router.internal_sessions.joining_workers("app").values()
+    (kept,) = world["a"].router.internal_sessions.named_runs("app").values()
     assert {uri: len(each) for uri, each in kept.items()} == {"x": 2000, "y": 2000}
     worker.client_leaves()
     world.run(0.1)
-    assert not world["a"].router.internal_sessions.joining_workers("app")
+    assert not world["a"].router.internal_sessions.named_runs("app")
 
 
 @pytest.mark.limit("_JOINS_MAX")

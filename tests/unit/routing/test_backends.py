@@ -10,8 +10,8 @@ import pytest
 from tests.unit.routing.backends import Shop
 from wampha.messages.model import Error, Result
 from wampha.messages.payload import Payload
-from wampha.routing.rpc import calls
-from wampha.routing.sessions.session import ConcurrencySlots
+from wampha.routing.rpc import call_order
+from wampha.routing.rpc.waiting.for_callee_slot import ConcurrencySlots
 from wampha.state.commands import Down
 from wampha.state.tables import NodeRow
 
@@ -256,7 +256,7 @@ def test_a_new_copy_with_many_slots_gets_more_calls_than_an_announcement_names()
 
 @pytest.mark.limit("_SENT_LISTS_MAX")
 def test_a_caller_that_is_never_idle_forgets_former_callees(monkeypatch):
-    monkeypatch.setattr(calls, "_SENT_LISTS_MAX", 3)
+    monkeypatch.setattr(call_order, "_SENT_LISTS_MAX", 3)
     shop = Shop("", concurrency=1)
     for _ in range(6):
         shop.add("b")

@@ -9,8 +9,8 @@ from wampha.limits import Limits
 from wampha.messages.model import NO_OPTIONS, Abort, Error, Invocation, Result
 from wampha.messages.payload import NOTHING, Payload
 from wampha.messages.relayed import THE_ROUTER
+from wampha.routing.rpc.call_states import IncomingCall
 from wampha.routing.rules.permissions import Permission
-from wampha.routing.sessions.session import IncomingCall
 from wampha.state.commands import Incarnation
 
 SOMETHING = Payload.of([1, "two"], {"three": 3})
@@ -255,7 +255,7 @@ def test_sessions_and_calls_show_their_state_in_a_debugger(node: Node) -> None:
     pending = session.calls[request]
     names = f"realm={session.realm!r} authid={session.authid!r} authrole={session.authrole!r}"
     assert repr(caller.client_handler) == f"<ClientHandler OPEN <Session {session.id} open {names}>>"
-    assert repr(pending) == f"<PendingCall {request} pending procedure='p' caller={session.id}>"
+    assert repr(pending) == f"<PendingCall {request} running procedure='p' caller={session.id}>"
     caller.client_handler.lost()
     assert repr(session) == f"<Session {session.id} closed {names}>"
     assert repr(pending) == f"<PendingCall {request} ended procedure='p' caller={session.id}>"

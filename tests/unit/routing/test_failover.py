@@ -21,7 +21,7 @@ from wampha.errors import RetryLater
 from wampha.limits import Limits
 from wampha.messages.model import Error, Event, Invocation, Registered, Result
 from wampha.messages.payload import Payload
-from wampha.routing.rpc.waiting import failover, restarts
+from wampha.routing.rpc.waiting import failover, for_failover, restarts
 from wampha.routing.rpc.waiting.failover_policy import REPEATS_MAX
 from wampha.routing.rules.auth_procedures import COMPONENT
 from wampha.routing.rules.permissions import Permission, Permissions

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from wampha.names.patterns import PatternIndex
-from wampha.routing.rpc.call_history import FailedAttempts, NotTaken, candidates
+from wampha.routing.rpc.call_history import CallHistory, NotTaken, candidates
 from wampha.routing.rpc.choice.invocation_policy import RoundRobin, choose, cycle_start
 from wampha.state.commands import Incarnation
 from wampha.state.tables import Callee, Registration
@@ -127,7 +127,7 @@ def never_full(_: Callee) -> bool:
 
 
 def test_a_callee_that_declined_is_not_tried_again() -> None:
-    refusals = FailedAttempts()
+    refusals = CallHistory()
     one, two, three = callees(1, 2, 3)
     refusals.add(two, NotTaken.UNAVAILABLE)
     assert candidates((one, two, three), refusals, full=never_full, queues=False) == ([one, three], False)
@@ -154,7 +154,7 @@ def test_a_call_may_queue_at_the_last_candidate() -> None:
 
 def test_a_full_callee_may_be_asked_once_to_queue_the_call() -> None:
     one, two, three = callees(1, 2, 3, concurrency=1)
-    refusals = FailedAttempts()
+    refusals = CallHistory()
     refusals.add(one, NotTaken.FULL)
     refusals.add(two, NotTaken.QUEUE_FULL)
     refusals.add(three, NotTaken.UNAVAILABLE)
@@ -174,7 +174,7 @@ def test_a_full_callee_may_be_asked_once_to_queue_the_call() -> None:
     ],
 )
 def test_the_caller_gets_the_most_significant_error(reasons: list[NotTaken], error: str) -> None:
-    refusals = FailedAttempts()
+    refusals = CallHistory()
     for number, reason in enumerate(reasons):
         refusals.add(callees(number)[0], reason)
     assert refusals.error("p").uri == error

@@ -24,7 +24,7 @@ from wampha.messages.model import (
 )
 from wampha.messages.payload import Payload
 from wampha.routing.meta.authorizers import PURGE, Revoked
-from wampha.routing.rpc.choice.callee_record import CRASH
+from wampha.routing.rpc.outcomes import CRASH
 from wampha.routing.rules.permissions import Authorizer, Permission
 from wampha.routing.rules.realm_rules import ResumptionRules
 from wampha.state.commands import ExtendedHistorySpec

@@ -8,8 +8,8 @@ import pytest
 
 from tests.unit.routing.backends import Shop, invoked
 from wampha.messages.payload import Payload
+from wampha.routing.rpc.waiting.for_callee_slot import ConcurrencySlots
 from wampha.routing.rules.procedure_rules import ProcedureRule
-from wampha.routing.sessions.session import ConcurrencySlots
 
 CRASH = "wamp.error.runtime_error"
 REFUSAL = "shop.no_database"

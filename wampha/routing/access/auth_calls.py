@@ -43,7 +43,7 @@ from wampha.routing.access.local_procedures import LocalProcedure
 from wampha.routing.access.window import AHEAD, MEMORY_S, Start, Window
 from wampha.routing.ports import Ports
 from wampha.routing.realms.realms import NO_SUCH_REALM
-from wampha.routing.rpc.choice.callee_record import CRASHES
+from wampha.routing.rpc.outcomes import CRASHES
 from wampha.routing.runtime.fair_queue import FairQueue, Path
 from wampha.routing.runtime.parts import Part
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer

@@ -1,4 +1,4 @@
-"""The router's own sessions, through which it calls authenticators, authorizers and the workers of job queues."""
+"""The router's own sessions, through which it calls authenticators and authorizers, and makes pinned calls."""
 
 from __future__ import annotations
 
@@ -18,11 +18,12 @@ from wampha.routing.access.local_procedures import LocalProcedures
 from wampha.routing.realms.realm import Realm
 from wampha.routing.realms.realms import Realms
 from wampha.routing.replies import BY_ROUTER, CALL
-from wampha.routing.rpc.calls import Calls
-from wampha.routing.rpc.job_calls import JOB, Mark
+from wampha.routing.rpc.call_states import PIN, PendingCall, Running
+from wampha.routing.rpc.parts import CallParts
+from wampha.routing.rpc.pinned.named_runs import Mark
 from wampha.routing.rules.permissions import ACTIONS, Permission, Permissions
 from wampha.routing.sessions.details import caller_of
-from wampha.routing.sessions.session import INTERNAL, NULL_CONNECTION, IncomingCall, PendingCall, Session
+from wampha.routing.sessions.session import INTERNAL, NULL_CONNECTION, Session
 from wampha.routing.sessions.unconnected import Unconnected
 
 _EVERYTHING: Final = Permissions([Permission(uri="", match="prefix", allow=frozenset(ACTIONS))])
@@ -32,17 +33,18 @@ _GRANT: Final = Grant(ROUTER_AUTHID, "trusted", INTERNAL, INTERNAL)  # Crossbar.
 class InternalSession(Unconnected):
     """The router's own WAMP session in one realm. It has no connection."""
 
-    def __init__(self, realm: Realm, session_id: int, calls: Calls) -> None:
+    def __init__(self, realm: Realm, session_id: int, rpc: CallParts) -> None:
         """Create the session. Authenticators and authorizers see `session_id` as their caller's id."""
         self._realm: Final = realm
-        self._calls: Final = calls
+        self._calls: Final = rpc.calls
+        self._pinned: Final = rpc.pinned
         self.dealer: Final = realm.dealer
         self._requests: Final = itertools.count(1)
         self._pending: Final[dict[int, Callable[[Any], None]]] = {}  # request id -> the receiver of its answer
         self.session: Final = Session(
             session_id=session_id, realm=realm.name, grant=_GRANT, permissions=_EVERYTHING, client=self
         )
-        self._job_details: Final = {**caller_of(self.session.originator), "receive_progress": True}
+        self._pinned_details: Final = {**caller_of(self.session.originator), "receive_progress": True}
 
     def call(
         self, procedure: str, args: Sequence[Any], timeout_s: float, on_result: Callable[[ProcedureResult], None]
@@ -70,23 +72,25 @@ class InternalSession(Unconnected):
             del self._pending[request]
             raise
 
-    def open_job(self, procedure: str, payload: Payload, mark: Mark, on_answer: Callable[[Any], None]) -> PendingCall:
-        """Create a job's call for `Dealer.send_job`. It has no timeout. `on_answer` gets progressive results too."""
+    def open_pinned(
+        self, procedure: str, payload: Payload, mark: Mark, on_answer: Callable[[Any], None]
+    ) -> PendingCall:
+        """Create a call for `Dealer.send_pinned`. It has no timeout. `on_answer` gets progressive results too."""
         request = next(self._requests)
         self._pending[request] = on_answer
         call = Call(request, NO_OPTIONS, procedure, payload)
-        return self._calls.open(self.session, call, {**self._job_details, JOB: mark})
+        return self._calls.open(self.session, call, {**self._pinned_details, PIN: mark})
 
-    def adopt_job(self, served: IncomingCall, procedure: str, on_answer: Callable[[Any], None]) -> PendingCall:
-        """Become the caller of a job that a local worker runs for another node."""
+    def adopt_pinned(self, running: Running, procedure: str, on_answer: Callable[[Any], None]) -> PendingCall:
+        """Become the caller of a pinned call that a local callee runs for another node."""
         request = next(self._requests)
         self._pending[request] = on_answer
-        return self._calls.adopt(served, self.session, Call(request, NO_OPTIONS, procedure, NOTHING))
+        return self._pinned.adopt(running, self.session, Call(request, NO_OPTIONS, procedure, NOTHING))
 
-    def forget_job(self, pending: PendingCall) -> None:
-        """End a job's call that another node has adopted. It gets no answer."""
+    def forget_pinned(self, pending: PendingCall) -> None:
+        """End a pinned call that another node has adopted. It gets no answer."""
         del self._pending[pending.call.request]
-        self._calls.forget_job(pending)
+        self._pinned.forget(pending)
 
     @property
     def has_pending_calls(self) -> bool:
@@ -127,7 +131,7 @@ class InternalSessions:
 
     _realms: Realms
     _ids: Ids
-    calls: Calls
+    _rpc: CallParts
     _timeout_s: float
     _local: LocalProcedures
     _by_realm: dict[str, dict[str, InternalSession]] = attrs.field(factory=dict, init=False)
@@ -151,13 +155,13 @@ class InternalSessions:
             return None
         sessions = self._by_realm.setdefault(name, {})
         if purpose not in sessions:
-            sessions[purpose] = InternalSession(realm, self._ids.session(), self.calls)
+            sessions[purpose] = InternalSession(realm, self._ids.session(), self._rpc)
         return sessions[purpose]
 
-    def joining_workers(self, name: str) -> Mapping[Session, dict[str, list[Mark]]]:
-        """Return the realm's local workers that can join running jobs, each with the jobs that it claims by URI."""
+    def named_runs(self, name: str) -> Mapping[Session, dict[str, list[Mark]]]:
+        """Return the realm's local callees that can join runs, each with the marks that it has named, by URI."""
         realm = self._realms.by_name.get(name)
-        return {} if realm is None else realm.registrations.joining_workers
+        return {} if realm is None else realm.registrations.named_runs.by_callee
 
     def has_pending_calls(self, realm: str) -> bool:
         return any(each.has_pending_calls for each in self._by_realm.get(realm, {}).values())
@@ -165,7 +169,7 @@ class InternalSessions:
     def forget(self, realm: str) -> None:
         """Close the router's sessions in a realm that was removed. Their pending calls fail."""
         for internal_session in self._by_realm.pop(realm, {}).values():
-            self.calls.caller_dismissed(internal_session.session)
+            self._rpc.calls.caller_dismissed(internal_session.session)
             internal_session.session.open = False
             internal_session.session.client = NULL_CONNECTION  # breaks a reference cycle that holds the realm
 

@@ -7,6 +7,7 @@ slow client, or for a long-poll request. This module decides what to remove, and
 from __future__ import annotations
 
 from wampha.messages.headers import Header
+from wampha.routing.rpc.call_states import Running
 from wampha.routing.rpc.invocations import Callees
 from wampha.routing.rules.feeds import is_feed
 from wampha.routing.sessions.entitlement import may_serve
@@ -42,12 +43,13 @@ def recall(session: Session, callees: Callees, *, unregistered: bool) -> int:
         return False
 
     session.client.recall(unwanted)
-    for request, work in list(session.invocations.items()):
+    calls: dict[int, Running] = dict(session.invocations)
+    for request, running in calls.items():
         if request not in session.invocations:
             continue
-        details = work.invocation_details
-        if "progress" in details and forbidden_call(work.registration, details.get("procedure")):
-            callees.cancel_progressive(session, work)
-        elif (request, work.registration) in recalled:
+        details = running.details
+        if "progress" in details and forbidden_call(running.registration, details.get("procedure")):
+            callees.cancel_progressive(session, running)
+        elif (request, running.registration) in recalled:
             callees.reroute_unsent(session, (request,))
     return examined

@@ -61,7 +61,7 @@ def await_running_calls(clock: Clock, sessions: Iterable[Session], until: float,
             for call in calls.update():
                 if not calls.is_new(call):
                     has_old = True
-                elif calls.is_long(call) and "receive_progress" not in call.invocation_details:
+                elif calls.is_long(call) and "receive_progress" not in call.details:
                     has_long = True
         if has_old and not has_long and clock.now() < until:
             clock.call_later(BEAT_S, check)
@@ -85,7 +85,7 @@ class SessionDrain:
     _closes: bool = True  # False for components: they leave by themselves, and may call until then
     _ending: Ending = STOPPING
     _retirements: dict[Session, Retirement] = attrs.Factory(dict)  # of the components and busy callees in step 1
-    _moving_workers: set[Session] = attrs.Factory(set)  # their jobs go on, and they claim them at another node
+    _moving_callees: set[Session] = attrs.Factory(set)  # their runs go on, and they name them at another node
     _waiting: deque[Connection] = attrs.Factory(deque)
     _leaving: list[Connection] = attrs.Factory(list)
     _components_wait: bool = False  # they stop together, so each keeps its procedures while any has an awaited call
@@ -139,7 +139,7 @@ class SessionDrain:
             self._timer = self._clock.call_later(max(0.0, next_at - self._clock.now()), self._start_beat)
         else:
             self._retirements.clear()
-            self._moving_workers.clear()
+            self._moving_callees.clear()
             self._done()
 
     def _start_beat(self) -> None:
@@ -167,8 +167,8 @@ class SessionDrain:
             self._retirements[session] = Retirement(
                 self._clock, session, registrations=realm.registrations, callees=realm.dealer.callees, deadline=deadline
             )
-            if self._closes and realm.dealer.callees.may_move_with_jobs(session):
-                self._moving_workers.add(session)
+            if self._closes and realm.dealer.callees.may_move_with_runs(session):
+                self._moving_callees.add(session)
         if self._resumes.may_move(session):
             if earlier is None or earlier.takes_calls:  # otherwise an earlier drain has prepared the move
                 self._resumes.prepare_move(session)
@@ -214,8 +214,8 @@ class SessionDrain:
         realm = self._realms[session.realm]
         now = self._clock.now()
         moves = self._resumes.may_move(session)
-        if session in self._moving_workers and not moves:
-            realm.dealer.callees.let_jobs_move(session)
+        if session in self._moving_callees and not moves:
+            realm.dealer.callees.let_runs_move(session)
         serves_queue = now < max(departure.deadline, self._calls_until - self._answer_s)  # so its calls can still end
         is_late = moves or now >= departure.deadline
         if serves_queue and not departure.closing and realm.dealer.callees.has_last_backlog(session, is_late=is_late):

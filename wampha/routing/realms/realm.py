@@ -35,6 +35,7 @@ from wampha.routing.pubsub.parts import StoreParts
 from wampha.routing.pubsub.retention import Retention
 from wampha.routing.pubsub.subscription_events import SubscriptionEvents
 from wampha.routing.pubsub.subscriptions import MetaEvents, Subscriptions
+from wampha.routing.rpc.call_states import Running
 from wampha.routing.rpc.call_timeouts import MILLISECOND_S
 from wampha.routing.rpc.dealer import Dealer
 from wampha.routing.rpc.holders import Holders
@@ -381,8 +382,8 @@ class Realm:
         """
         if type(message) is Cancel or not session.permissions.is_waiting:
             return False
-        work = session.invocations.get(message.request)
-        return work is not None and work.invocation_details.get("caller_authid") == ROUTER_AUTHID
+        running: Running | None = session.invocations.get(message.request)
+        return running is not None and running.details.get("caller_authid") == ROUTER_AUTHID
 
     # ---- refusals and counts
 

@@ -9,8 +9,8 @@ from wampha.messages.model import Options
 from wampha.messages.options import BINARY
 from wampha.messages.payload import Payload
 from wampha.routing.replies import payload_options
-from wampha.routing.rpc.calls import KILLNOWAIT, Calls
-from wampha.routing.sessions.session import PendingCall
+from wampha.routing.rpc.call_states import PendingCall
+from wampha.routing.rpc.calls import Calls
 
 
 class CallAnswers:
@@ -30,9 +30,7 @@ class CallAnswers:
     def progress(self, pending: PendingCall, options: Options, payload: Payload) -> None:
         """Send a progressive result to the caller, or end the call if the caller does not support its passthru mode."""
         if options.get("ppt_scheme") and not _takes_passthru(pending):
-            error = _caller_lacks_passthru()
-            self._calls.abandon(pending, KILLNOWAIT, error.uri)
-            self._calls.refuse(pending, error)
+            self._calls.abort(pending, _caller_lacks_passthru())
         else:
             details = payload_options(options)
             self._calls.progress(pending, details, _readable(pending, details, payload) if details else payload)

@@ -13,7 +13,9 @@ import msgspec
 
 from wampha.names.uri import EXACT
 from wampha.routing.ports import Ports
+from wampha.routing.rpc.call_states import AnyCall, PendingCall
 from wampha.routing.rpc.parts import CallParts
+from wampha.routing.rpc.waiting.for_callee_slot import ConcurrencySlots
 from wampha.routing.runtime.fair_queue import FairQueue, Share
 from wampha.routing.runtime.work import Steps, in_steps
 
@@ -93,15 +95,14 @@ class CallCounts:
                 wants_zeros = realm.rules.call_queue_max and len(counts) < _COUNTED_MAX
                 for local in batch:
                     if local.slots and (local.slots.queue or wants_zeros):
-                        yield self._queued(
-                            (name, local.key.match, local.key.uri), local.slots.queue, _largest(local.slots.queue)
-                        )
+                        key = (name, local.key.match, local.key.uri)
+                        yield self._queued(key, local.slots.queue, _largest(local.slots.queue), local.slots)
                 yield None
 
     def _running(self) -> Iterator[CallCount | None]:
         for session in list(self._rpc.health.watched):
             for batch in _batches(list(session.invocations.values())):
-                for row_id, running in Counter(work.registration for work in batch).items():
+                for row_id, running in Counter(each.registration for each in batch).items():
                     if row := self._ports.ledger.tables.registered(session.realm, row_id):
                         yield CallCount((session.realm, row.match, row.procedure), running, can_queue=False)
                 yield None
@@ -115,10 +116,19 @@ class CallCounts:
                 key = (caller.realm, row.match, row.procedure) if row else (caller.realm, EXACT, uri)
                 yield self._queued(key, calls, Share(caller.authid, len(calls)))
 
-    def _queued(self, key: ProcedureKey, calls: Collection[object], largest: Share) -> CallCount:
-        began = getattr(next(iter(calls), None), "began", None)
+    def _queued(
+        self, key: ProcedureKey, calls: Collection[AnyCall], largest: Share, slots: ConcurrencySlots | None = None
+    ) -> CallCount:
+        began = _began(next(iter(calls)), slots) if calls else None
         oldest_s = 0.0 if began is None else self._ports.counters.turn_began - began
         return CallCount(key, 0, len(calls), oldest_s, largest_user=largest.key, largest_user_calls=largest.size)
+
+
+def _began(work: AnyCall, slots: ConcurrencySlots | None) -> float | None:
+    """Return when a queued call arrived on this node, or None if it does not count in the application's figures."""
+    if isinstance(work, PendingCall):
+        return None if work.is_apart else work.began
+    return None if slots is None else slots.queued_at(work)
 
 
 def _largest(calls: FairQueue[Any]) -> Share:

@@ -1,4 +1,4 @@
-"""Track the callees that did not take a call, and choose the next candidates or the caller's ERROR."""
+"""Record a call's failed attempts and waits, and choose the next candidates or the caller's ERROR."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 
 from wampha.errors import Canceled, ConcurrencyReached, NoAvailableCallee, NoSuchProcedure, Unavailable, WampError
 from wampha.messages.payload import Payload
+from wampha.routing.ports import Clock
 from wampha.state.tables import Callee
 
 
@@ -34,27 +35,29 @@ class Returned(NamedTuple):
     safe: int  # callees with a higher log index may be that callee's next session
 
 
-class FailedAttempts:
-    """The callees that did not take one call, each with its reason."""
+class CallHistory:
+    """The facts that a call keeps across its states: the callees that did not take it, and where it has waited."""
 
     __slots__ = (
         "_reasons",
         "_waited_at",
-        "begun",
+        "has_progressed",
         "has_queue",
         "has_waited",
+        "kept_parts",
         "losses",
         "may_wait",
-        "parts",
         "queued_at",
+        "retries",
         "returned",
         "sent_in",
     )
 
     def __init__(self) -> None:
         self._reasons: Final[dict[int, NotTaken]] = {}  # callee's index -> reason
-        self.begun = False  # the caller has received a progressive result
-        self.may_wait = False  # the callee that was tried last may queue the call for a slot
+        self.has_progressed = False  # the caller has received a progressive result
+        self.retries = 0  # attempts after its first attempt or wait; `limits.call_attempts_max` limits them
+        self.may_wait = False  # some callee was allowed to queue the call for a slot
         self.has_queue = False  # the call goes to its procedure's queue if the callee that was tried last is full
         self.queued_at: float | None = None  # when it first entered that queue
         self.sent_in: list[int] | None = None  # the list of `Session.sent_calls` that has its last attempt
@@ -62,7 +65,51 @@ class FailedAttempts:
         self.losses = 0  # callees that were lost during a call that the configuration declares repeatable
         self.returned: Returned | None = None
         self._waited_at: float = math.inf  # it waits for callees above this log index, until its next attempt fails
-        self.parts: Final[list[tuple[bool, Payload]]] = []  # later parts that arrived while the call was delayed
+        self.kept_parts: list[tuple[bool, Payload]] = []  # later parts that arrived while the call was delayed
+
+    # ---- progressive calls
+
+    def note_progress(self) -> None:
+        self.has_progressed = True
+
+    def keep_part(self, more: bool, payload: Payload) -> None:
+        self.kept_parts.append((more, payload))
+
+    def take_parts(self) -> list[tuple[bool, Payload]]:
+        parts = self.kept_parts
+        self.kept_parts = []
+        return parts
+
+    # ---- attempts and waits
+
+    def add_retry(self) -> None:
+        self.retries += 1
+
+    def renew_retries(self) -> None:
+        """Start the count again, because the call begins a wait that has its own limit."""
+        self.retries = 0
+
+    def add_loss(self) -> None:
+        self.losses += 1
+
+    def allow_callee_queue(self) -> None:
+        self.may_wait = True
+
+    def use_procedure_queue(self, has_queue: bool) -> None:
+        self.has_queue = has_queue
+
+    def note_sent_in(self, sent: list[int] | None) -> None:
+        self.sent_in = sent
+
+    def note_queued(self, now: float) -> None:
+        """Record that the call enters its procedure's queue, where it keeps its age if it returns."""
+        self.renew_retries()
+        if self.queued_at is None:
+            self.queued_at = now
+
+    def note_returned(self, callee: Callee, clock: Clock, safe: int) -> None:
+        since = clock.now() if self.returned is None else self.returned.since
+        self.returned = Returned(callee, since, safe)
 
     def add(self, callee: Callee, reason: NotTaken) -> None:
         self._reasons[callee.index] = reason
@@ -99,6 +146,7 @@ class FailedAttempts:
     def start_waiting(self, index: int) -> None:
         """Allow another attempt at the callees that never got the call. It waits for those above the log `index`."""
         self.has_waited = True
+        self.renew_retries()
         self._waited_at = min(self._waited_at, index)
         for callee in [callee for callee, reason in self._reasons.items() if reason < NotTaken.UNAVAILABLE]:
             del self._reasons[callee]
@@ -144,19 +192,19 @@ def callee_lost(more: str = "") -> Canceled:
 
 
 def candidates(
-    callees: Sequence[Callee], refusals: FailedAttempts | None, *, full: Callable[[Callee], bool], queues: bool
+    callees: Sequence[Callee], history: CallHistory | None, *, full: Callable[[Callee], bool], queues: bool
 ) -> tuple[list[Callee], bool]:
     """Return the callees to try now, in order, and True if a callee at its concurrency limit may queue the call.
 
     `full(callee)` is True if the callee is known to have no free slot. `queues` is True if the realm queues calls.
     """
-    left = list(callees) if refusals is None else refusals.free(callees)
+    left = list(callees) if history is None else history.free(callees)
     free = [callee for callee in left if not (callee.concurrency and full(callee))]
     if free:
         return free, queues and len(free) == 1  # a full last candidate would only be asked again, to queue it
     if not queues:
         return [], False
-    return (list(callees) if refusals is None else refusals.queueable(callees)), True
+    return (list(callees) if history is None else history.queueable(callees)), True
 
 
 _ERRORS: Final[dict[NotTaken, Callable[[str], WampError]]] = {

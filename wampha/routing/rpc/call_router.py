@@ -1,6 +1,7 @@
 """Decide where an open call goes next: to a callee, to a place where it waits, or back to its caller with ERROR.
 
-Start at `CallRouter.route`. `CallRouter._route_or_wait` lists all places where a call can wait.
+These are the ways out of the state `Routing`. Start at `CallRouter.route` for a new call, and at `CallRouter.reroute`
+for one that has come back.
 """
 
 from __future__ import annotations
@@ -14,19 +15,18 @@ from wampha.messages.payload import Payload
 from wampha.names.uri import EXACT, is_reserved
 from wampha.routing.ports import Ports
 from wampha.routing.rpc.call_history import NotTaken, candidates
-from wampha.routing.rpc.call_sender import CallSender, has_one_part
-from wampha.routing.rpc.calls import canceled_by_caller, forget_attempt
+from wampha.routing.rpc.call_order import forget_attempt, track_order
+from wampha.routing.rpc.call_sender import CallSender
+from wampha.routing.rpc.call_states import FREED, PendingCall, Queued, Waiting
+from wampha.routing.rpc.calls import canceled_by_caller
 from wampha.routing.rpc.choice.callee_choice import CalleeChoice
 from wampha.routing.rpc.choice.invocation_policy import has_limits
-from wampha.routing.rpc.delayed_calls import DelayedCalls
-from wampha.routing.rpc.flow.call_bytes import FREED
 from wampha.routing.rpc.invocations import Callees
 from wampha.routing.rpc.meta_procedures import Procedures
 from wampha.routing.rpc.parts import CallParts
-from wampha.routing.rpc.registrations import LocalRegistrations
-from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
+from wampha.routing.rpc.waiting.for_failover import DelayedCalls
 from wampha.routing.rpc.waiting.queue_policy import QueuePolicy
-from wampha.routing.sessions.session import PendingCall
+from wampha.routing.rules.realm_rules import RealmRules
 from wampha.state.tables import Callee, Registration
 
 
@@ -34,20 +34,9 @@ class CallRouter:
     """Leads the open calls of this node's sessions in one realm to their callees."""
 
     def __init__(
-        self,
-        ports: Ports,
-        rpc: CallParts,
-        *,
-        realm: str,
-        registrations: LocalRegistrations,
-        procedures: Procedures,
-        callees: Callees,
-        waits: WaitPolicy,
-        choice: CalleeChoice,
-        queueing: QueuePolicy,
-        sender: CallSender,
+        self, ports: Ports, rpc: CallParts, rules: RealmRules, *, procedures: Procedures, callees: Callees
     ) -> None:
-        self._realm: Final = realm
+        self._realm: Final = rules.name
         self._limits: Final = ports.limits
         self._counters: Final = ports.counters
         self._ledger: Final = ports.ledger
@@ -57,18 +46,21 @@ class CallRouter:
         self._failovers: Final = rpc.failovers
         self._outages: Final = rpc.failovers.outages
         self._away: Final = rpc.away_callees
-        self._connections: Final = rpc.full_connections
-        self._full_callees: Final = rpc.full_connections.levels
-        self._active: Final = registrations.active
+        self._connections: Final = rpc.flow.connections
+        self._full_callees: Final = rpc.flow.connections.levels
+        self._active: Final = callees.active
         self._procedures: Final = procedures
         self._callees: Final = callees
+        self.waits: Final = callees.waits
+        self.choice: Final = CalleeChoice(ports, rules, self.waits.rules, rpc.away_callees)
+        self.queueing: Final = QueuePolicy(ports, rpc, callees=callees, waits=self.waits)
+        self._sender: Final = CallSender(ports, rpc, realm=rules.name, callees=callees, choice=self.choice)
+        self.send_pinned: Final = self._sender.send_pinned
+
+        # For `QueuedCallRouter`.
         self.takes_turns: Final = callees.takes_turns
-        self._sender: Final = sender
-        self._queueing: Final = queueing
-        self.has_one_queue: Final = queueing.has_one_queue
-        self.is_full: Final = queueing.is_full
-        self.waits: Final = waits
-        self.choice: Final = choice
+        self.has_one_queue: Final = self.queueing.has_one_queue
+        self.is_full: Final = self.queueing.is_full
 
     # ---- the way to a callee
 
@@ -89,28 +81,25 @@ class CallRouter:
         if registration is not None:
             callees = registration.callees
             target = callees[0]
-            if len(callees) > 1 or pending.refusals is not None or target.concurrency:
+            if len(callees) > 1 or pending.history is not None or target.concurrency:
                 self._route_or_wait(pending, registration)
                 return
             local = self._active.get((registration.id, target.session))
             if local is not None and local.is_direct and pending.caller.last_calls is None:
-                pending.target = target
-                pending.attempts = 1
-                pending.registration = registration.id
-                reason = self._sender.invoke_local(pending, local, waits=False)
+                pending.begin_attempt(target)
+                reason = self._sender.invoke_local(pending, registration, local, waits=False)
             elif (self._outages or registration.match != EXACT) and self._wait(pending, registration):
                 return
             else:
                 reason = self._sender.try_callee(pending, registration, target, waits=False)
             if reason is None:
                 return
-            pending.failed_attempts().add(target, reason)
-            forget_attempt(pending, target)
+            self._sender.note_not_taken(pending, target, reason)
             if self._retry_later(pending):
                 return
         elif self._wait(pending, None):
             return
-        elif pending.refusals is None:
+        elif pending.history is None:
             self._procedures.take(pending)
             return
         self._give_up(pending, registration)
@@ -118,7 +107,7 @@ class CallRouter:
     def _route_or_wait(self, pending: PendingCall, registration: Registration) -> None:
         """Lead a call to a callee. `route` takes a shortcut for a first attempt at a single callee without a limit.
 
-        A call can wait in these places, in this order. The first four are on the caller's node.
+        An open call can wait at these steps, in this order. It is `Waiting` on the caller's node in the first four.
 
         1. Behind earlier calls of its caller that are delayed or may come back (`delay`, before this method).
         2. For a callee that fails over or restarts (`_wait`).
@@ -132,7 +121,7 @@ class CallRouter:
         """
         if (self._outages or registration.match != EXACT) and self._wait(pending, registration):
             return
-        if not (registration.callees[0].concurrency or pending.refusals or self._outages or self._full_callees):
+        if not (registration.callees[0].concurrency or pending.history or self._outages or self._full_callees):
             usual = self.choice.take_usual(pending, registration)
             if usual is not None and self._sender.attempt_counted(pending, registration, usual, False):
                 return
@@ -142,8 +131,8 @@ class CallRouter:
         if avoids and (reachable := self._failovers.reachable(listed)):
             listed = reachable
             present = self._failovers.reachable(present)
-        if pending.refusals is not None and self.waits.may_wait(pending):  # these callees' outage has ended
-            pending.refusals.forget(NotTaken.SUSPENDED, self._failovers.reachable(present))
+        if pending.history is not None and self.waits.may_wait(pending):  # these callees' outage has ended
+            pending.history.forget(NotTaken.SUSPENDED, self._failovers.reachable(present))
         if self._full_callees:
             present = self._connections.emptiest(registration, present)
         if self.has_one_queue(registration) and self._queue_or_send(pending, registration, present or listed):
@@ -155,23 +144,23 @@ class CallRouter:
         self, pending: PendingCall, registration: Registration, present: Sequence[Callee], listed: Sequence[Callee]
     ) -> bool:
         """Try the `present` callees, healthy ones first, and then all `listed`. Return False if none takes the call."""
-        if pending.refusals is None and present and not has_limits(present):  # no callee can be full
+        if pending.history is None and present and not has_limits(present):  # no callee can be full
             healthy = self.choice.healthy(pending, registration, present)
             if self._sender.attempt(pending, registration, self.choice.choose(pending, registration, healthy)):
                 return True
         full = partial(self.is_full, registration)
         queues = self._callees.queue_max > 0 or self.waits.has_failed_over(pending.call.procedure, registration)
-        while pending.attempts < self._limits.call_attempts_max:
-            usable = present if pending.refusals is None else pending.refusals.queueable(present)
+        while pending.has_attempts_left(self._limits.call_attempts_max):
+            usable = present if pending.history is None else pending.history.queueable(present)
             callees = present if usable else listed
             healthy = self.choice.healthy(pending, registration, callees)
-            free, waits = candidates(healthy, pending.refusals, full=full, queues=queues)
+            free, waits = candidates(healthy, pending.history, full=full, queues=queues)
             if not free:
-                free, waits = candidates(callees, pending.refusals, full=full, queues=queues)
+                free, waits = candidates(callees, pending.history, full=full, queues=queues)
             if not free:
                 if self._retry_later(pending):
                     return True
-                pending.failed_attempts().mark_rest_full(callees)
+                pending.ensure_history().mark_rest_full(callees)
                 return False
             waits = waits or self.has_one_queue(registration)  # if it came back, queued calls would overtake it
             if self._sender.attempt(
@@ -192,14 +181,13 @@ class CallRouter:
 
     def route_part(self, pending: PendingCall, more: bool, payload: Payload) -> None:
         """Send a later part of a progressive call, or keep it with the call if that is delayed."""
-        delayed = pending.queued_in
+        delayed = pending.state.place if isinstance(pending.state, Waiting) else None
         if not isinstance(delayed, DelayedCalls):
             self._sender.send_part(pending, more, payload)
         elif self._delays.make_room(pending, self, payload):
             delayed.add_part(pending, more, payload)
         else:
-            delayed.dequeue(pending)
-            self._calls.refuse(pending, self.waits.overflow(pending))
+            self._calls.abort(pending, self.waits.overflow(pending))
 
     # ---- calls that come back
 
@@ -214,7 +202,7 @@ class CallRouter:
         if pending.interrupted:
             self._calls.refuse(pending, canceled_by_caller())
             return
-        self._calls.end_attempt(pending)
+        pending.withdraw_tally()
         if reason is NotTaken.FULL and self._callees.queue_max and pending.target.owner in self._outages:
             reason = NotTaken.SUSPENDED  # the callee can queue it after the outage
         if reason < NotTaken.BEHIND:
@@ -223,11 +211,11 @@ class CallRouter:
         has_payload = pending.call.payload is not FREED  # a reload may have made the procedure repeatable since
         if reason is NotTaken.LOST and has_payload and self.waits.repeats(pending):
             reason = NotTaken.ABSENT  # only the link may have failed, so the same callee may get the call again
-        elif reason is NotTaken.LOST and (not pending.target.repeatable or pending.failed_attempts().losses):
+        elif reason is NotTaken.LOST and (not pending.target.repeatable or pending.ensure_history().losses):
             self._calls.refuse(pending, self.waits.lost(pending))
             return
-        refusals = pending.failed_attempts()
-        refusals.add(pending.target, reason)
+        history = pending.ensure_history()
+        history.add(pending.target, reason)
         serving = self._ledger.serving()
         registration = self.registration(pending.call.procedure)
         if self._wait(pending, registration) or self.delay(pending):
@@ -237,10 +225,10 @@ class CallRouter:
         if serving and not pending.has_begun():
             self._counters.add("calls_rerouted")
             self.route(pending)
-        elif not serving and (self.waits.may_wait(pending) or (refusals.losses and not pending.has_begun())):
+        elif not serving and (self.waits.may_wait(pending) or (history.losses and not pending.has_begun())):
             self._add_delayed(pending, registration)
-        elif serving or refusals.invoked:
-            self._calls.refuse(pending, refusals.error(pending.call.procedure))
+        elif serving or history.invoked:
+            self._calls.refuse(pending, history.error(pending.call.procedure))
         else:
             self._calls.refuse(
                 pending, Unavailable("This node is temporarily unavailable; no callee got the call. Try again.")
@@ -251,13 +239,13 @@ class CallRouter:
         callee = pending.target
         row = self.registration(pending.call.procedure)
         assert callee is not None, "a refused call has a target"
-        self._calls.end_attempt(pending)
+        pending.withdraw_tally()
         forget_attempt(pending, callee)
         if pending.interrupted or row is None or not self.has_one_queue(row):
             self.reroute(pending, NotTaken.FULL)
         else:
-            pending.failed_attempts().stop_waiting()
-            self._queues.add(pending, row, self, self._queueing.awaited_nodes(row, callee.owner))
+            pending.ensure_history().stop_waiting()
+            self._queues.add(pending, row, self, self.queueing.awaited_nodes(row, callee.owner), returned_by=callee)
 
     # ---- delayed calls (`for_failover.py`)
 
@@ -279,7 +267,7 @@ class CallRouter:
             return False
         if self._send_nested(pending, registration):
             return True
-        if not pending.attempts and not self._delays.make_room(pending, self):  # other calls are already in memory
+        if pending.is_new and not self._delays.make_room(pending, self):  # other calls are already in memory
             self._calls.refuse(pending, self.waits.overflow(pending))
         else:
             self.waits.begin(pending, registration)
@@ -292,7 +280,7 @@ class CallRouter:
         Otherwise a handler would wait for the successor, which waits for that handler (rule 122).
         """
         caller = pending.caller
-        is_nested = bool(caller.invocations) and not pending.attempts
+        is_nested = bool(caller.invocations) and pending.is_new
         row = self._callees.vacated_row(caller, pending.call.procedure) if is_nested else None
         if row is None or (callee := row.callee(self._ledger.incarnation, caller.id)) is None:
             return False
@@ -300,11 +288,10 @@ class CallRouter:
         return is_best_match and self._sender.attempt(pending, row, callee, waits=True)
 
     def _add_delayed(self, pending: PendingCall, registration: Registration | None) -> None:
-        if not pending.attempts:  # from now on, later calls may overtake it
-            pending.attempts = 1
-            pending.caller.last_calls = pending.caller.last_calls or {}
+        if pending.is_new:  # from now on, later calls may overtake it
+            track_order(pending.caller)
         elif pending.target is not None:  # it was returned, and may try that callee again
-            pending.failed_attempts().forget(NotTaken.ABSENT, (pending.target,))
+            pending.ensure_history().forget(NotTaken.ABSENT, (pending.target,))
         self._delays.add(pending, registration, self)
 
     def _retry_later(self, pending: PendingCall, *, returned: bool = False) -> bool:
@@ -317,7 +304,7 @@ class CallRouter:
         A callee that has left this node counts only if it may restart, or if a pattern can then take the call.
         """
         registration = self.registration(pending.call.procedure)
-        if registration is None or not has_one_part(pending):
+        if registration is None or not pending.has_one_part():
             return False
         if returned and registration.callees != (pending.target,) and self._ledger.serving():
             return False
@@ -329,10 +316,10 @@ class CallRouter:
             or self.waits.is_killed_component(callee.session)
             or self._has_successor(registration, callee, pending)
         ]
-        if not pending.failed_attempts().forget(NotTaken.ABSENT, listed):
+        if not pending.ensure_history().forget(NotTaken.ABSENT, listed):
             return False
         if self.waits.may_wait(pending) and any(self.waits.is_killed_component(each.session) for each in listed):
-            pending.attempts = 1  # the announcement can take more ticks than a call has attempts
+            pending.ensure_history().renew_retries()  # the announcement can take more ticks than a call has attempts
         self._delays.add_until_tick(pending, registration, self)
         return True
 
@@ -369,10 +356,8 @@ class CallRouter:
             return
         if not self.delay(pending):  # an earlier call may have been delayed again
             self.route(pending)
-        if pending.refusals is not None and pending.refusals.parts and pending.queued_in is None:
-            parts = pending.refusals.parts[:]
-            pending.refusals.parts.clear()
-            for more, payload in parts:
+        if pending.history is not None and not isinstance(pending.state, Waiting | Queued):
+            for more, payload in pending.history.take_parts():
                 if not pending.ended:
                     self.route_part(pending, more, payload)
 
@@ -383,23 +368,22 @@ class CallRouter:
 
         Return False if the call cannot take just any free slot.
         """
-        attempts = pending.failed_attempts()
+        history = pending.ensure_history()
         queue = self._queues.by_registration.get(row.id)
-        policy = self._queueing
-        if not has_one_part(pending):
+        policy = self.queueing
+        if not pending.has_one_part():
             if queue is None or len(queue.calls) < len(row.callees):
                 return False
-            attempts.mark_rest_full(row.callees)  # the queued calls need all callees first
+            history.mark_rest_full(row.callees)  # the queued calls need all callees first
             self._calls.refuse(pending, self.waits.error(pending))
         elif not policy.takes_any_slot(pending, row):
             return False
         elif policy.make_room(pending, row):
-            usable = () if queue else self.choice.healthy(pending, row, attempts.queueable(callees))
+            usable = () if queue else self.choice.healthy(pending, row, history.queueable(callees))
             free = [callee for callee in usable if not policy.is_full(row, callee)]
             undecided = policy.undecided_node(pending, row) if free and len(row.callees) > 1 else None
             if free and undecided is None:
                 return self._sender.attempt(pending, row, self.choice.choose(pending, row, free), has_queue=True)
-            pending.target = None
             self._queues.add(pending, row, self, policy.awaited_nodes(row, undecided))
         else:
             policy.refuse(pending, row)

@@ -2,13 +2,13 @@
 
 A call takes this way:
 
-1. `Dealer.call` checks and authorizes it, and opens it in `calls.py`. `flow_control.py` may pause its caller first.
-2. `call_router.py` finds its registration, and chooses a callee or lets the call wait.
+1. `Dealer.call` checks and authorizes it, and opens it in `calls.py`. `flow/` may pause its caller first.
+2. `call_router.py` finds its registration, and chooses a callee (`choice/`) or lets the call wait (`waiting/`).
 3. `call_sender.py` hands it to that callee, or to the callee's node.
 4. `invocations.py` sends the INVOCATION on the callee's node, and gets the YIELD or ERROR.
 5. `call_answers.py` passes the answer to the caller. A call that its callee has not taken returns to step 2.
 
-`registrations.py` handles REGISTER and UNREGISTER.
+`call_states.py` has the states that a call passes. `registrations.py` handles REGISTER and UNREGISTER.
 """
 
 from __future__ import annotations
@@ -17,33 +17,28 @@ import math
 from collections.abc import Iterable
 from typing import Final
 
-from wampha.errors import ConcurrencyReached, ProtocolViolation, TimedOut, Unavailable
+from wampha.errors import Canceled, ConcurrencyReached, ProtocolViolation, TimedOut, Unavailable
 from wampha.messages.model import NO_OPTIONS, Call, Cancel, Error
 from wampha.messages.options import BINARY
 from wampha.messages.relayed import PROGRESS, RESULT, CallEnd, Reply
 from wampha.names.uri import is_reserved
 from wampha.routing.ports import Ports
-from wampha.routing.rpc.call_answers import CallAnswers
 from wampha.routing.rpc.call_history import NotTaken
 from wampha.routing.rpc.call_router import CallRouter
-from wampha.routing.rpc.call_sender import CallSender
+from wampha.routing.rpc.call_states import PIN, PendingCall
 from wampha.routing.rpc.call_timeouts import MILLISECOND_S
 from wampha.routing.rpc.calls import KILLNOWAIT
-from wampha.routing.rpc.choice.callee_choice import CalleeChoice
 from wampha.routing.rpc.flow.call_bytes import LARGE_CALL_BYTES
-from wampha.routing.rpc.flow.flow_control import CallAdmission
 from wampha.routing.rpc.invocations import Callees
-from wampha.routing.rpc.job_calls import JOB
 from wampha.routing.rpc.meta_procedures import Procedures
 from wampha.routing.rpc.parts import CallParts
 from wampha.routing.rpc.registrations import LocalRegistrations
 from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
-from wampha.routing.rpc.waiting.queue_policy import QueuePolicy
 from wampha.routing.rules.permissions import PLAIN
 from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.sessions.details import call_details
 from wampha.routing.sessions.realm_scope import RealmScope
-from wampha.routing.sessions.session import Departure, PendingCall, Session
+from wampha.routing.sessions.session import Departure, Session
 from wampha.state.commands import Incarnation
 
 
@@ -72,48 +67,31 @@ class Dealer:
         self._counters: Final = ports.counters
         self._outbox: Final = ports.outbox
         self._calls: Final = rpc.calls
+        self._answers: Final = rpc.answers
+        self._flow: Final = rpc.flow
+        self._pinned: Final = rpc.pinned
         self._away: Final = rpc.away_callees
         self._delaying: Final = rpc.delays.by_caller
-        self._full_callees: Final = rpc.full_connections.levels
+        self._full_callees: Final = rpc.flow.connections.levels
         self.delays: Final = rpc.delays
         self.failovers: Final = rpc.failovers
         self.timeout_unit_s = rules.timeout_unit_s
 
         self.waits: Final = WaitPolicy(ports, realm=rules.name, failovers=rpc.failovers, rules=rules.procedures)
-        self.choice: Final = CalleeChoice(ports, rules, away=rpc.away_callees, waits=self.waits)
-        self._answers: Final = CallAnswers(rpc.calls)
-        self.callees: Final = Callees(
-            ports, scope, rpc, registrations=registrations, waits=self.waits, answers=self._answers, dealer=self
-        )
-        self._sender: Final = CallSender(
-            ports, rpc, realm=rules.name, registrations=registrations, callees=self.callees, choice=self.choice
-        )
-        queueing = QueuePolicy(ports, rpc, registrations=registrations, callees=self.callees, waits=self.waits)
-        self._router: Final = CallRouter(
-            ports,
-            rpc,
-            realm=rules.name,
-            registrations=registrations,
-            procedures=procedures,
-            callees=self.callees,
-            waits=self.waits,
-            choice=self.choice,
-            queueing=queueing,
-            sender=self._sender,
-        )
-        self._admission: Final = CallAdmission(rpc, router=self._router, queueing=queueing)
+        self.callees: Final = Callees(ports, scope, rpc, registrations=registrations, waits=self.waits, dealer=self)
+        self._router: Final = CallRouter(ports, rpc, rules, procedures=procedures, callees=self.callees)
 
-        # For the router's own calls and jobs.
+        # For the router's own calls.
+        self.choice: Final = self._router.choice
         self.registration: Final = self._router.registration
-        self.available: Final = self._router.available
-        self.unused_slots: Final = queueing.unused
-        self.send_job: Final = self._sender.send_job
+        self.unused_slots: Final = self._router.queueing.unused
+        self.send_pinned: Final = self._router.send_pinned
 
     def adapt(self, rules: RealmRules) -> None:
         """Apply a reload."""
         self.timeout_unit_s = rules.timeout_unit_s
         self.waits.adapt(rules.procedures)
-        self.choice.adapt(rules)
+        self.choice.adapt(rules, self.waits.rules)
         self.callees.adapt(rules)
 
     def leave(self, session: Session) -> None:
@@ -136,11 +114,12 @@ class Dealer:
         options = call.options
         details = NO_OPTIONS
         self._uris.check(procedure)
-        if self._delaying and self.delays.is_full and self._admission.has_room_soon(caller, procedure):
+        if self._delaying and self.delays.is_full and self.delays.has_room_soon(caller, procedure, self._router):
             raise self.delays.pause()
         is_paced = self._full_callees or len(call.payload.data) > LARGE_CALL_BYTES
         if is_paced:
-            self._admission.admit(caller, call, self._patience_s(caller, call))
+            row = self.registration(procedure)
+            self._flow.admit(caller, call, self._patience_s(caller, call), row, self._router.queueing)
         verdict = caller.permissions.require("call", procedure, options)
         if options or verdict is not PLAIN:
             details = call_details(caller, options, verdict)
@@ -160,7 +139,7 @@ class Dealer:
             )
         pending = self._calls.open(caller, call, details)
         if is_paced:
-            self._admission.charge(pending)
+            self._flow.charge(pending, self.waits)
         if options and options.get("timeout"):
             self._calls.set_timeout(pending, self.timeout_s(caller, call))
         elif self.waits.rules.has_timeouts and (timeout_s := self.waits.rules.timeout_s(procedure)):
@@ -173,10 +152,10 @@ class Dealer:
 
         The first part's options apply, except `progress`. Raises ProtocolViolation if the pending call expects no part.
         """
-        pending = caller.calls.get(call.request)
+        pending: PendingCall | None = caller.calls.get(call.request)
         more = call.options.get("progress") is True
         if self._full_callees and pending is not None and pending.more:
-            self._admission.admit_part(pending, call)
+            self._flow.admit_part(pending, call)
         if pending is None or pending.ended or pending.call.procedure != call.procedure:
             self._counters.add("late_parts")
             if not more:
@@ -184,8 +163,7 @@ class Dealer:
         elif not pending.more:
             raise ProtocolViolation(f"CALL uses request id {call.request}, which belongs to a pending call.")
         else:
-            pending.more = more
-            pending.parts += 1
+            pending.add_part(more)
             payload = call.payload
             if BINARY in call.options and BINARY not in pending.details:  # the callee does not expect a binary payload
                 payload = payload.readable(takes_binary=False)
@@ -202,7 +180,7 @@ class Dealer:
         A later part of a progressive call depends on its callee's node. A new call waits only if the queues for all of
         its callees' nodes are full.
         """
-        pending = caller.calls.get(call.request)
+        pending: PendingCall | None = caller.calls.get(call.request)
         if pending is not None:
             return () if pending.target is None else (pending.target.owner,)
         if call.request in caller.unfinished:
@@ -227,7 +205,7 @@ class Dealer:
 
     def shorten_timeout(self, caller: Session, call: Call, waited_s: float) -> None:
         """Deduct from a call's timeout the time that it has waited for earlier requests of its session."""
-        pending = caller.calls.get(call.request)
+        pending: PendingCall | None = caller.calls.get(call.request)
         if pending is not None and pending.call.options is call.options and pending.timeout is not None:
             self._calls.set_timeout(pending, pending.timeout.seconds, waited_s)
 
@@ -238,7 +216,7 @@ class Dealer:
 
     def cancel(self, caller: Session, cancel: Cancel) -> None:
         """Handle CANCEL. Ignore it if the call has ended, because CANCEL and the answer may cross."""
-        pending = caller.calls.get(cancel.request)
+        pending: PendingCall | None = caller.calls.get(cancel.request)
         if pending is not None and cancel.options.get("x_reason") == TimedOut.uri:
             self._calls.time_out_at_caller(pending)
         elif pending is not None:
@@ -261,24 +239,34 @@ class Dealer:
         elif (
             answer is CallEnd.NOT_DELIVERED
             and reply.error == ConcurrencyReached.uri
-            and pending.failed_attempts().has_queue
+            and pending.ensure_history().has_queue
         ):
             self._router.requeue(pending)
         elif answer is CallEnd.NOT_DELIVERED:
-            self.declined(pending, _not_delivered(reply.error, pending.failed_attempts().may_wait))
+            self.declined(pending, _not_delivered(reply.error, pending.ensure_history().may_wait))
         else:
             self.declined(pending, NotTaken.UNAVAILABLE if answer is CallEnd.UNAVAILABLE else NotTaken.LOST)
 
     def declined(self, pending: PendingCall, reason: NotTaken) -> None:
-        """Reroute or end a call that its callee has not taken, or has lost. A job's dispatcher repeats its own call."""
-        if JOB in pending.details:
-            self._sender.end_job_call(pending, reason)
+        """Reroute or end a call that its callee has not taken, or has lost. A pinned call always ends."""
+        if PIN in pending.details:
+            self._pinned.declined(pending, reason)
         else:
             self._router.reroute(pending, reason)
 
+    def bypass(self, pending: PendingCall, peer: Incarnation) -> None:
+        """Take one of the router's own calls from node `peer`, if that has no link and another callee is available."""
+        if pending.ended or peer not in self.failovers.unlinked or not self._router.available(pending.call.procedure):
+            return
+        self._calls.abandon(pending, KILLNOWAIT, Canceled.uri)
+        if PIN in pending.details:
+            self._pinned.link_broke(pending)
+        else:
+            self._router.reroute(pending, NotTaken.UNREACHABLE)
+
     def undelivered(self, caller: Session, error: Error) -> None:
         """End a call with `error` because one of its parts or progressive results could not be delivered."""
-        pending = caller.calls.get(error.request)
+        pending: PendingCall | None = caller.calls.get(error.request)
         if pending is not None:
             self._calls.abandon(pending, KILLNOWAIT, error.error)
             self._calls.error(pending, error.details, error.error, error.payload)

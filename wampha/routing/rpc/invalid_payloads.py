@@ -6,6 +6,7 @@ import attrs
 
 from wampha.messages.model import NO_OPTIONS, Call, Cancel, Error, InvalidPayload, Yield
 from wampha.routing.replies import CALL, INVOCATION, error_payload, refusal
+from wampha.routing.rpc.call_states import PendingCall, Running
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.dealer import Dealer
 from wampha.routing.sessions.session import Session
@@ -28,9 +29,9 @@ class InvalidPayloadCalls:
             self._dealer.cancel(session, message)
             return True
         if isinstance(message, Yield):
-            work = session.invocations.get(message.request)
-            if work is not None and message.options.get("progress") is True:
-                self._calls.interrupt(work, error.uri)
+            running: Running | None = session.invocations.get(message.request)
+            if running is not None and message.options.get("progress") is True:
+                self._calls.interrupt(running, error.uri)
             self._dealer.callees.failed(session, refusal(INVOCATION, message.request, error))
             return True
         if isinstance(message, Error):
@@ -40,9 +41,9 @@ class InvalidPayloadCalls:
         return isinstance(message, Call) and self._end_part(session, message, refusal(CALL, message.request, error))
 
     def _end_part(self, caller: Session, call: Call, answer: Error) -> bool:
-        pending = caller.calls.get(call.request)
+        pending: PendingCall | None = caller.calls.get(call.request)
         if pending is not None and pending.more:
-            pending.more = call.options.get("progress") is True
+            pending.add_part(more=call.options.get("progress") is True)
             self._dealer.undelivered(caller, answer)
         elif pending is not None or call.request in caller.unfinished:
             self._dealer.call(caller, call)  # raises ProtocolViolation, or drops the late part

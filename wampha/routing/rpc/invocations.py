@@ -28,23 +28,23 @@ from wampha.names.workers import node_of
 from wampha.routing import replies
 from wampha.routing.ports import Ports
 from wampha.routing.replies import error_payload
-from wampha.routing.rpc.call_answers import CallAnswers
 from wampha.routing.rpc.call_history import NotTaken
-from wampha.routing.rpc.calls import KILLNOWAIT
+from wampha.routing.rpc.call_states import PIN, AnyCall, IncomingCall, PendingCall, Running
+from wampha.routing.rpc.choice.callee_health import WatchedRegistration
 from wampha.routing.rpc.choice.invocation_policy import SPREADING
 from wampha.routing.rpc.invocation_details import details_for_callee
-from wampha.routing.rpc.job_calls import JOB
 from wampha.routing.rpc.parts import CallParts
 from wampha.routing.rpc.registrations import LocalRegistration, LocalRegistrations
 from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
+from wampha.routing.rpc.waiting.for_callee_slot import ConcurrencySlots
 from wampha.routing.rpc.waiting.for_lease import not_delivered
 from wampha.routing.rpc.waiting.for_registered import EarlyCall, EarlyCalls
 from wampha.routing.rpc.waiting.free_slots import FreeCallee
 from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.sessions.realm_scope import RealmScope
-from wampha.routing.sessions.session import ConcurrencySlots, IncomingCall, PendingCall, Session
+from wampha.routing.sessions.session import Session
 from wampha.state.apply_registrations import LAST, SINGLE
-from wampha.state.commands import JOB_RUNS_SINCE, Incarnation
+from wampha.state.commands import Incarnation
 from wampha.state.tables import Callee, Registration
 
 # The URI with which a node reports each reason for returning a call.
@@ -73,7 +73,6 @@ class Callees:
         *,
         registrations: LocalRegistrations,
         waits: WaitPolicy,
-        answers: CallAnswers,
         dealer: LocalDealer,
     ) -> None:
         self._realm: Final = scope.rules.name
@@ -83,24 +82,25 @@ class Callees:
         self._counts: Final = ports.counters.values
         self._outbox: Final = ports.outbox
         self._ledger: Final = ports.ledger
-        self._active: Final = registrations.active
+        self.active: Final = registrations.active
         self._registrations: Final = registrations
         self._calls: Final = rpc.calls
+        self._held: Final = rpc.held
+        self._pinned: Final = rpc.pinned
         self._away: Final = rpc.away_callees
         self._free_slots: Final = rpc.free_slots
-        self._connections: Final = rpc.full_connections
-        self.measure_connection: Final = rpc.full_connections.measure
+        self._connections: Final = rpc.flow.connections
+        self.measure_connection: Final = rpc.flow.connections.measure
         self._reachable: Final = rpc.failovers.reachable
         self._health: Final = rpc.health
         self._largest_users: Final = rpc.largest_users
         self._watched: Final = rpc.health.watched
-        self.registrations_of: Final = registrations.of
-        self.early: Final[dict[Session, EarlyCalls]] = {}  # by callee
+        self.early: Final[dict[Session, EarlyCalls[LocalRegistration]]] = {}  # by callee
         self.unacknowledged: Final = registrations.unacknowledged
         self.queue_max = scope.rules.call_queue_max  # calls that may wait for one callee with a `concurrency` limit
         self._roles_with_turns = scope.rules.roles_with_turns()
-        self._waits: Final = waits
-        self._answers: Final = answers
+        self.waits: Final = waits
+        self._answers: Final = rpc.answers
         self._dealer = dealer
         registrations.attach(self)
 
@@ -112,21 +112,28 @@ class Callees:
         """Apply a reload, after the dealer has got its new `procedures`."""
         self.queue_max = rules.call_queue_max
         self._roles_with_turns = rules.roles_with_turns()
-        for local in self._active.values():
-            self._health.revise(local, self)
+        for local in self.active.values():
+            self._health.revise(local.session, local.id, self._silence_s(local), self)
 
-    def takes_turns(self, work: PendingCall | IncomingCall) -> bool:
+    def takes_turns(self, work: AnyCall) -> bool:
         """Return True if other users' calls may overtake or displace this queued call (rule 390)."""
         return work.caller.authrole in self._roles_with_turns or work.caller.authid == ROUTER_AUTHID
 
-    def silence_s(self, local: LocalRegistration) -> float:
-        return self._waits.rules.silence_s(local.key.match, local.key.uri)
+    def watched_registrations(self, session: Session) -> list[WatchedRegistration]:
+        return [self._describe(local) for local in self._registrations.of(session)]
 
-    def counts_calls(self, local: LocalRegistration) -> bool:
+    def _describe(self, local: LocalRegistration) -> WatchedRegistration:
+        is_shared = local.terms.policy in SPREADING
+        return WatchedRegistration(local.id, is_shared, self._silence_s(local), self._counts_calls(local))
+
+    def _silence_s(self, local: LocalRegistration) -> float:
+        return self.waits.rules.silence_s(local.key.match, local.key.uri)
+
+    def _counts_calls(self, local: LocalRegistration) -> bool:
         """Return True if the choice of a callee depends on this registration's running calls."""
         if local.terms.policy not in SPREADING:
             return False
-        rules = self._waits.rules.of_registration(local.key.match, local.key.uri)
+        rules = self.waits.rules.of_registration(local.key.match, local.key.uri)
         return bool(local.slots and self.queue_max) or any(rule.least_busy for rule in rules)
 
     # ---- INVOCATION
@@ -140,23 +147,23 @@ class Callees:
         if not self._ledger.serving():
             self._queue_or_decline(source, invoke)
             return
-        if self._calls.held.is_busy:
-            self._calls.held.release()  # held calls arrived before this one
-            if source in self._calls.held.returning:
-                self._calls.held.decline(source, invoke)
+        if self._held.is_busy:
+            self._held.release()  # held calls arrived before this one
+            if source in self._held.returning:
+                self._held.decline(source, invoke)
                 return
-        local = self._active.get((invoke.registration, invoke.callee))
+        local = self.active.get((invoke.registration, invoke.callee))
         if local is None and "progress" not in invoke.details:
             local = self.unacknowledged(invoke.procedure, invoke.callee)
             local = None if local and self._is_replaced(local, invoke.registration) else local
         if local is None or not (self._owns(local) or local.retired or local.is_pending()):
-            is_away = self._calls.is_closed or self._waits.is_killed_component(invoke.callee)
+            is_away = self._calls.is_closed or self.waits.is_killed_component(invoke.callee)
             self._outbox.forward(source, not_delivered(invoke.call, Unavailable.uri if is_away else ""))
             return
         details = invoke.details
         payload = invoke.payload
         if details or not local.plain:
-            if JOB in details and local.session.client.slow:  # the job can wait in its queue (rule 328)
+            if PIN in details and local.session.client.slow:  # its extension can send it later (rule 328)
                 self._outbox.forward(source, not_delivered(invoke.call, ConcurrencyReached.uri))
                 return
             try:
@@ -167,11 +174,13 @@ class Callees:
             if BINARY in details:
                 payload = payload.readable(takes_binary=local.session.features.callee_takes_binary)
         served = IncomingCall(source, invoke.call, invoke.caller)
-        served.registration = invoke.registration
         is_refused = invoke.has_queue and self._refuses(source, invoke, local)
-        if not is_refused and self.deliver(local, served, details, payload, waits=invoke.waits or invoke.has_queue):
+        if not is_refused and self.deliver(
+            local, served, details, payload, registration=invoke.registration, waits=invoke.waits or invoke.has_queue
+        ):
             self._calls.add_incoming(served)
             return
+        served.end()
         if invoke.has_queue:
             self._free_slots.refusing.add((self._realm, invoke.registration, source))
         self._outbox.forward(source, not_delivered(invoke.call, ConcurrencyReached.uri))
@@ -186,14 +195,14 @@ class Callees:
 
         A progressive call invocation is never queued, because its later parts would have to be queued too.
         """
-        local = self._active.get((invoke.registration, invoke.callee))
+        local = self.active.get((invoke.registration, invoke.callee))
         row = local and self._ledger.tables.registration(self._realm, local.key.match, local.key.uri)
         if not row or len(row.callees) > 1 or "progress" in invoke.details:
-            self._calls.held.decline(source, invoke)
+            self._held.decline(source, invoke)
         elif invoke.has_queue and (self._realm, invoke.registration, source) in self._free_slots.refusing:
             self._outbox.forward(source, not_delivered(invoke.call, ConcurrencyReached.uri))  # rule 245
         else:
-            self._calls.held.hold(source, invoke, self.invoke)
+            self._held.hold(source, invoke, self.invoke)
 
     def _owns(self, local: LocalRegistration) -> bool:
         """Return True if the replicated table still lists this local callee under its registration id.
@@ -212,25 +221,29 @@ class Callees:
     def deliver(
         self,
         local: LocalRegistration,
-        work: PendingCall | IncomingCall,
+        work: AnyCall,
         details: Options,
         payload: Payload,
         *,
+        registration: int,
         waits: bool,
     ) -> bool:
         """Send the INVOCATION, or queue it. Return False if the callee can take the call neither now nor later.
 
         The call is queued while the callee awaits its REGISTERED. At the callee's concurrency limit, it is queued only
-        if `waits` is set, the queue has room, and the call is not sent in parts.
+        if `waits` is set, the queue has room, and the call is not sent in parts. `registration` is the id that the
+        caller's node has routed it by.
         """
-        if (self.early or not local.id) and self._queue_early(local, work, EarlyCall(local, details, payload, waits)):
-            return True
+        if self.early or not local.id:
+            call = EarlyCall(local, registration, details, payload, waits)
+            if self._queue_early(local, work, call):
+                return True
         return self._deliver_registered(local, work, details, payload, waits)
 
     def _deliver_registered(
         self,
         local: LocalRegistration,
-        work: PendingCall | IncomingCall,
+        work: AnyCall,
         details: Options,
         payload: Payload,
         waits: bool,
@@ -251,7 +264,7 @@ class Callees:
         self,
         local: LocalRegistration,
         slots: ConcurrencySlots,
-        work: PendingCall | IncomingCall,
+        work: AnyCall,
         details: Options,
         payload: Payload,
     ) -> bool:
@@ -266,9 +279,7 @@ class Callees:
             slots.dequeue(displaced)
         if not slots.offered:  # otherwise the call comes from its procedure's queue
             self._counters.add("calls_queued")
-        if isinstance(work, IncomingCall):
-            work.began = self._counters.turn_began
-        slots.enqueue(work, details, payload)
+        slots.enqueue(work, details, payload, self._counters.turn_began)
         if displaced is not None:
             self._reroute(displaced, NotTaken.QUEUE_FULL)
         return True
@@ -284,16 +295,14 @@ class Callees:
         vacancies = self._ledger.tables.vacancies.by_realm.get(self._realm)
         has_failed_over = vacancies is not None and vacancies.get(local.key.match, local.key.uri) is not None
         is_small = len(slots.queue) < limits.calls_waiting_max and slots.bytes < limits.calls_waiting_bytes_max
-        return is_small and (has_failed_over or self._waits.is_restarting(details.get("procedure", local.key.uri)))
+        return is_small and (has_failed_over or self.waits.is_restarting(details.get("procedure", local.key.uri)))
 
-    def send(
-        self, local: LocalRegistration, work: PendingCall | IncomingCall, details: Options, payload: Payload
-    ) -> None:
+    def send(self, local: LocalRegistration, work: AnyCall, details: Options, payload: Payload) -> None:
         """Send the INVOCATION. If the callee has a concurrency limit, one of its slots must be free."""
         session = local.session
         if session not in self._watched:
             self._health.watch(session, self)
-        request = self._calls.add_invocation(session, work, local.id, details)
+        request = work.run(session, local.id, details)
         if local.slots is not None:
             local.slots.take(session, request)
         session.client.send(Invocation(request, local.id, details, payload))
@@ -304,7 +313,7 @@ class Callees:
         assert slots is not None, "only a registration with a concurrency limit has a queue"
         while slots.queue and not slots.full:
             if not self._ledger.serving():
-                self._calls.held.queue_slots(slots)
+                self._held.queue_slots(slots)
                 return
             work = slots.queue.due(self.takes_turns)
             slots.queue.end_turn(work)
@@ -321,7 +330,7 @@ class Callees:
             callees = self._connections.emptiest(row, callees)
         responsive = {callee.session for callee in self._away.responsive(row, callees)}
         for callee in callees:
-            local = self._active.get((row.id, callee.session))
+            local = self.active.get((row.id, callee.session))
             if not (local and local.slots) or local.slots.full or local.slots.queue or local.session in self.early:
                 continue
             if callee.session in responsive or self._health.may_be_busy(local.session):
@@ -329,6 +338,8 @@ class Callees:
         if row.policy in SPREADING:
             free.sort(key=lambda each: -each[1].free)
         return free[::-1] if row.policy == LAST else free
+
+    # ---- a callee's drain
 
     def has_last_backlog(self, session: Session, *, is_late: bool) -> bool:
         """Return True if one of the session's shared procedures has queued calls, and no callee on another node.
@@ -351,11 +362,25 @@ class Callees:
         if row is None:
             return False
         for callee in self._reachable(self._away.present(row)):
-            other = self._active.get((local.id, callee.session))
+            other = self.active.get((local.id, callee.session))
             is_departing = other is not None and other.session.departure is not None
             if not (other is local or is_departing or callee.session in tables.vacancies.drained):
                 return True
         return False
+
+    def may_move_with_runs(self, session: Session) -> bool:
+        """Return True if a draining callee should reconnect at once, and then name its pinned calls' runs (rule 327).
+
+        That is so if one of its procedures has no other callee, because new work would wait for the whole drain.
+        """
+        can_join = self._registrations.named_runs.can_join_elsewhere(session, self._ledger.tables)
+        return can_join and not all(map(self.has_substitute, self._registrations.of(session)))
+
+    def let_runs_move(self, session: Session) -> None:
+        """Report a callee's pinned calls as lost without interrupting them, unless a drain awaits other calls of it."""
+        calls: Iterable[Running] = session.invocations.values()
+        if not session.calls and all(PIN in running.details for running in calls):
+            self._lose_calls(session)
 
     def vacated_row(self, session: Session, procedure: str) -> Registration | None:
         """Return the draining session's removed registration for which a call of this URI would wait, if any."""
@@ -367,7 +392,13 @@ class Callees:
                 return local.former_row
         return None
 
-    def _queue_early(self, local: LocalRegistration, work: PendingCall | IncomingCall, call: EarlyCall) -> bool:
+    # ---- calls that wait for their callee's REGISTERED
+
+    def count_early(self, row: Registration, callee: Callee) -> int:
+        early = (calls.queue.values() for session, calls in self.early.items() if session.id == callee.session)
+        return sum(call.local.key.uri == row.procedure for call in next(early, ()))
+
+    def _queue_early(self, local: LocalRegistration, work: AnyCall, call: EarlyCall[LocalRegistration]) -> bool:
         """Queue the call and return True if it must wait until the callee has been sent a REGISTERED.
 
         That is so if its own registration is pending, or if earlier calls to the same session are waiting. If the queue
@@ -396,7 +427,7 @@ class Callees:
         """Reroute the calls of a callee that was replaced before its REGISTERED, before later ones pass (rule 38)."""
         for session, early in [each for each in self.early.items() if each[0].id == callee]:
             for work, call in list(early.queue.items()):
-                if call.local.is_pending() and self._is_replaced(call.local, work.registration):
+                if call.local.is_pending() and self._is_replaced(call.local, call.registration):
                     early.dequeue(work)
                     self._reroute(work)
             self._deliver_early(session)
@@ -407,9 +438,9 @@ class Callees:
         Called when the registration is acknowledged or has ended.
         """
         self._deliver_early(local.session)
-        if self._active.get((local.id, local.session.id)) is local:
+        if self.active.get((local.id, local.session.id)) is local:
             self._free_slots.offer(local.id)
-        self._health.revise(local, self)
+        self._health.revise(local.session, local.id, self._silence_s(local), self)
 
     def _deliver_early(self, session: Session) -> None:
         while (early := self.early.get(session)) is not None:
@@ -420,11 +451,13 @@ class Callees:
             waited_for = early.queue[work].local
             if waited_for.is_pending() and self._registrations.has(waited_for):
                 return
-            _, details, payload, waits = early.dequeue(work)
-            if self._active.get((work.registration, session.id)) is not waited_for or not self._ledger.serving():
+            _, registration, details, payload, waits = early.dequeue(work)
+            if self.active.get((registration, session.id)) is not waited_for or not self._ledger.serving():
                 self._reroute(work)
             elif not self._deliver_registered(waited_for, work, details, payload, waits):
                 self._reroute(work, NotTaken.FULL)
+
+    # ---- callees that unregister or disconnect
 
     def registration_ended(self, local: LocalRegistration) -> None:
         """Reroute the calls that are queued for a registration that has ended.
@@ -437,7 +470,7 @@ class Callees:
 
     def mark_away(self, session: Session) -> None:
         """Prefer other callees for the shared procedures of a resumable session that is disconnected or drained."""
-        may_keep_serving = session.departure is not None and bool(session.invocations)  # but it must get no new job
+        may_keep_serving = session.departure is not None and bool(session.invocations)  # but it must get no pinned call
         if may_keep_serving or any(local.terms.policy != SINGLE for local in self._registrations.of(session)):
             self._away.add(session, self)
 
@@ -470,56 +503,61 @@ class Callees:
         if slots is not None:
             for work in queued:
                 slots.dequeue(work)
-        unsent = self._recall(local) if recall else []
-        for work in unsent:
-            del session.invocations[work.invocation]
-            session.release_slot(work.invocation)
+        unsent = []
+        if recall:
+            for running in self._recall(local):
+                unsent.append(running.stop())
+                session.release_slot(running.request)
         for work in (*unsent, *queued):
             self._reroute(work, reason)
 
     @staticmethod
-    def _recall(local: LocalRegistration) -> list[PendingCall | IncomingCall]:
+    def _recall(local: LocalRegistration) -> list[Running]:
         """Remove a registration's queued INVOCATIONs from a resumable session's outbox, and return their calls."""
         session = local.session
-        recalled = list[PendingCall | IncomingCall]()
+        recalled = list[Running]()
 
         def unwanted(header: Header) -> bool:
-            work = session.invocations.get(header.request)
-            if work is None or header.id != local.id or "progress" in work.invocation_details:
+            running: Running | None = session.invocations.get(header.request)
+            if running is None or header.id != local.id or "progress" in running.details:
                 return False
-            recalled.append(work)
+            recalled.append(running)
             return True
 
         if session.resumable and session.invocations:
             session.client.recall(unwanted)
-        return sorted(recalled, key=lambda work: work.invocation)
+        return sorted(recalled, key=lambda running: running.request)
 
-    def invoke_more(self, served: IncomingCall, part: InvokeMore) -> None:
+    # ---- later parts of a progressive call
+
+    def invoke_more(self, served: IncomingCall, running: Running, part: InvokeMore) -> None:
         """Deliver a later part of another node's call. End the call if this node has no lease (protocol rule 2)."""
-        served.parts += 1
+        served.add_part()
         if self._ledger.serving():
-            if self._calls.held.is_busy:
-                self._calls.held.release()  # held calls arrived before this part
-            self.send_part(served, part.more, part.payload)
+            if self._held.is_busy:
+                self._held.release()  # held calls arrived before this part
+            self.send_part(running, part.more, part.payload)
         else:
             error = Canceled("The callee's node could not deliver a part of the call.", {"outcome": "unknown"})
-            self._calls.abandon_incoming(served, KILLNOWAIT, error.uri)
-            self._calls.reply_error(served.source, served.number, error)
+            self._calls.abort(served, error)
 
-    def send_part(self, work: PendingCall | IncomingCall, more: bool, payload: Payload) -> None:
+    def send_part(self, running: Running, more: bool, payload: Payload) -> None:
         """Send a later part of a progressive call, with the details of the first part."""
-        assert work.callee is not None, "the first part was delivered"
-        details = work.invocation_details
+        details = running.details
         if BINARY in details:
-            payload = payload.readable(takes_binary=work.callee.features.callee_takes_binary)
+            payload = payload.readable(takes_binary=running.callee.features.callee_takes_binary)
         if not more:
             details = {name: value for name, value in details.items() if name != "progress"}
-        work.callee.client.send(Invocation(work.invocation, work.registration, details, payload))
+        running.callee.client.send(Invocation(running.request, running.registration, details, payload))
 
     # ---- YIELD and ERROR
 
     def yielded(self, callee: Session, result: Yield) -> None:
-        """Pass the callee's YIELD to the caller, or to the caller's node."""
+        """Pass the callee's YIELD to the caller, or to the caller's node. Drop it if the call has ended.
+
+        After a reconnect, a client library may answer an INVOCATION of its previous session. That violates the
+        protocol, but is tolerated: some clients never reconnect after an ABORT.
+        """
         self._counts["yields"] += 1
         options = result.options
         if options:
@@ -528,35 +566,40 @@ class Callees:
             if options.get("progress") is True:
                 self._progressed(callee, result)
                 return
-        work = self._calls.pop_invocation(callee, result.request)
-        if isinstance(work, IncomingCall):
-            self._reply(work, Reply(work.number, RESULT, "", options, result.payload))
-            if JOB in work.invocation_details:
-                self._calls.finished_jobs.append((work.source, self._realm, work.invocation_details[JOB]))
-        elif options and work is not None:
-            self._answers.result(work, options, result.payload)
-        elif work is not None:
-            self._calls.result(work, NO_OPTIONS, result.payload)
+        running: Running | None = callee.invocations.get(result.request)
+        if running is None:
+            self._counters.add("late_yields")
+        else:
+            work = running.stop()
+            if isinstance(work, IncomingCall):
+                self._reply(work, Reply(work.number, RESULT, "", options, result.payload))
+                if PIN in running.details:
+                    self._pinned.note_result(work.source, running)
+            elif options:
+                self._answers.result(work, options, result.payload)
+            else:
+                self._calls.result(work, NO_OPTIONS, result.payload)
         if callee.slots:
             callee.release_slot(result.request)
 
     def caller_nodes(self, callee: Session, answer: Yield | Error) -> Iterable[Incarnation]:
         """Return the caller's node if this answer must be forwarded, so that its send queue can be checked first."""
-        work = callee.invocations.get(answer.request)
+        running: Running | None = callee.invocations.get(answer.request)
+        work = None if running is None else running.work
         return (work.source,) if isinstance(work, IncomingCall) else ()
 
     def _progressed(self, callee: Session, result: Yield) -> None:
-        work = self._calls.find_invocation(callee, result.request)
-        if work is None:
+        running: Running | None = callee.invocations.get(result.request)
+        if running is None:
+            self._counters.add("late_yields")
             return
-        if "receive_progress" not in work.invocation_details:
+        work = running.work
+        if "receive_progress" not in running.details:
             self._counters.add("progress_unwanted")
         elif isinstance(work, PendingCall):
             self._answers.progress(work, result.options, result.payload)
         elif not self._outbox.forward(work.source, Reply(work.number, PROGRESS, "", result.options, result.payload)):
-            error = _too_large_between_nodes()
-            self._calls.abandon_incoming(work, KILLNOWAIT, error.uri)
-            self._calls.reply_error(work.source, work.number, error)
+            self._calls.abort(work, _too_large_between_nodes())
 
     def failed(self, callee: Session, error: Error) -> None:
         """Pass the callee's ERROR to the caller.
@@ -565,13 +608,15 @@ class Callees:
         """
         if error.request_type != replies.INVOCATION:
             raise ProtocolViolation(f"ERROR answers message type {error.request_type}, but may only answer INVOCATION.")
-        work = self._calls.pop_invocation(callee, error.request)
-        if work is not None:
-            self._pass_error(callee, work, error)
+        running: Running | None = callee.invocations.get(error.request)
+        if running is None:
+            self._counters.add("late_yields")
+        else:
+            self._pass_error(callee, running.stop(), error)
         if callee.slots:
             callee.release_slot(error.request)
 
-    def _pass_error(self, callee: Session, work: PendingCall | IncomingCall, error: Error) -> None:
+    def _pass_error(self, callee: Session, work: AnyCall, error: Error) -> None:
         uri = error.error
         payload = error.payload
         if uri == Unavailable.uri and callee.features.callee_reroutes:
@@ -592,33 +637,33 @@ class Callees:
 
     def undelivered(self, callee: Session, error: Error) -> None:
         """End a call whose INVOCATION could not be sent, as if the callee had answered with `error`."""
-        work = callee.invocations.get(error.request)
-        if work is not None and work.parts > 1:
-            self._calls.interrupt(work, error.error)
+        running: Running | None = callee.invocations.get(error.request)
+        if running is not None and running.work.parts > 1:
+            self._calls.interrupt(running, error.error)
         self.failed(callee, error)
 
     def reroute_unsent(self, session: Session, unsent: Iterable[int]) -> None:
         """Reroute calls whose INVOCATIONs were never sent to the session. `unsent` has their request ids."""
         for request in unsent:
             session.slots.pop(request, None)  # the registration ends too, so no other call gets the slot
-            work = session.invocations.pop(request, None)
-            if work is not None:
-                self._reroute(work)
+            running: Running | None = session.invocations.get(request)
+            if running is not None:
+                self._reroute(running.stop())
 
-    def _reroute(self, work: PendingCall | IncomingCall, reason: NotTaken = NotTaken.ABSENT) -> None:
+    def _reroute(self, work: AnyCall, reason: NotTaken = NotTaken.ABSENT) -> None:
         """Return a call that its callee never received to the caller's dealer, which may try another callee."""
-        self._calls.release(work)
         if isinstance(work, IncomingCall):
+            self._calls.end_incoming(work)
             self._outbox.forward(work.source, not_delivered(work.number, _REASONS[reason]))
         else:
             self._dealer.declined(work, reason)
 
-    def cancel_progressive(self, callee: Session, work: PendingCall | IncomingCall) -> None:
+    def cancel_progressive(self, callee: Session, running: Running) -> None:
         """Interrupt a progressive call invocation and send ERROR to its caller: the callee has lost its permission."""
         error = Canceled("The callee has lost its permission to serve this procedure.", {"outcome": "unknown"})
-        self._calls.interrupt(work, error.uri)
-        callee.slots.pop(work.invocation, None)
-        self.failed(callee, replies.refusal(replies.INVOCATION, work.invocation, error))
+        self._calls.interrupt(running, error.uri)
+        callee.slots.pop(running.request, None)
+        self.failed(callee, replies.refusal(replies.INVOCATION, running.request, error))
 
     def leave(self, session: Session) -> None:
         """Fail the calls that a closed session was serving, with an unknown outcome.
@@ -630,34 +675,19 @@ class Callees:
         if session.invocations:
             self._lose_calls(session)
 
-    def may_move_with_jobs(self, session: Session) -> bool:
-        """Return True if a draining worker should reconnect at once, and then claim its running jobs (rule 327).
-
-        That is so if one of its procedures has no other callee, because new jobs would wait for the whole drain.
-        """
-        tables = self._ledger.tables
-        if session not in self._registrations.joining_workers or tables.readable_by_members() < JOB_RUNS_SINCE:
-            return False
-        has_other_node = len({node_of(member.name) for member in tables.up}) > 1
-        return has_other_node and not all(map(self.has_substitute, self._registrations.of(session)))
-
-    def let_jobs_move(self, session: Session) -> None:
-        """Report a worker's jobs as lost without interrupting them, unless it has other calls that a drain awaits."""
-        if not session.calls and all(JOB in work.invocation_details for work in session.invocations.values()):
-            self._lose_calls(session)
-
     def _lose_calls(self, session: Session) -> None:
-        works = list(session.invocations.values())
-        session.invocations.clear()
+        calls: list[Running] = list(session.invocations.values())
+        works = [running.stop() for running in calls]
         for work in works:
-            self._calls.release(work)
             if isinstance(work, IncomingCall):
+                self._calls.end_incoming(work)
                 self._outbox.forward(work.source, Reply(work.number, CallEnd.LOST, "", NO_OPTIONS, NOTHING))
             else:
                 self._dealer.declined(work, NotTaken.LOST)
 
     def _reply(self, served: IncomingCall, reply: Reply) -> None:
         """Send the final reply to the caller's node. If it is too large to forward, send an ERROR to end the call."""
+        self._calls.end_incoming(served)
         if not self._outbox.forward(served.source, reply):
             self._calls.reply_error(served.source, served.number, _too_large_between_nodes())
 

@@ -19,13 +19,13 @@ from wampha.names.uri import HISTORY_POSITION, is_reserved
 from wampha.names.workers import nodes_in
 from wampha.routing.cluster_queries import QueryResult
 from wampha.routing.order.kinds import QUERY, TRAFFIC
-from wampha.routing.order.pipeline import Step
 from wampha.routing.ports import Ports
 from wampha.routing.rpc.call_history import not_registered
+from wampha.routing.rpc.call_states import InRouter, PendingCall
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.sessions.readindex import ReadIndex
 from wampha.routing.sessions.realm_scope import RealmScope
-from wampha.routing.sessions.session import PendingCall, Session, audit_fields
+from wampha.routing.sessions.session import Session, audit_fields
 
 _Kind = TypeVar("_Kind")
 Handler = Callable[["MetaCall"], None]
@@ -36,16 +36,13 @@ Shortcut = Callable[[Session, Payload], Payload | None]
 class MetaCall:
     """A call of one of the router's own procedures, with decoded arguments."""
 
-    __slots__ = ("_calls", "_counters", "_hold", "_pending", "_read_index", "args", "kwargs", "missing", "on_result")
+    __slots__ = ("_calls", "_counters", "_pending", "_read_index", "_state", "args", "kwargs", "missing", "on_result")
 
     def __init__(
-        self, calls: Calls, counters: Counters, read_index: ReadIndex, pending: PendingCall, hold: Callable[[], Step]
+        self, calls: Calls, counters: Counters, read_index: ReadIndex, pending: PendingCall, state: InRouter
     ) -> None:
-        """Decode the call's arguments. Raises WampError if the payload is passthru, encrypted or undecodable.
-
-        `hold` adds the call to the caller's pipeline.
-        """
-        self._hold: Final = hold
+        """Decode the call's arguments. Raises WampError if the payload is passthru, encrypted or undecodable."""
+        self._state: Final = state
         self._calls: Final = calls
         self._counters: Final = counters
         self._read_index: Final = read_index
@@ -102,14 +99,11 @@ class MetaCall:
     def insist(self) -> None:
         """Make the caller's later messages wait for the answer without a time limit. The work must be sure to end."""
         if not self.ended:
-            if self._pending.step is None:
-                self._pending.step = self._hold()
-            self._pending.step.insist()
+            self._state.ensure_step().insist()
 
     def let_pass(self) -> None:
         """Let the caller's later messages continue before the answer."""
-        self._pending.step = self._pending.step or self._hold()
-        self._pending.step.finish()
+        self._state.ensure_step().finish()
 
     # ---- ending the call
 
@@ -270,21 +264,22 @@ class Procedures:
             self._counters.add("meta_calls_refused")
             self._calls.refuse(pending, FeatureNotSupported("Router procedures do not accept progressive calls."))
             return
-        self._answer(procedure, pending)
-        if not pending.ended and pending.step is None:
-            pending.step = self._pipelines.hold(pending.caller, procedure.kind)
+        state = pending.enter_router(partial(self._pipelines.hold, pending.caller, procedure.kind))
+        self._answer(procedure, pending, state)
+        if not pending.ended:
+            state.ensure_step()
 
-    def _answer(self, procedure: _Procedure, pending: PendingCall) -> None:
+    def _answer(self, procedure: _Procedure, pending: PendingCall, state: InRouter) -> None:
         name = pending.call.procedure
         try:
             if procedure.changes:
                 pending.caller.permissions.require_explicit("call", name)
-            call = self._decoded(procedure, pending)
+            call = self._decoded(procedure, pending, state)
         except WampError as error:
             self._counters.add("meta_calls_refused")
             self._calls.refuse(pending, error)
         except AwaitingAuthorization as awaiting:
-            awaiting.awaited.then(lambda: None if pending.ended else self._answer(procedure, pending))
+            awaiting.awaited.then(lambda: None if pending.ended else self._answer(procedure, pending, state))
         else:
             if procedure.removes:
                 call.on_result = partial(self._announcements.hold_for_all_nodes, pending.caller, procedure.kind)
@@ -293,12 +288,11 @@ class Procedures:
             else:
                 call.handle(procedure.handler)
 
-    def _decoded(self, procedure: _Procedure, pending: PendingCall) -> MetaCall:
+    def _decoded(self, procedure: _Procedure, pending: PendingCall, state: InRouter) -> MetaCall:
         """Decode a permitted call's arguments. Record a change in the audit log, even if they are undecodable."""
-        hold = partial(self._pipelines.hold, pending.caller, procedure.kind)
         call = None
         try:
-            call = MetaCall(self._calls, self._counters, self._read_index, pending, hold)
+            call = MetaCall(self._calls, self._counters, self._read_index, pending, state)
         finally:
             if procedure.changes:
                 target = procedure.audited(call) if call and procedure.audited else {}

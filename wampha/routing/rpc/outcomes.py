@@ -23,9 +23,10 @@ from wampha.errors import (
 from wampha.names.uri import HISTORY_POSITION
 from wampha.routing.failures import CALLS, UNREGISTERED, FailureKey
 from wampha.routing.ports import Ports
-from wampha.routing.rpc.choice.callee_record import CRASH
-from wampha.routing.rpc.job_calls import JOB
-from wampha.routing.sessions.session import PendingCall
+from wampha.routing.rpc.call_states import PIN, PendingCall
+
+CRASH: Final = "wamp.error.runtime_error"  # most client libraries send this for an uncaught exception
+CRASHES: Final = (CRASH, "wamp.error.invocation_exception")  # wampy.js sends the second
 
 SUCCESS: Final = "success"
 CANCELED: Final = "canceled"  # by the caller, or because its session ended; this is no failure
@@ -61,7 +62,7 @@ class CallOutcomes:
         self._unopened = 0  # failed calls that `calls_ended` does not include
 
     def add_canceled(self, pending: PendingCall) -> None:
-        if pending.began is not None:
+        if not pending.is_apart:
             self._counts[CANCELED] += 1
 
     def add_refused(self, error: WampError) -> None:
@@ -76,11 +77,11 @@ class CallOutcomes:
         client has not failed.
         """
         caller = pending.caller
-        is_apart = pending.began is None
+        is_apart = pending.is_apart
         is_routers = caller.is_internal
         is_heartbeat = is_apart and pending.call.procedure == HISTORY_POSITION
-        is_unsent_job = JOB in pending.details and isinstance(error, Unavailable)  # it waits for another worker
-        if is_heartbeat or is_unsent_job or (error is None and is_routers and uri != CRASH):
+        is_unsent = PIN in pending.details and isinstance(error, Unavailable)  # its extension tries another callee
+        if is_heartbeat or is_unsent or (error is None and is_routers and uri != CRASH):
             return False
         if is_routers or not is_apart:
             self._unopened += is_apart

@@ -8,15 +8,16 @@ from typing import Final, Protocol
 from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.gaps import Gaps
 from wampha.routing.ports import Ports
+from wampha.routing.rpc.call_answers import CallAnswers
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.choice.away_callees import AwayCallees
 from wampha.routing.rpc.choice.callee_health import CalleeHealth, HealthHost
-from wampha.routing.rpc.flow.call_bytes import CallBytes
-from wampha.routing.rpc.flow.caller_pacing import CallerPacing
-from wampha.routing.rpc.flow.full_connections import FullConnections
+from wampha.routing.rpc.flow.flow_control import FlowControl
+from wampha.routing.rpc.pinned.pinned_calls import PinnedCalls
 from wampha.routing.rpc.waiting.failover import Failovers
 from wampha.routing.rpc.waiting.for_any_slot import CallQueues
 from wampha.routing.rpc.waiting.for_failover import CallDelays
+from wampha.routing.rpc.waiting.for_lease import HeldCalls
 from wampha.routing.rpc.waiting.free_slots import FreeSlots, SlotHost
 from wampha.routing.rpc.waiting.largest_users import LargestUsers
 from wampha.routing.rpc.waiting.restarts import Restarts
@@ -33,19 +34,23 @@ class CallHost(SlotHost, HealthHost, Protocol):
 class CallParts(Group):
     def __init__(self, ports: Ports, queries: ClusterQueries, *, host: CallHost) -> None:
         self.calls: Final = Calls(ports)
-        self.held: Final = self.calls.held
+        self.answers: Final = CallAnswers(self.calls)
+        self.pinned: Final = PinnedCalls(ports, self.calls)
+        self.held: Final = HeldCalls(ports, self.calls)
         self.largest_users: Final = LargestUsers(ports)
         self.failovers: Final = Failovers(
-            ports, calls=self.calls, cluster_queries=queries, restarts=Restarts(ports, queries, host.procedure_rules)
+            ports,
+            calls=self.calls,
+            held=self.held,
+            cluster_queries=queries,
+            restarts=Restarts(ports, queries, host.procedure_rules),
         )
         self.gaps: Final = Gaps(ports, unlinked=self.failovers.unlinked)
         self.delays: Final = CallDelays(
             ports, calls=self.calls, failovers=self.failovers, cluster_queries=queries, largest_users=self.largest_users
         )
         self.away_callees: Final = AwayCallees(ports, cluster_queries=queries)
-        self.full_connections: Final = FullConnections(ports, self.away_callees)
-        self.call_bytes: Final = CallBytes(ports, queries, self.calls)
-        self.pacing: Final = CallerPacing(ports, self.call_bytes, self.full_connections)
+        self.flow: Final = FlowControl(ports, queries, self.calls, self.away_callees)
         self.health: Final = CalleeHealth(ports, self.away_callees, host)
         self.queues: Final = CallQueues(ports, queries, self.failovers.outages)
         self.free_slots: Final = FreeSlots(ports, queries, host)

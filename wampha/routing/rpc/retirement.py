@@ -12,9 +12,10 @@ from typing import Final
 
 from wampha.names.uri import EXACT
 from wampha.routing.ports import Clock
+from wampha.routing.rpc.call_states import Running
 from wampha.routing.rpc.invocations import Callees
 from wampha.routing.rpc.registrations import LocalRegistration, LocalRegistrations
-from wampha.routing.sessions.session import BaseCall, Session
+from wampha.routing.sessions.session import Session
 
 SHORT_S: Final = 2.0  # a call that runs longer is *long*; the last calls of a drain get this time
 
@@ -28,19 +29,19 @@ class RunningCalls:
         self._session: Final = session
         self._last_old: Final = session.invoked
 
-    def update(self, unsent: Collection[int] = ()) -> list[BaseCall]:
+    def update(self, unsent: Collection[int] = ()) -> list[Running]:
         """Note and return the calls that run now. `unsent` has the INVOCATIONs that the callee has not got yet."""
         now = self._clock.now()
-        calls: list[BaseCall] = [call for request, call in self._session.invocations.items() if request not in unsent]
-        self._seen_at = {call.invocation: self._seen_at.get(call.invocation, now) for call in calls}
+        calls: list[Running] = [call for request, call in self._session.invocations.items() if request not in unsent]
+        self._seen_at = {call.request: self._seen_at.get(call.request, now) for call in calls}
         return calls
 
-    def is_new(self, call: BaseCall) -> bool:
-        return call.invocation > self._last_old
+    def is_new(self, call: Running) -> bool:
+        return call.request > self._last_old
 
-    def is_long(self, call: BaseCall) -> bool:
+    def is_long(self, call: Running) -> bool:
         """Return True if a call from the last `update` has run for `SHORT_S` during the drain."""
-        return self._clock.now() >= self._seen_at[call.invocation] + SHORT_S
+        return self._clock.now() >= self._seen_at[call.request] + SHORT_S
 
 
 class Retirement:
@@ -92,7 +93,7 @@ class Retirement:
         is_overdue = self._clock.now() >= self._keeps_until + SHORT_S
         return is_overdue and bool(self._kept and self._session.calls)
 
-    def _continues(self, running: list[BaseCall], *, is_whole: bool, others_wait: bool = False) -> bool:
+    def _continues(self, running: list[Running], *, is_whole: bool, others_wait: bool = False) -> bool:
         """Note the long calls, and return True while the session may keep procedures. False is final."""
         now = self._clock.now()
         if now >= self._keeps_until:
@@ -102,21 +103,21 @@ class Retirement:
             self._keeps_until = now
         return now < self._keeps_until
 
-    def _is_waiting(self, running: list[BaseCall]) -> bool:
+    def _is_waiting(self, running: list[Running]) -> bool:
         if self._last_awaited is None and not self._has_awaited(running):
             # Wait for a second round. A new call may be long too, such as the next one of a client that polls.
             self._last_awaited = self._session.invoked
         return self._has_awaited(running)
 
-    def _has_awaited(self, running: list[BaseCall]) -> bool:
+    def _has_awaited(self, running: list[Running]) -> bool:
         return self._session in self._registrations.busy or any(map(self._is_awaited, running))
 
-    def _is_awaited(self, call: BaseCall) -> bool:
+    def _is_awaited(self, call: Running) -> bool:
         if call.registration not in self._kept or not self._calls.is_new(call):
             return True
-        return self._last_awaited is not None and call.invocation <= self._last_awaited
+        return self._last_awaited is not None and call.request <= self._last_awaited
 
-    def _shows_slow_procedure(self, call: BaseCall, is_whole: bool) -> bool:
+    def _shows_slow_procedure(self, call: Running, is_whole: bool) -> bool:
         """Return True if the next calls of this call's registration should wait for the successor."""
         local = self._registrations.active.get((call.registration, self._session.id))
         if local is None or not self._calls.is_long(call) or self._registrations.is_auth_procedure(local):

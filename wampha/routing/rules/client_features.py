@@ -37,7 +37,7 @@ class ClientFeatures:
     callee_takes_passthru: bool = False  # may receive passthru calls
     callee_reroutes: bool = False  # call_reroute
     callee_revocable: bool = False  # registration_revocation
-    callee_stops_runs: bool = False  # x_job_run: it gives up a job's run that is overdue or replaced (rules 324, 327)
+    callee_stops_runs: bool = False  # x_job_run: it gives up a run that is overdue or replaced (rules 324, 327)
     publisher_passthru: bool = False
     publisher_retains_if_room: bool = False  # an event without room is published but not retained, as in MQTT
     subscriber_revocable: bool = False  # subscription_revocation, if the library really supports it

@@ -11,22 +11,14 @@ import attrs
 from wampha.names.patterns import PatternIndex
 from wampha.names.uri import EXACT
 from wampha.routing.ports import Ports
+from wampha.routing.rpc.call_states import PendingCall
 from wampha.routing.rpc.choice.away_callees import AwayCallees
-from wampha.routing.rpc.choice.callee_record import (
-    CRASHES,
-    DOUBT_S,
-    MANY,
-    MEMORY_S,
-    CalleeRecord,
-    ErrorRun,
-    ProcedureNorm,
-)
+from wampha.routing.rpc.choice.callee_record import DOUBT_S, MANY, MEMORY_S, CalleeRecord, ErrorRun, ProcedureNorm
 from wampha.routing.rpc.choice.invocation_policy import SPREADING, RoundRobin, has_limits
 from wampha.routing.rpc.choice.local_preference import LocalPreference
-from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
+from wampha.routing.rpc.outcomes import CRASHES
 from wampha.routing.rules.procedure_rules import ProcedureRules
 from wampha.routing.rules.realm_rules import RealmRules
-from wampha.routing.sessions.session import PendingCall
 from wampha.state.apply_registrations import SINGLE
 from wampha.state.tables import Callee, Registration
 
@@ -47,7 +39,7 @@ class _Plan:
 class CalleeChoice:
     """Chooses the callees for the calls that this node's sessions make in one realm."""
 
-    def __init__(self, ports: Ports, rules: RealmRules, *, away: AwayCallees, waits: WaitPolicy) -> None:
+    def __init__(self, ports: Ports, rules: RealmRules, procedures: ProcedureRules, away: AwayCallees) -> None:
         self._records: Final[dict[int, CalleeRecord]] = defaultdict(CalleeRecord)  # by the callee's session id
         self._norms: Final[dict[int, ProcedureNorm]] = defaultdict(ProcedureNorm)  # by registration id
         self._plans: Final[dict[int, _Plan]] = {}  # by registration id
@@ -58,24 +50,24 @@ class CalleeChoice:
         self._audit: Final = ports.audit
         self._stores: Final = ports.stores
         self._away: Final = away
-        self._waits: Final = waits
         self._round_robin: Final = RoundRobin(ports.ids)
         self._turns: Final = RoundRobin(ports.ids)  # the choice that the policy would make without `least_busy`
         self._preference: Final = LocalPreference(self._records, self._norms, away)
         self._prune_at = 0.0
-        self.adapt(rules)
+        self.adapt(rules, procedures)
 
-    def adapt(self, rules: RealmRules) -> None:
+    def adapt(self, rules: RealmRules, procedures: ProcedureRules) -> None:
+        self._rules = procedures
         self._listed_errors: PatternIndex[bool] = PatternIndex()
         for match, uri in dict.fromkeys(rules.rest_after_errors):
             self._listed_errors.add(match, uri, True)
 
     def _balances(self, pending: PendingCall, row: Registration) -> bool:
-        rules = self._waits.rules
+        rules = self._rules
         return rules.has_least_busy and row.policy in SPREADING and rules.is_least_busy(pending.call.procedure)
 
     def _prefers_local(self, pending: PendingCall) -> bool:
-        rules = self._waits.rules
+        rules = self._rules
         return rules.has_local and rules.is_local(pending.call.procedure)
 
     def healthy(self, pending: PendingCall, row: Registration, callees: Sequence[Callee]) -> Sequence[Callee]:
@@ -212,7 +204,7 @@ class CalleeChoice:
         Return None unless this is the usual case: no callee in question is away, failing or limited.
         """
         plan = self._plans.get(row.id)
-        if plan is None or plan.row is not row or plan.rules is not self._waits.rules:
+        if plan is None or plan.row is not row or plan.rules is not self._rules:
             if row.callees[-1].index > self._ledger.safe:  # that callee still waits for its REGISTERED
                 return None
             plan = self._new_plan(row)
@@ -247,7 +239,7 @@ class CalleeChoice:
     def _new_plan(self, row: Registration) -> _Plan:
         if len(self._plans) > 2 * len(self._ledger.tables.registrations[self._realm]):  # most of them have ended
             self._plans.clear()
-        rules = self._waits.rules
+        rules = self._rules
         entries = rules.of_registration(row.match, row.procedure)
         is_balanced = any(each.least_busy for each in entries)
         is_local = any(each.local for each in entries)
@@ -307,12 +299,12 @@ class CalleeChoice:
         return [callee for callee, rank in zip(callees, ranks, strict=True) if rank == best]
 
     def note_sent(self, pending: PendingCall, row: Registration, callee: Callee) -> None:
-        """Count a call of a shared procedure as running at `callee`. `Calls` records its end."""
+        """Count a call of a shared procedure as running at `callee`."""
         if row.policy != SINGLE:
             self._begin(pending, row, callee, self._clock.now(), self._prefers_local(pending))
 
     def _begin(self, pending: PendingCall, row: Registration, callee: Callee, now: float, is_timed: bool) -> None:
-        pending.running = self._records[callee.session].begin(row.id, self._norms[row.id], now, is_timed)
+        pending.start_tally(self._records[callee.session].begin(row.id, self._norms[row.id], now, is_timed))
         if now >= self._prune_at:
             self._prune_at = now + MEMORY_S
             self._prune()

@@ -8,19 +8,18 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from itertools import islice, takewhile
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 import attrs
 
 from wampha.problems import PROBLEMS_MAX, Problem
 from wampha.routing.ports import Cancellable, Ports
+from wampha.routing.rpc.call_states import Running
 from wampha.routing.rpc.choice.away_callees import AwayCallees
 from wampha.routing.rpc.choice.callee_record import MEMORY_S
-from wampha.routing.rpc.choice.invocation_policy import SPREADING
-from wampha.routing.rpc.registrations import LocalRegistration
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.work import Steps, in_steps
 from wampha.routing.sessions.session import Session, audit_fields
@@ -38,14 +37,17 @@ class HealthHost(Protocol):
     def end_silent(self, session: Session) -> None: ...
 
 
+class WatchedRegistration(NamedTuple):
+    id: int
+    is_shared: bool  # other callees may take its calls
+    silence_s: float
+    counts_calls: bool  # the choice of a callee depends on its running calls
+
+
 class WatchedRealm(Protocol):
-    """The `Callees` methods that describe a callee's registrations."""
+    """The `Callees` method that describes a callee's registrations."""
 
-    def registrations_of(self, session: Session) -> Sequence[LocalRegistration]: ...
-
-    def silence_s(self, local: LocalRegistration) -> float: ...
-
-    def counts_calls(self, local: LocalRegistration) -> bool: ...
+    def watched_registrations(self, session: Session) -> Sequence[WatchedRegistration]: ...
 
 
 @attrs.define(eq=False, repr=False)
@@ -70,11 +72,11 @@ class _Watch:
 
     def derive(self) -> int:
         """Read the settings of the callee's registrations again, and return their number."""
-        registrations = self.realm.registrations_of(self.session)
+        registrations = self.realm.watched_registrations(self.session)
         self.is_derived = True
-        self.is_shared = any(local.terms.policy in SPREADING for local in registrations)
-        self.limit_s = min(map(self.realm.silence_s, registrations), default=math.inf)
-        self.counted = frozenset(local.id for local in registrations if self.realm.counts_calls(local))
+        self.is_shared = any(each.is_shared for each in registrations)
+        self.limit_s = min((each.silence_s for each in registrations), default=math.inf)
+        self.counted = frozenset(each.id for each in registrations if each.counts_calls)
         return len(registrations)
 
 
@@ -102,12 +104,12 @@ class CalleeHealth(Part):
             session.client.on_input(partial(self.on_heard, session))
             self._schedule()
 
-    def revise(self, local: LocalRegistration, realm: WatchedRealm) -> None:
+    def revise(self, session: Session, registration: int, silence_s: float, realm: WatchedRealm) -> None:
         """Adapt to a registration that is new, has ended, or has new settings."""
-        if local.session in self.watched:
-            self.watched[local.session].is_derived = False
-        elif local.id in local.session.registrations and realm.silence_s(local) < math.inf:
-            self.watch(local.session, realm)
+        if session in self.watched:
+            self.watched[session].is_derived = False
+        elif registration in session.registrations and silence_s < math.inf:
+            self.watch(session, realm)
 
     def leave(self, session: Session) -> None:
         self._unwatch(session)
@@ -219,8 +221,9 @@ class CalleeHealth(Part):
         """Report the calls that were already running at the last check, where other nodes need their number."""
         session = watch.session
         counted = watch.counted
-        old = takewhile(lambda work: work.invocation <= watch.checked, session.invocations.values()) if counted else ()
-        self._away.set_long_calls(session, Counter(work.registration for work in old if work.registration in counted))
+        running: Iterable[Running] = session.invocations.values() if counted else ()
+        old = takewhile(lambda each: each.request <= watch.checked, running)
+        self._away.set_long_calls(session, Counter(each.registration for each in old if each.registration in counted))
         watch.checked = session.invoked
 
     def _problems(self) -> Iterator[Problem]:

@@ -10,8 +10,8 @@ from typing import Final
 import attrs
 import msgspec
 
-CRASH: Final = "wamp.error.runtime_error"  # most client libraries send this for an uncaught exception
-CRASHES: Final = (CRASH, "wamp.error.invocation_exception")  # wampy.js sends the second
+from wampha.routing.rpc.outcomes import CRASHES
+
 MANY: Final = 5  # fewer errors in a row, or the errors of fewer users, may come from bad arguments
 DOUBT_S: Final = 10.0  # a guess about a copy holds this long without new evidence
 MEMORY_S: Final = 60.0  # the longest time for which one call or silence counts against a copy
@@ -133,7 +133,7 @@ class CalleeRecord:
             return pace.running + self._given_up
         return pace.running
 
-    def begin(self, registration: int, norm: ProcedureNorm, now: float, is_timed: bool) -> RunningCall:
+    def begin(self, registration: int, norm: ProcedureNorm, now: float, is_timed: bool) -> CountedCall:
         """Count a new call as running. With `is_timed`, its duration will count in its pace."""
         pace = self.paces[registration]
         pace.running += 1
@@ -144,23 +144,19 @@ class CalleeRecord:
         if place == 1:
             pace.awaited_since = now
             pace.lag_s = 0.0
-        return RunningCall(self, pace, registration, norm, now, place)
+        return CountedCall(self, pace, registration, norm, now, place)
 
-    def withdraw(self, call: RunningCall) -> None:
+    def withdraw(self) -> None:
         """Stop counting a call that the copy did not take."""
         self.running -= 1
-        call.pace.running -= 1
         self.owed = max(0, self.owed - 1)
 
-    def end(self, call: RunningCall, answer: str | None, authid: str, now: float) -> None:
+    def end(self, call: CountedCall, answer: str | None, authid: str, now: float) -> None:
         """Record a call's end. `answer` is the copy's error URI, empty for a result, and None if it gave none."""
         self.running -= 1
-        call.pace.running -= 1
         self._took_s = now - call.sent_at
         self._ended_at = now
         self._given_up = self._given_up + 1 if answer is None else 0
-        if call.place:
-            call.pace.end(call.place, self._took_s, now)
         if answer:
             self._add_error(answer, call.registration, authid, now)
         elif answer is not None:
@@ -189,8 +185,8 @@ class CalleeRecord:
         self.paces = defaultdict(Pace, paces)
 
 
-class RunningCall(msgspec.Struct):
-    """A call that counts in a copy's record."""
+class CountedCall(msgspec.Struct):
+    """A call's entry in a copy's record. It is the call's `Tally`."""
 
     record: CalleeRecord
     pace: Pace
@@ -198,3 +194,13 @@ class RunningCall(msgspec.Struct):
     norm: ProcedureNorm
     sent_at: float
     place: int  # among the running calls of its registration, from 1; 0 if it is not timed
+
+    def withdraw(self) -> None:
+        self.pace.running -= 1
+        self.record.withdraw()
+
+    def end(self, answer: str | None, authid: str, now: float) -> None:
+        self.pace.running -= 1
+        if self.place:
+            self.pace.end(self.place, now - self.sent_at, now)
+        self.record.end(self, answer, authid, now)

@@ -8,20 +8,18 @@ from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
 import attrs
-from msgspec.structs import replace
 
 from wampha.limits import KIB
-from wampha.messages.payload import Family, Payload
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Cancellable, Ports
+from wampha.routing.rpc.call_states import AnyCall, Forwarded, PendingCall, Running
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
 from wampha.routing.runtime.parts import Part
-from wampha.routing.sessions.session import BaseCall, PendingCall, Session
+from wampha.routing.sessions.session import Session
 from wampha.state.commands import Incarnation
 
 LARGE_CALL_BYTES: Final = 4 * KIB  # `session_calls_max` limits the memory of smaller payloads
-FREED: Final = Payload(Family.JSON, 0, b"")  # stands in for a freed payload; compare it by identity
 _SWEEP_S: Final = 0.1  # most calls have ended by then, and cost no question
 _REST_S: Final = 50e-6  # between two sweeps, for each kept payload; far more than the cost of checking it
 _Key = TypeVar("_Key")
@@ -81,7 +79,7 @@ class CallBytes(Part):
     def add(self, pending: PendingCall, waits: WaitPolicy) -> None:
         """Count a new call until it ends."""
         charge = _Charge(self, len(pending.call.payload.data), waits, is_nested=bool(pending.caller.invocations))
-        pending.charge = charge
+        pending.add_charge(charge)
         self._kept[pending] = charge
         self.pending_by_session[pending.caller] += charge.size
         self.kept_by_user[CallingUser.of(pending.caller)] += charge.size
@@ -92,7 +90,6 @@ class CallBytes(Part):
 
     def remove(self, pending: PendingCall, size: int) -> None:
         """Stop counting a call that has ended, and let its caller retry a call that waits."""
-        pending.charge = None
         _subtract(self.pending_by_session, pending.caller, size)
         if pending in self._kept:
             self._forget_payload(pending)
@@ -118,8 +115,8 @@ class CallBytes(Part):
         for pending in list(self._kept):
             if pending.target is None or self._may_repeat(pending):
                 continue
-            if pending.target.owner != self._ledger.incarnation:
-                forwarded.setdefault(pending.target.owner, []).append(pending.number)
+            if isinstance(pending.state, Forwarded):
+                forwarded.setdefault(pending.state.node, []).append(pending.state.number)
             elif _is_taken(pending):
                 self._free(pending)
         self._asked.intersection_update(self._ledger.tables.up)
@@ -151,11 +148,11 @@ class CallBytes(Part):
             self._asked.discard(peer)
         taken = set(result.answers.get(peer, ()))
         for pending in self._calls.outgoing(peer):
-            if pending.number in taken and pending in self._kept:
+            if isinstance(pending.state, Forwarded) and pending.state.number in taken and pending in self._kept:
                 self._free(pending)
 
     def _free(self, pending: PendingCall) -> None:
-        pending.call = replace(pending.call, payload=FREED)
+        pending.free_payload()
         self._forget_payload(pending)
         self._counters.add("call_payloads_freed")
 
@@ -168,12 +165,12 @@ class CallBytes(Part):
             self._timer = None
 
 
-def _is_taken(work: BaseCall) -> bool:
+def _is_taken(work: AnyCall) -> bool:
     """Return True if the call's INVOCATION has left this node, and its callee cannot give the call back."""
-    callee = work.callee
-    if callee is None or callee.client.slow:
+    if not isinstance(work.state, Running):
         return False
-    return not (callee.resumable or callee.features.callee_reroutes)
+    callee = work.state.callee
+    return not (callee.client.slow or callee.resumable or callee.features.callee_reroutes)
 
 
 def _subtract(totals: Counter[_Key], key: _Key, size: int) -> None:

@@ -22,6 +22,7 @@ from wampha.names.uri import is_reserved
 from wampha.routing.cluster_queries import SLOW_LINK_S, ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Ports
 from wampha.routing.rpc.calls import Calls
+from wampha.routing.rpc.waiting.for_lease import HeldCalls
 from wampha.routing.rpc.waiting.restarts import Restarts
 from wampha.routing.rules.procedure_rules import longest_wait_s
 from wampha.routing.runtime.parts import Part
@@ -66,8 +67,11 @@ class _Outage:
 class Failovers(Part):
     """This node's knowledge of the callees that are failing over. One instance serves all realms."""
 
-    def __init__(self, ports: Ports, *, calls: Calls, cluster_queries: ClusterQueries, restarts: Restarts) -> None:
+    def __init__(
+        self, ports: Ports, *, calls: Calls, held: HeldCalls, cluster_queries: ClusterQueries, restarts: Restarts
+    ) -> None:
         self.restarts: Final = restarts
+        self.held: Final = held
         self.outages: Final[dict[Incarnation, _Outage]] = {}  # by node
         # The nodes among those that have no data link; others lack a lease.
         self.unlinked: Final[set[Incarnation]] = set()
@@ -196,7 +200,7 @@ class Failovers(Part):
 
     def _confirm_returns(self) -> None:
         """Ask each node whose calls were returned for an answer. It follows the calls that were on their way."""
-        returning = self._calls.held.returning
+        returning = self.held.returning
 
         def answered(peer: Incarnation, _: QueryResult) -> None:
             returning.pop(peer, None)
@@ -301,7 +305,7 @@ class Failovers(Part):
         now = self._clock.now()
         if tables is not self._tables:
             self._adopt(tables)
-        if self._calls.held.returning:
+        if self.held.returning:
             self._confirm_returns()
         self.restarts.ticked()
         self._remove_announced()

@@ -8,10 +8,10 @@ from typing import Final
 from wampha.errors import NotAuthorized, Unavailable, WampError
 from wampha.names.workers import node_of
 from wampha.routing.ports import Ports
-from wampha.routing.rpc.call_history import NotTaken, Returned, callee_lost
+from wampha.routing.rpc.call_history import NotTaken, callee_lost
+from wampha.routing.rpc.call_states import PendingCall
 from wampha.routing.rpc.waiting.failover import Failovers
 from wampha.routing.rules.procedure_rules import ProcedureRule, ProcedureRules
-from wampha.routing.sessions.session import PendingCall
 from wampha.state.tables import Callee, Registration
 
 REPEATS_MAX: Final = 2  # a call that loses more callees than this may be what kills them
@@ -93,47 +93,44 @@ class WaitPolicy:
         """Remember a callee that did not get the call because it fails over: it is drained, suspended or lost."""
         is_drained = reason is NotTaken.ABSENT and self._failovers.drained_at(callee.session) is not None
         if is_drained or reason in (NotTaken.SUSPENDED, NotTaken.UNREACHABLE):
-            attempts = pending.failed_attempts()
-            since = self._clock.now() if attempts.returned is None else attempts.returned.since
-            attempts.returned = Returned(callee, since, self._ledger.safe)
+            pending.ensure_history().note_returned(callee, self._clock, self._ledger.safe)
         if reason is NotTaken.SUSPENDED and self.may_wait(pending):
             self._failovers.suspended(callee.owner)
 
     def strands(self, pending: PendingCall) -> bool:
         """Let a returned call wait for its callee or a new one, and return True, if it may (rule 127)."""
-        if not (pending.failed_attempts().is_stranded and self.may_wait(pending) and self.has_time(pending)):
+        if not (pending.ensure_history().is_stranded and self.may_wait(pending) and self.has_time(pending)):
             return False
         self.begin(pending)
         return True
 
     def has_time(self, pending: PendingCall) -> bool:
         """Return True until a returned call's wait is over. A drained callee's time counts from its disconnection."""
-        returned = pending.failed_attempts().returned
+        returned = pending.ensure_history().returned
         assert returned is not None, "only a returned call is stranded"
         since = max(returned.since, self._failovers.drained_at(returned.callee.session) or returned.since)
         return self._clock.now() < since + self.rules.wait_s(pending.call.procedure)
 
     def begin(self, pending: PendingCall, registration: Registration | None = None) -> None:
         """Count a call that begins to wait, and let it try all callees again afterwards."""
-        attempts = pending.failed_attempts()
-        if not attempts.has_waited:
+        history = pending.ensure_history()
+        if not history.has_waited:
             self._counters.add("calls_waited")
         index = self._ledger.applied
-        if not pending.attempts:  # no later call exists yet, so it also waits for the callees that don't count yet
+        if pending.is_new:  # no later call exists yet, so it also waits for the callees that don't count yet
             outages = self._failovers.outages
             callees = registration.callees if registration else ()
             index = min([self._ledger.safe, *(outages[each.owner].index for each in callees if each.owner in outages)])
-        attempts.start_waiting(index)
-        pending.attempts = min(pending.attempts, 1)
+        history.start_waiting(index)
 
     def repeats(self, pending: PendingCall) -> bool:
         """Prepare to repeat a call whose callee was lost, and return True, if the configuration allows that."""
-        attempts = pending.failed_attempts()
+        history = pending.ensure_history()
         is_own = pending.caller.is_internal
         if is_own or pending.has_begun() or not self.rules.is_repeatable(pending.call.procedure):
             return False
-        attempts.losses += 1
-        if attempts.losses > REPEATS_MAX:
+        history.add_loss()
+        if history.losses > REPEATS_MAX:
             self._counters.add("call_repeats_reached")
             return False
         self._counters.add("calls_repeated")
@@ -142,7 +139,7 @@ class WaitPolicy:
     @staticmethod
     def lost(pending: PendingCall) -> WampError:
         """Build the ERROR for a call whose callee was lost, and that is not repeated."""
-        losses = pending.failed_attempts().losses
+        losses = pending.ensure_history().losses
         if losses <= REPEATS_MAX:
             return callee_lost()
         return callee_lost(
@@ -154,19 +151,19 @@ class WaitPolicy:
         """Return the ERROR for a delayed call whose caller has lost its permission, or that has waited in vain."""
         procedure = pending.call.procedure
         permissions = pending.caller.permissions.fixed
-        attempts = pending.refusals
+        history = pending.history
         try:
             if permissions is not None:  # an authorizer is asked once for each call
                 permissions.require("call", procedure, pending.call.options)
         except NotAuthorized as denied:
-            return callee_lost() if attempts is not None and attempts.losses else denied.without_frames()
-        if attempts is None or not attempts.is_waiting:
+            return callee_lost() if history is not None and history.losses else denied.without_frames()
+        if history is None or not history.is_waiting:
             return None
         if registration is not None:
             if self._failovers.reachable(registration.callees):
                 return None
             callee = registration.callees[0]
-            attempts.add(
+            history.add(
                 callee, NotTaken.UNREACHABLE if callee.owner in self._failovers.unlinked else NotTaken.SUSPENDED
             )
         return self.error(pending, has_waited=True)
@@ -174,11 +171,11 @@ class WaitPolicy:
     def error(self, pending: PendingCall, *, has_waited: bool = False) -> WampError:
         """Build the ERROR for a call that no callee took, and count it if it has waited in vain."""
         procedure = pending.call.procedure
-        attempts = pending.failed_attempts()
-        if not (has_waited or (attempts.has_waited and attempts.is_stranded)):
-            return attempts.error(procedure)
+        history = pending.ensure_history()
+        if not (has_waited or (history.has_waited and history.is_stranded)):
+            return history.error(procedure)
         self._counters.add("calls_waited_in_vain")
-        error = attempts.error(procedure)
+        error = history.error(procedure)
         return type(error)(
             f"{error.message} The call waited for a failover, but no callee returned in time. Start the backend, or "
             f"raise `limits.call_wait_s` or the procedure's `wait_s` (now {self.rules.wait_s(procedure):g} s).",
@@ -188,7 +185,7 @@ class WaitPolicy:
     def overflow(self, pending: PendingCall) -> WampError:
         """Build the ERROR for a call that would exceed the limits on waiting calls, and count it."""
         self._counters.add("calls_crowded_out")
-        if pending.failed_attempts().invoked:
+        if pending.ensure_history().invoked:
             return callee_lost(" It was not repeated, because too many calls wait for a failover.")
         return Unavailable(
             f"Too many calls wait for a failover, so this call of {pending.call.procedure!r} was not delivered. Try "

@@ -16,12 +16,12 @@ import attrs
 
 from wampha.routing.cluster_queries import SLOW_LINK_S, ClusterQueries, QueryResult
 from wampha.routing.ports import Ports
-from wampha.routing.rpc.calls import is_overtaken
+from wampha.routing.rpc.call_order import is_overtaken, track_order
+from wampha.routing.rpc.call_states import AnyCall, PendingCall
 from wampha.routing.rpc.choice.callee_choice import CalleeChoice
-from wampha.routing.rpc.waiting.free_slots import REST_S, CallsQueued, SlotFree, Waiting
+from wampha.routing.rpc.waiting.free_slots import REST_S, CallsQueued, QueueHead, SlotFree
 from wampha.routing.runtime.fair_queue import FairQueue
 from wampha.routing.runtime.parts import Part
-from wampha.routing.sessions.session import IncomingCall, PendingCall
 from wampha.state.commands import FREE_SLOTS_SINCE, Incarnation
 from wampha.state.tables import Callee, Registration
 
@@ -52,7 +52,7 @@ class QueuedCallRouter(Protocol):
 
 @attrs.define(eq=False, repr=False)
 class ProcedureQueue:
-    """This node's queued calls of one registration. Implements `CallQueue`, so a call that ends is removed at once."""
+    """This node's queued calls of one registration. It is a `WaitingPlace`."""
 
     realm: str
     row: Registration
@@ -61,19 +61,19 @@ class ProcedureQueue:
     calls: FairQueue[PendingCall] = attrs.Factory(FairQueue)
     bytes: int = 0  # of their payloads
     returned: dict[PendingCall, Callee] = attrs.Factory(dict)  # call that has just come back -> its full callee
-    offers: list[tuple[Callee, SlotFree, Callable[[Waiting], None]]] = attrs.Factory(list)  # with the answer
+    offers: list[tuple[Callee, SlotFree, Callable[[QueueHead], None]]] = attrs.Factory(list)  # with the answer
     informed: set[Incarnation] = attrs.Factory(set)  # the nodes that know that calls wait here
     declined: set[int] = attrs.Factory(set)  # session ids of the callees that were announced as unwanted
     awaited: set[Incarnation] = attrs.Factory(set)  # the nodes that may still return calls
     paused_until: float = 0.0
     is_advancing: bool = False
 
-    def dequeue(self, work: PendingCall | IncomingCall) -> None:
+    def dequeue(self, work: AnyCall) -> None:
         assert isinstance(work, PendingCall), "only the caller's node has this queue"
         self.calls.remove(work)
         self.bytes -= len(work.call.payload.data)
         self.returned.pop(work, None)
-        work.queued_in = None
+        work.take_back()
 
     def next_call(self, user: str | None = None) -> PendingCall:
         """Return the call that is due. `user` is the authid whose turn it is, if a callee's node has named one."""
@@ -112,7 +112,7 @@ class CallQueues(Part):
         self._queries: Final = queries
         self._tick_at = 0.0
         self._is_supported: bool | None = None  # None after the members may have changed
-        queries.answer_later(SlotFree, self._on_slot_free, answers=Waiting)
+        queries.answer_later(SlotFree, self._on_slot_free, answers=QueueHead)
 
     def is_supported(self) -> bool:
         """Return True if all members offer their free slots."""
@@ -121,23 +121,30 @@ class CallQueues(Part):
         return self._is_supported
 
     def add(
-        self, pending: PendingCall, row: Registration, router: QueuedCallRouter, awaited: Iterable[Incarnation]
+        self,
+        pending: PendingCall,
+        row: Registration,
+        router: QueuedCallRouter,
+        awaited: Iterable[Incarnation],
+        *,
+        returned_by: Callee | None = None,
     ) -> None:
-        """Queue a call. No call leaves the queue until the `awaited` nodes have returned those that they refuse."""
+        """Queue a call. No call leaves the queue until the `awaited` nodes have returned those that they refuse.
+
+        `returned_by` is the full callee that has just refused this call.
+        """
         now = self._clock.now()
-        attempts = pending.failed_attempts()
+        history = pending.ensure_history()
         queue = self.by_registration.get(row.id)
         if queue is None:
             queue = self.by_registration[row.id] = ProcedureQueue(pending.caller.realm, row, router, now + _REPEAT_S)
-        if attempts.queued_at is None:
-            attempts.queued_at = now
+        if history.queued_at is None:
             self._counters.add("calls_queued")
-        if pending.target is not None:
-            queue.returned[pending] = pending.target
-        pending.target = None
-        pending.queued_in = queue
-        pending.attempts = 1
-        pending.caller.last_calls = pending.caller.last_calls or {}
+        history.note_queued(now)
+        if returned_by is not None:
+            queue.returned[pending] = returned_by
+        pending.wait_in(queue)
+        track_order(pending.caller)
         queue.calls.add(pending, pending.owner, order=pending.order)
         queue.bytes += len(pending.call.payload.data)
         if queue.should_announce(pending.caller.authid):
@@ -170,20 +177,20 @@ class CallQueues(Part):
             queue.awaited.discard(member)
             self._advance(queue)
 
-    def _waiting(self, queue: ProcedureQueue) -> Waiting:
+    def _waiting(self, queue: ProcedureQueue) -> QueueHead:
         now = self._clock.now()
-        ages = [now - (each.failed_attempts().queued_at or 0.0) for each in islice(queue.calls, _AGES_MAX)]
+        ages = [now - (each.ensure_history().queued_at or 0.0) for each in islice(queue.calls, _AGES_MAX)]
         ages.sort(reverse=True)  # a returned call may have been queued before
         unwanted = queue.unwanted()
         queue.declined.update(unwanted)
         is_by_arrival = bool(queue.calls) and not queue.router.takes_turns(queue.calls.oldest())
-        return Waiting(ages, unwanted, list(islice(queue.calls.owners, _AGES_MAX)), is_by_arrival)
+        return QueueHead(ages, unwanted, list(islice(queue.calls.owners, _AGES_MAX)), is_by_arrival)
 
-    def _on_slot_free(self, slot: SlotFree, answer: Callable[[Waiting], None]) -> None:
+    def _on_slot_free(self, slot: SlotFree, answer: Callable[[QueueHead], None]) -> None:
         queue = self.by_registration.get(slot.registration)
         callee = None if queue is None else queue.row.callee(slot.owner, slot.session)
         if queue is None or callee is None:  # `check` announces the queue again once the table has this callee
-            answer(Waiting())
+            answer(QueueHead())
         else:
             queue.offers.append((callee, slot, answer))
             self._advance(queue)
@@ -241,7 +248,7 @@ class CallQueues(Part):
             queue.router.route_queued(pending, queue.row, callee, waits=waits, has_queue=True)
         if not (can_send and queue.calls):
             queue.informed.discard(callee.owner)
-        answer(self._waiting(queue) if can_send else Waiting())
+        answer(self._waiting(queue) if can_send else QueueHead())
         return True
 
     def check(self) -> None:
@@ -287,7 +294,7 @@ class CallQueues(Part):
         for pending in reversed(calls):
             queue.dequeue(pending)
         while queue.offers:
-            queue.offers.pop()[2](Waiting())
+            queue.offers.pop()[2](QueueHead())
         for pending in calls:
             if not pending.ended:
                 queue.router.route_delayed(pending)

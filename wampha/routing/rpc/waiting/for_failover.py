@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import heapq
 import math
+from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -23,19 +24,22 @@ from operator import attrgetter
 from typing import Any, Final, Protocol
 
 import attrs
+import msgspec
 
 from wampha.errors import RetryLater, Unavailable
+from wampha.limits import Limits
 from wampha.messages.payload import Payload
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Cancellable, Ports
+from wampha.routing.rpc.call_states import AnyCall, PendingCall
 from wampha.routing.rpc.calls import Calls
-from wampha.routing.rpc.delayed_calls import DelayedCalls, DelayedTotals
 from wampha.routing.rpc.waiting.failover import Failovers
 from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
 from wampha.routing.rpc.waiting.largest_users import LargestUsers
+from wampha.routing.runtime.fair_queue import FairQueue, Path
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.work import Steps, Task
-from wampha.routing.sessions.session import PendingCall, Session
+from wampha.routing.sessions.session import Session
 from wampha.state.changes import RegistrationRemoved
 from wampha.state.commands import Incarnation
 from wampha.state.tables import Registration
@@ -47,6 +51,7 @@ _RELEASED_BYTES_MAX: Final = 512 * 1024  # half of what a new callee's node queu
 _PAUSE_S: Final = 0.01  # between two such portions, so that links and callees can keep up
 _CHECK_S: Final = 50e-6  # pause for each URI whose calls keep waiting; ten times the cost of checking it
 _CHECKED_FREELY: Final = 20  # so few URIs need no pause
+_PART_BYTES: Final = 200  # approximate memory of a later part without its payload
 _order: Final = attrgetter("order")
 
 
@@ -55,6 +60,76 @@ class AppliedIndex(Question, frozen=True, tag="AppliedIndex"):
 
     The answer arrives after all calls that the node has sent back as undelivered so far.
     """
+
+
+class DelayedTotals:
+    """All delayed calls of this node, and the shares that realms, users and sessions have of its limits."""
+
+    def __init__(self, limits: Limits) -> None:
+        self.calls: Final[FairQueue[PendingCall]] = FairQueue()
+        self.bytes = 0
+        self._limits: Final = limits
+
+    def add(self, pending: PendingCall, size: int) -> None:
+        self.calls.add(pending, _owner(pending), size=self._share(size))
+        self.bytes += size
+
+    def to_displace(self, pending: PendingCall, payload: Payload | None) -> PendingCall | None:
+        """Return the call that should make room for a new call, or for the `payload` of a delayed call's part."""
+        size = _size_of(pending) if payload is None else len(payload.data)
+        return self.calls.to_displace(_owner(pending), self._share(size))
+
+    def _share(self, size: int) -> int:
+        """Return the sum of a call's shares of both limits, in bytes."""
+        return size + self._limits.calls_waiting_bytes_max // self._limits.calls_waiting_max
+
+
+class DelayedCalls:
+    """The delayed calls of one caller. It is a `WaitingPlace`."""
+
+    __slots__ = ("_totals", "_unsorted", "by_procedure")
+
+    def __init__(self, totals: DelayedTotals) -> None:
+        # called URI -> call -> its size; never empty. A plain dict is slow at finding its first key after removals.
+        self.by_procedure: Final[dict[str, OrderedDict[PendingCall, int]]] = {}
+        self._unsorted: Final[set[str]] = set()  # URIs with a call that was added after a later one
+        self._totals: Final = totals
+
+    def enqueue(self, pending: PendingCall) -> None:
+        procedure = pending.call.procedure
+        calls = self.by_procedure.setdefault(procedure, OrderedDict())
+        if calls and next(reversed(calls)).order > pending.order:
+            self._unsorted.add(procedure)
+        calls[pending] = size = _size_of(pending)
+        pending.wait_in(self)
+        self._totals.add(pending, size)
+
+    def dequeue(self, work: AnyCall) -> None:
+        assert isinstance(work, PendingCall), "only the caller's node delays a call"
+        procedure = work.call.procedure
+        self._totals.calls.remove(work)
+        self._totals.bytes -= self.by_procedure[procedure].pop(work)
+        work.take_back()
+        if not self.by_procedure[procedure]:
+            del self.by_procedure[procedure]
+            self._unsorted.discard(procedure)
+
+    def add_part(self, pending: PendingCall, more: bool, payload: Payload) -> None:
+        """Keep a later part of a delayed progressive call."""
+        pending.ensure_history().keep_part(more, payload)
+        size = _PART_BYTES + len(payload.data)
+        self.by_procedure[pending.call.procedure][pending] += size
+        self._totals.calls.grow(pending, size)
+        self._totals.bytes += size
+
+    def of(self, procedure: str) -> Iterable[PendingCall]:
+        """Return the calls of this URI in the order in which they were made."""
+        calls = self.by_procedure[procedure]
+        if procedure in self._unsorted:
+            self._unsorted.remove(procedure)
+            for pending in sorted(calls, key=lambda each: each.order):
+                calls.move_to_end(pending)
+        return calls
 
 
 class DelayedCallRouter(Protocol):
@@ -138,7 +213,7 @@ class CallDelays(Part):
 
     def _report_index(self, _: AppliedIndex) -> int:
         """Return the applied index, or 0 while calls wait here for a lease, because those may still go back."""
-        return 0 if self._calls.held.has_calls else self._ledger.applied
+        return 0 if self._failovers.held.has_calls else self._ledger.applied
 
     @contextmanager
     def applying(self, changes: Sequence[Any]) -> Iterator[None]:
@@ -203,9 +278,6 @@ class CallDelays(Part):
         earlier = (uri for uri in delay.calls.by_procedure if next(iter(delay.calls.of(uri))).order < pending.order)
         return delay.router is not None and not all(map(delay.router.is_failing_over, earlier))
 
-    def has_calls(self, caller: Session, procedure: str) -> bool:
-        return caller in self.by_caller and procedure in self.by_caller[caller].calls.by_procedure
-
     @property
     def is_full(self) -> bool:
         """True if no further call may wait for a failover. The last one that was admitted may exceed the size limit."""
@@ -223,10 +295,20 @@ class CallDelays(Part):
             displaced = self.totals.to_displace(pending, part)
             if displaced is None:
                 return False
-            assert displaced.queued_in is not None, "a delayed call is queued"
-            displaced.queued_in.dequeue(displaced)
-            self._calls.refuse(displaced, router.waits.overflow(displaced))
+            self._calls.abort(displaced, router.waits.overflow(displaced))
         return True
+
+    def has_room_soon(self, caller: Session, procedure: str, router: DelayedCallRouter) -> bool:
+        """Return True if a new call would be delayed only briefly, so that the limit pauses its caller (rule 126).
+
+        That is so while a broken link may still resume, and while the calls that have waited are being routed.
+        """
+        registration = router.registration(procedure)
+        if registration is None or caller.is_internal:
+            return False
+        if router.waits.is_failing_over(procedure, registration):
+            return self._failovers.may_resume(registration)
+        return caller in self.by_caller and procedure in self.by_caller[caller].calls.by_procedure
 
     def pause(self) -> RetryLater:
         """Return the exception that stops reading from a client until the next tick."""
@@ -242,7 +324,6 @@ class CallDelays(Part):
         if registration is not None:
             delay.procedures.add((registration.match, registration.procedure))
             delay.callees.update(callee.session for callee in registration.callees)
-        pending.target = None
         if pending.call.procedure not in delay.calls.by_procedure:
             self.release_soon()
         delay.calls.enqueue(pending)
@@ -266,13 +347,12 @@ class CallDelays(Part):
         delay = self._delay_of(pending.caller)
         procedure = pending.call.procedure
         tried = router.available(procedure)
-        returned = pending.failed_attempts().returned
+        returned = pending.ensure_history().returned
         if returned is not None and procedure not in delay.tried:
             delay.newest = returned.safe
             delay.vacant = math.inf
         delay.tried[procedure] = tried & delay.tried.get(procedure, tried)
         delay.router = router
-        pending.target = None
         delay.stranded.enqueue(pending)
 
     def _revive(self, delay: _Delay) -> None:
@@ -482,3 +562,19 @@ class CallDelays(Part):
         for pending in portion:
             if delay.router is not None and not pending.ended:
                 delay.router.route_delayed(pending)
+
+
+def _owner(pending: PendingCall) -> Path:
+    return pending.caller.realm, *pending.owner
+
+
+def _size_of(pending: PendingCall) -> int:
+    """Return the size in bytes of the parts of a call that its caller chooses."""
+    call = pending.call
+    try:
+        options = len(msgspec.msgpack.encode(call.options)) if call.options else 0
+    except (TypeError, ValueError, OverflowError):  # an unknown option may have any value
+        options = len(repr(call.options))
+    kept_parts = pending.history.kept_parts if pending.history else ()
+    parts = sum(_PART_BYTES + len(payload.data) for _, payload in kept_parts)
+    return len(call.procedure) + options + len(call.payload.data) + parts

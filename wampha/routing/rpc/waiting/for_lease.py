@@ -16,8 +16,10 @@ from wampha.messages.model import NO_OPTIONS
 from wampha.messages.payload import NOTHING
 from wampha.messages.relayed import CallEnd, Invoke, Reply
 from wampha.routing.ports import Ports
+from wampha.routing.rpc.call_states import AnyCall, IncomingCall
+from wampha.routing.rpc.calls import Calls
+from wampha.routing.rpc.waiting.for_callee_slot import ConcurrencySlots
 from wampha.routing.runtime.parts import Part
-from wampha.routing.sessions.session import ConcurrencySlots
 from wampha.state.commands import Incarnation
 
 Deliver = Callable[[Incarnation, Invoke], None]
@@ -33,13 +35,14 @@ class HeldCall(NamedTuple):
 class HeldCalls(Part):
     """Calls from other nodes that wait, in order of arrival, until this node holds a lease again."""
 
-    def __init__(self, ports: Ports) -> None:
+    def __init__(self, ports: Ports, calls: Calls) -> None:
+        self._calls: Final = calls
         self._limits: Final = ports.limits
         self._counters: Final = ports.counters
         self._clock: Final = ports.clock
         self._outbox: Final = ports.outbox
         self._ledger: Final = ports.ledger
-        self._calls: dict[tuple[Incarnation, int], HeldCall] = {}  # key: the caller's node, the call's number there
+        self._queue: Final[dict[IncomingCall, HeldCall]] = {}  # oldest first
         self._free_slots: dict[ConcurrencySlots, None] = {}  # slots to hand out as soon as this node serves again
         self.returning: Final[dict[Incarnation, bool]] = {}  # node that may not know of a returned call -> it was asked
         self.is_busy = False  # True if anything may be held, or any node may be in `returning`
@@ -49,10 +52,7 @@ class HeldCalls(Part):
 
     @property
     def has_calls(self) -> bool:
-        return bool(self._calls)
-
-    def source_nodes(self) -> set[Incarnation]:
-        return {source for source, _ in self._calls}
+        return bool(self._queue)
 
     def hold(self, source: Incarnation, invoke: Invoke, deliver: Deliver) -> None:
         """Hold another node's call until this node has a lease again, then pass it to `deliver`.
@@ -71,7 +71,10 @@ class HeldCalls(Part):
         self.is_busy = True
         self._counters.add("calls_held")
         self._bytes += size
-        self._calls[source, invoke.call] = HeldCall(invoke, deliver, size)
+        served = IncomingCall(source, invoke.call, invoke.caller)
+        self._queue[served] = HeldCall(invoke, deliver, size)
+        served.queue_in(self)
+        self._calls.add_incoming(served)
         if self._bytes > self._limits.calls_held_bytes_max:
             self._resume_reading.append(self._outbox.pause_source())
 
@@ -95,22 +98,14 @@ class HeldCalls(Part):
         self.is_busy = False
         for each in slots:
             each.hand_out()  # calls that wait for a slot arrived before the held ones
-        for (source, _), (invoke, deliver, _) in waiting.items():
-            deliver(source, invoke)
+        for served, held in waiting.items():
+            held.deliver(served.source, held.invoke)
         self.is_busy |= bool(self.returning)
 
-    def discard(self, source: Incarnation, number: int) -> bool:
-        """Remove a call whose caller has canceled it or left. Return False if it is not held."""
-        entry = self._calls.pop((source, number), None)
-        if entry is not None:
-            self._bytes -= entry.size
-        return entry is not None
-
-    def discard_from(self, peer: Incarnation) -> None:
-        """Remove the held calls from node `peer`, which died or whose link lost messages."""
-        for source, number in list(self._calls):
-            if source == peer:
-                self.discard(source, number)
+    def dequeue(self, work: AnyCall) -> None:
+        assert isinstance(work, IncomingCall), "only another node's call waits for the lease"
+        self._bytes -= self._queue.pop(work).size
+        work.take_back()
 
     def ticked(self) -> None:
         """Deliver the held calls if this node serves again, or refuse them after the deadline.
@@ -126,8 +121,8 @@ class HeldCalls(Part):
 
     def refuse_all(self) -> None:
         """Empty the queue, and report each call to its caller's node as not delivered."""
-        for (source, _), (invoke, _, _) in self._take_all().items():
-            self._refuse(source, invoke)
+        for served, held in self._take_all().items():
+            self._refuse(served.source, held.invoke)
 
     def clear(self) -> None:
         """Forget all held calls without a reply, because the cluster has declared this node dead.
@@ -139,10 +134,12 @@ class HeldCalls(Part):
         self._free_slots = {}
         self._deadline = None
 
-    def _take_all(self) -> dict[tuple[Incarnation, int], HeldCall]:
-        calls = self._calls
-        self._calls = {}
-        self._bytes = 0
+    def _take_all(self) -> dict[IncomingCall, HeldCall]:
+        """End all held calls on this node, and return them. Delivering one treats it as a new arrival."""
+        calls = self._queue.copy()
+        for served in calls:
+            self.dequeue(served)
+            self._calls.end_incoming(served)
         paused = self._resume_reading
         self._resume_reading = []
         for resume in paused:

@@ -15,9 +15,9 @@ import msgspec
 
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Ports
+from wampha.routing.rpc.waiting.for_callee_slot import ConcurrencySlots
 from wampha.routing.runtime.fair_queue import FairQueue
 from wampha.routing.runtime.parts import Part
-from wampha.routing.sessions.session import ConcurrencySlots
 from wampha.state.commands import Incarnation
 from wampha.state.tables import Registration
 
@@ -26,7 +26,7 @@ _AHEAD_TRIPS: Final = 8  # round trips of work for each offer, so a slot is idle
 FreeCallee = tuple[int, ConcurrencySlots, int]  # its session id, its slots, and the limit of its own queue
 
 
-class Waiting(msgspec.Struct, frozen=True, array_like=True):
+class QueueHead(msgspec.Struct, frozen=True, array_like=True):
     """The head of one node's queue for a registration."""
 
     ages_s: list[float] = []  # of its oldest calls
@@ -41,12 +41,12 @@ class CallsQueued(Question, frozen=True, tag="CallsQueued"):
     source: Incarnation
     realm: str
     registration: int
-    waiting: Waiting
+    waiting: QueueHead
     is_paused: bool  # the source sends no call of this registration until it has the answer
 
 
 class SlotFree(Question, frozen=True, tag="SlotFree"):
-    """Offer a node one slot of a callee. The node sends its next call first, and then answers with `Waiting`."""
+    """Offer a node one slot of a callee. The node sends its next call first, and then answers with `QueueHead`."""
 
     owner: Incarnation
     registration: int
@@ -86,7 +86,7 @@ class _Demand:
     def wants_offer(self) -> bool:
         return self.offered < len(self.since) and not self.has_spare
 
-    def update(self, waiting: Waiting, now: float) -> None:
+    def update(self, waiting: QueueHead, now: float) -> None:
         self.since = [now - age_s for age_s in waiting.ages_s]
         self.unwanted = waiting.unwanted
         self.is_by_arrival = waiting.is_by_arrival
@@ -182,7 +182,7 @@ class FreeSlots(Part):
         now = self._clock.now()
         if demand.source in result.answers and demand.source != self._ledger.incarnation:
             demand.trip_s = min(demand.trip_s or math.inf, max(now - sent_at, 1e-9))
-        demand.update(result.answers.get(demand.source, Waiting()), now)
+        demand.update(result.answers.get(demand.source, QueueHead()), now)
         slots.offered -= 1
         slots.hand_out()
 

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from typing import Final
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final, Protocol
 
 from wampha.routing.ports import Ports
 from wampha.routing.rpc.call_history import NotTaken
-from wampha.routing.rpc.calls import is_overtaken
+from wampha.routing.rpc.call_order import is_overtaken
+from wampha.routing.rpc.call_states import PendingCall
+from wampha.routing.rpc.calls import Calls
+from wampha.routing.rpc.choice.away_callees import AwayCallees
 from wampha.routing.rpc.choice.invocation_policy import SPREADING
-from wampha.routing.rpc.invocations import Callees
-from wampha.routing.rpc.parts import CallParts
-from wampha.routing.rpc.registrations import LocalRegistrations
+from wampha.routing.rpc.waiting.failover import Failovers
 from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
-from wampha.routing.sessions.session import PendingCall
+from wampha.routing.rpc.waiting.for_any_slot import CallQueues
+from wampha.routing.rpc.waiting.for_callee_slot import ConcurrencySlots
+from wampha.routing.rpc.waiting.largest_users import LargestUsers
 from wampha.state.apply_registrations import SINGLE
 from wampha.state.commands import Incarnation
 from wampha.state.tables import Callee, Registration
@@ -21,17 +24,51 @@ from wampha.state.tables import Callee, Registration
 _PASSING: Final = (None, NotTaken.SUSPENDED, NotTaken.UNREACHABLE, NotTaken.FULL)  # an offer shows that these are over
 
 
+class QueueParts(Protocol):
+    """The members of `CallParts` that the policy uses."""
+
+    @property
+    def calls(self) -> Calls: ...
+
+    @property
+    def queues(self) -> CallQueues: ...
+
+    @property
+    def failovers(self) -> Failovers: ...
+
+    @property
+    def away_callees(self) -> AwayCallees: ...
+
+    @property
+    def largest_users(self) -> LargestUsers: ...
+
+
+class ActiveRegistration(Protocol):
+    slots: ConcurrencySlots | None
+
+
+class LocalCallees(Protocol):
+    """The members of `Callees` that describe the slots and queues on this node."""
+
+    queue_max: int
+
+    @property
+    def active(self) -> Mapping[tuple[int, int], ActiveRegistration]: ...
+
+    def count_early(self, row: Registration, callee: Callee) -> int: ...
+
+    def takes_turns(self, work: PendingCall) -> bool: ...
+
+
 class QueuePolicy:
     """The dealer's view of its callees' concurrency slots."""
 
-    def __init__(
-        self, ports: Ports, rpc: CallParts, *, registrations: LocalRegistrations, callees: Callees, waits: WaitPolicy
-    ) -> None:
+    def __init__(self, ports: Ports, rpc: QueueParts, *, callees: LocalCallees, waits: WaitPolicy) -> None:
         self._ledger: Final = ports.ledger
         self._limits: Final = ports.limits
         self._counters: Final = ports.counters
         self._rpc: Final = rpc
-        self._registrations: Final = registrations
+        self._active: Final = callees.active
         self._callees: Final = callees
         self._waits: Final = waits
 
@@ -48,25 +85,24 @@ class QueuePolicy:
 
     def takes_any_slot(self, pending: PendingCall, row: Registration) -> bool:
         """Return True if every callee that can offer a slot may get the call, and one has not failed to take it."""
-        attempts = pending.failed_attempts()
-        if not pending.attempts:
+        if pending.is_new:
             return True
+        history = pending.ensure_history()
         for callee in row.callees:
-            reason = attempts.reason(callee)
-            has_left = reason is NotTaken.ABSENT and (row.id, callee.session) not in self._registrations.active
+            reason = history.reason(callee)
+            has_left = reason is NotTaken.ABSENT and (row.id, callee.session) not in self._active
             if not (reason in _PASSING or has_left):
                 return False
-        return bool(attempts.queueable(row.callees)) and not is_overtaken(pending, row, row.callees)
+        return bool(history.queueable(row.callees)) and not is_overtaken(pending, row, row.callees)
 
     def is_full(self, row: Registration, callee: Callee) -> bool:
         """Return True if the callee is at its concurrency limit. For a remote callee, only this node's calls count."""
         if callee.owner != self._ledger.incarnation:
             return self._rpc.calls.load(callee) >= callee.concurrency
-        local = self._registrations.active.get((row.id, callee.session))
+        local = self._active.get((row.id, callee.session))
         if local is not None:
             return local.slots is not None and local.slots.full
-        early = (calls.queue.values() for session, calls in self._callees.early.items() if session.id == callee.session)
-        return sum(call.local.key.uri == row.procedure for call in next(early, ())) >= callee.concurrency
+        return self._callees.count_early(row, callee) >= callee.concurrency
 
     def has_no_place(self, row: Registration) -> bool:
         """Return True if the calls that this node knows of fill all slots and queues of a registration."""
@@ -77,7 +113,7 @@ class QueuePolicy:
         return places <= (0 if queue is None else len(queue.calls))
 
     def _free_places(self, row: Registration, callee: Callee) -> int:
-        local = self._registrations.active.get((row.id, callee.session))
+        local = self._active.get((row.id, callee.session))
         if local and local.slots:
             return self._callees.queue_max + local.slots.free - len(local.slots.queue)
         return self._callees.queue_max + callee.concurrency - self._rpc.calls.load(callee)
@@ -98,14 +134,14 @@ class QueuePolicy:
     def refuse(self, pending: PendingCall, row: Registration) -> None:
         """End a call for which the queue has no room."""
         self._counters.add("callees_full")
-        pending.failed_attempts().add(row.callees[0], NotTaken.QUEUE_FULL)
+        pending.ensure_history().add(row.callees[0], NotTaken.QUEUE_FULL)
         self._rpc.calls.refuse(pending, self._waits.error(pending))
 
     def _has_room(self, pending: PendingCall, row: Registration) -> bool:
         """Return True if the queue takes the call. The calls that free slots may be about to take do not count."""
         queue = self._rpc.queues.by_registration.get(row.id)
         limits = self._limits
-        if queue is None or pending.failed_attempts().queued_at is not None:
+        if queue is None or pending.ensure_history().queued_at is not None:
             return True
         surplus = len(queue.calls) - self._callees.queue_max * len(row.callees)
         if surplus < 0 or surplus < sum(self.unused(row, callee) for callee in row.callees):
@@ -115,7 +151,7 @@ class QueuePolicy:
 
     def unused(self, row: Registration, callee: Callee) -> int:
         """Count the callee's free slots. For a remote callee, only this node's calls count."""
-        local = self._registrations.active.get((row.id, callee.session))
+        local = self._active.get((row.id, callee.session))
         if local and local.slots:
             return local.slots.free + local.slots.offered
         return max(0, callee.concurrency - self._rpc.calls.load(callee))
@@ -125,8 +161,9 @@ class QueuePolicy:
 
         That is so for a callee with a single slot, and for one that its node has recently reported as full.
         """
-        previous = next((each for each in reversed(pending.caller.calls.values()) if each is not pending), None)
-        callee = previous.target if previous and previous.refusals and previous.refusals.queued_at is None else None
+        newest_first: Iterable[PendingCall] = reversed(pending.caller.calls.values())
+        previous = next((each for each in newest_first if each is not pending), None)
+        callee = previous.target if previous and previous.history and previous.history.queued_at is None else None
         if callee is None or callee.owner == self._ledger.incarnation or callee not in row.callees:
             return None
         return callee.owner if callee.concurrency <= max(1, self._rpc.away_callees.long_calls(row, callee)) else None

@@ -24,6 +24,7 @@ FIRST_SEEDS = {
     "error-finishes-the-job": 0,
     "failure-has-no-event": 1,
     "stop-forgets-pauses": 4,
+    "paused-job-still-runs": 0,
     "no-node-adopts": 19,
     "named-runs-are-ignored": 2,
 }

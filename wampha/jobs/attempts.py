@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Any, Final, Protocol
 
 from wampha.extension import Host
-from wampha.jobs.job import FINISHED, CallErrors, Ending, Job, QueueId, ending_of, timeout_after
+from wampha.jobs.endings import FINISHED, CallErrors, Ending, ending_of, timeout_after
+from wampha.jobs.job import Job, QueueId
 from wampha.messages.model import Error
 from wampha.routing.access.internal_session import InternalSession, is_progress
 from wampha.routing.rpc.call_states import PendingCall

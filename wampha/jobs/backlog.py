@@ -8,7 +8,8 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
-from wampha.jobs.job import Job, error_line
+from wampha.jobs.endings import error_line
+from wampha.jobs.job import Job
 from wampha.jobs.queue import Queue
 from wampha.limits import JOB_DELAY_MAX_S
 from wampha.routing.pubsub.retention import details_of
@@ -229,7 +230,7 @@ class Backlog:
 
     def pause(self, job: Job) -> None:
         """Keep a job until its `next_at`. It may then be a probe."""
-        job.probe_at = 0.0
+        job.pause()
         self.paused[job.order] = job
         heapq.heappush(self._suspects if job.is_suspect else self._pauses, (job.next_at, job.order))
 
@@ -238,11 +239,13 @@ class Backlog:
         job.end_run()
         job.next_at = self._clock.now()
         if job.probe_at:
+            job.pause(job.probe_at)
             self.paused[job.order] = job
             heapq.heappush(self._probed, (job.probe_at, job.order))
         elif job.has_history:
             self.pause(job)
         else:
+            job.make_due()
             heapq.heappush(self._returned, job.order)
 
     def forget(self, order: Order) -> None:

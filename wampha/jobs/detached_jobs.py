@@ -8,7 +8,8 @@ from typing import Final, NamedTuple
 
 from wampha.jobs.attempts import Attempt
 from wampha.jobs.backlog import Backlog
-from wampha.jobs.job import UNDELIVERED, Ending, Job
+from wampha.jobs.endings import UNDELIVERED, Ending
+from wampha.jobs.job import Job
 from wampha.jobs.queue import Queue
 from wampha.jobs.replaced_runs import StopRun, ask_to_stop
 from wampha.jobs.survey import KeptRun, NamedRun, Survey
@@ -46,8 +47,11 @@ class DetachedJobs:
 
     def lose(self, job: Job, loss: Ending) -> None:
         """Let the job wait until its worker claims it. `loss` applies if that does not happen."""
-        job.loss = loss
-        job.next_at = self._clock.now() + _REJOIN_S
+        job.lose(loss, self._clock.now() + _REJOIN_S)
+        self.lost[job.order] = job
+
+    def miss_join(self, job: Job) -> None:
+        job.miss_join()
         self.lost[job.order] = job
 
     def is_due(self) -> bool:
@@ -83,9 +87,10 @@ class DetachedJobs:
             self._release(jobs, self.kept.pop(order))
         for order, run in runs.items():
             stored = job_at(jobs, *order)
-            known = self.kept.get(order)
-            job = known.job if known else stored and self._backlog.take(stored)
-            if job:
+            if known := self.kept.get(order):
+                self.kept[order] = KeptJob(known.job, run)
+            elif stored and (job := self._backlog.take(stored)):
+                job.leave_to_keeper()
                 self.kept[order] = KeptJob(job, run)
         self.kept_at = Counter(each.run.worker for each in self.kept.values())
 
@@ -158,12 +163,12 @@ class DetachedJobs:
         self._reviewed_at = now
         for job in list(self.lost.values()):
             if blind_s > _BLIND_S:
-                job.next_at += blind_s
+                job.rejoin_until += blind_s
             if job.is_done or job_at(jobs, *job.order) is None:
                 del self.lost[job.order]
                 if not job.is_done:
                     self._backlog.forget(job.order)
-            elif now >= job.next_at and job.run not in self._named:
+            elif now >= job.rejoin_until and job.run not in self._named:
                 yield self.lost.pop(job.order)
 
     def joinable(self) -> list[tuple[Job, int]]:

@@ -7,8 +7,9 @@ from typing import Final, NamedTuple
 from wampha.jobs.attempts import Attempt
 from wampha.jobs.backlog import Backlog
 from wampha.jobs.detached_jobs import DetachedJobs
+from wampha.jobs.endings import FINISHED, UNDELIVERED, End, Ending, error_line
 from wampha.jobs.failed_jobs import FailedJobs
-from wampha.jobs.job import FINISHED, RUN_BITS, UNDELIVERED, End, Ending, Job, error_line
+from wampha.jobs.job import Job
 from wampha.jobs.marks import mark_of
 from wampha.jobs.queue import Queue
 from wampha.jobs.replaced_runs import ask_to_stop
@@ -103,8 +104,6 @@ class Dispatcher:
     def hand_over(self) -> list[Attempt]:
         """Write all that the next dispatcher must know to the log, and return the attempts that still run."""
         lost = list(self.detached.lost.values())
-        for job in lost:
-            job.next_at = 0.0
         paused = [job for job in self.backlog.paused.values() if job.is_called]  # the others have their note
         for job in (*lost, *paused):
             if not job.is_done:
@@ -190,9 +189,7 @@ class Dispatcher:
             job.error = error_line("wamp.error.invalid_argument", str(error))
             self._failed.add(job)
             return
-        job.is_called = True
-        job.worker = worker.callee.session
-        job.run = job.run or f"{parts.rng.getrandbits(RUN_BITS):x}"
+        job.start(worker.callee.session, parts.rng)
         attempt = self.running[job.order] = Attempt(parts.attempts, self, queue.id, job, queue.settings.timeout_s)
         attempt.session = route.session
         attempt.started_ms = route.now_ms
@@ -276,7 +273,7 @@ class Dispatcher:
         if job.loss is None:
             self.backlog.give_back(job)
         else:
-            self.detached.lost[job.order] = job  # the call was to join a run
+            self.detached.miss_join(job)
 
     def _lost(self, job: Job, ending: Ending, *, can_join: bool) -> None:
         job.joins += 1

@@ -17,7 +17,8 @@ from wampha.config.yaml_document import Document
 from wampha.extension import Extension, Host
 from wampha.jobs.attempts import Attempts
 from wampha.jobs.dispatcher import Dispatcher
-from wampha.jobs.job import CallErrors, Job, QueueId
+from wampha.jobs.endings import CallErrors
+from wampha.jobs.job import Job, QueueId
 from wampha.jobs.keeper import AdoptJobs, Keeper
 from wampha.jobs.outcomes import OutcomeKey, Outcomes
 from wampha.jobs.queue import JobParts, Queue

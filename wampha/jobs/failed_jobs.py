@@ -44,7 +44,7 @@ class FailedJobs:
 
     def add(self, job: Job) -> None:
         """Fail a job for good. The log gets only the error's URI, because its text may quote the payload."""
-        job.is_done = job.is_hopeless = True
+        job.fail()
         queue = self._queue
         queue.count("failed")
         queue.audit("job_failed", job, error=job.error.partition(": ")[0])

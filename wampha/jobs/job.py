@@ -1,24 +1,30 @@
-"""Defines a job that has started, and the ways in which one of its attempts can end (protocol rule 324)."""
+"""Defines a job that has started, its states, and all transitions between them (protocol rules 324, 326, 327).
+
+    DUE --> RUNNING --> SETTLED                 a result
+               +------> PAUSED --> RUNNING      an error, a timeout, or "later"
+               +------> FAILING --> SETTLED     the last attempt has failed
+               +------> DUE or PAUSED           the worker has not got the call, so it was no attempt
+               +------> LOST --> RUNNING        the worker has reconnected, and a new call joins its run
+
+A lost job whose worker stays away continues as after an error or an undelivered call. A new dispatcher can also find a
+job KEPT, LOST, PAUSED or FAILING. The late result of an overdue attempt settles a job that is not done, in any state.
+The object that had the job drops it at its next look.
+"""
 
 from __future__ import annotations
 
 import enum
 import math
-import re
 from random import Random
 from typing import Any, Final, NamedTuple
 
 import attrs
 
 from wampha.config.jobs import QueueSettings
-from wampha.errors import Canceled, TimedOut, Unavailable, WampError
+from wampha.jobs.endings import End, Ending, error_line
 from wampha.jobs.replaced_runs import StopRun
 from wampha.limits import JOB_DELAY_MAX_S
-from wampha.messages.model import Error
-from wampha.messages.payload import Payload, Untranscodable
-from wampha.routing.access.internal_session import error_text
 from wampha.routing.pubsub.retention import details_of
-from wampha.routing.replies import BY_ROUTER
 from wampha.routing.rpc.call_states import PendingCall
 from wampha.state.apply_jobs import ERROR, job_at
 from wampha.state.commands import JOBS, KeptEvent
@@ -27,11 +33,7 @@ from wampha.state.job_notes import PUBLISHERS_ERROR, JobNote
 from wampha.state.stored_event import Order, StoredEvent
 from wampha.state.tables import Tables
 
-NEVER: Final = "wampha.job.never"
-LATER: Final = "wampha.job.later"
-RUN_BITS: Final = 64  # of a run's name, which is hexadecimal
-_ERROR_BYTES_MAX: Final = 300
-_PAUSE_MIN_S: Final = 0.1
+_RUN_BITS: Final = 64  # of a run's name, which is hexadecimal
 _PAUSE_MAX_S: Final = 3600.0
 _JITTER: Final = 0.25  # a pause grows by up to this share, so that jobs that failed together do not return together
 
@@ -55,99 +57,19 @@ class QueueId(NamedTuple):
         return None if jobs is None else job_at(jobs, *order)
 
 
-class End(enum.Enum):
-    FINISHED = enum.auto()
-    ERROR = enum.auto()  # or a timeout
-    NEVER = enum.auto()
-    LATER = enum.auto()
-    UNDELIVERED = enum.auto()  # the worker has not got the call
-    LOST = enum.auto()  # the worker's session has ended
-    CUT_OFF = enum.auto()  # like LOST, but the first loss of a job uses no attempt
+class State(enum.Enum):
+    """A job's state on this node. Each comment ends with the object that has such jobs."""
+
+    DUE = enum.auto()  # it goes to the next free worker; `Backlog`
+    RUNNING = enum.auto()  # this node follows its call; `Dispatcher` or `Keeper`
+    PAUSED = enum.auto()  # it is repeated after `next_at`; `Backlog`
+    LOST = enum.auto()  # its run has no call, but its worker may name it until `rejoin_until`; `DetachedJobs`
+    KEPT = enum.auto()  # another node follows its call; `DetachedJobs`
+    FAILING = enum.auto()  # it has failed for good, and its event is being published; `FailedJobs`
+    SETTLED = enum.auto()  # its outcome, or a note for the next dispatcher, is on the way to the log; `Outcomes`
 
 
-class Ending(NamedTuple):
-    """The kind of outcome of a job's call."""
-
-    kind: End
-    error: str = ""  # "URI: text"
-    delay_s: float | None = None  # the worker's wish, with `End.LATER`
-
-
-class WorkerCutOff(WampError):
-    """A job's worker cannot be reached, or is lost and has declared its calls repeatable. It may have got the call."""
-
-    uri = "wampha.job.cut_off"
-
-
-class CallErrors:
-    """The errors with which the dealer ends a job's call. That call is pinned, so it is never queued or rerouted."""
-
-    @staticmethod
-    def not_taken() -> Unavailable:
-        return Unavailable("The worker did not take the job.")
-
-    @staticmethod
-    def callee_lost(*, is_repeatable: bool) -> WampError:
-        message = "The worker's session ended while it ran the job."
-        return WorkerCutOff(message) if is_repeatable else Canceled(message, {"outcome": "unknown"})
-
-    @staticmethod
-    def link_broken() -> WampError:
-        return WorkerCutOff("The link to the worker's node broke while it ran the job.")
-
-    @staticmethod
-    def overdue() -> TimedOut:
-        return TimedOut("The job gave no result within its queue's `timeout_s`.", {"outcome": "unknown"})
-
-
-FINISHED: Final = Ending(End.FINISHED)
-UNDELIVERED: Final = Ending(End.UNDELIVERED)
-_BY_ROUTERS_ERROR: Final = {Unavailable.uri: End.UNDELIVERED, Canceled.uri: End.LOST, WorkerCutOff.uri: End.CUT_OFF}
-
-
-def ending_of(answer: Error) -> Ending:
-    """Interpret the ERROR of a job's call. A worker may pass on one of the router's errors from a call of its own."""
-    error = error_line(answer.error, error_text(answer.payload))
-    if answer.details is BY_ROUTER:
-        return Ending(_BY_ROUTERS_ERROR.get(answer.error, End.ERROR), error)
-    if answer.error == LATER:
-        return _postponement(answer.payload, error)
-    return Ending(End.NEVER if answer.error == NEVER else End.ERROR, error)
-
-
-def _postponement(payload: Payload, error: str) -> Ending:
-    try:
-        args = payload.args()
-        kwargs = payload.kwargs()
-    except Untranscodable:
-        args = []
-        kwargs = {}
-    delay_s = _parsed(kwargs.get("delay_s"))
-    first = _parsed(args[0]) if args else None
-    if delay_s is None and type(first) in (int, float):  # any other argument is a reason
-        delay_s = first
-    if delay_s is None:
-        return Ending(End.LATER, error)
-    if type(delay_s) in (int, float) and delay_s <= JOB_DELAY_MAX_S:
-        return Ending(End.LATER, error, max(delay_s, _PAUSE_MIN_S))
-    advice = f"The delay must be a number of seconds up to {JOB_DELAY_MAX_S}, so this counts as a failed attempt."
-    return Ending(End.ERROR, error_line(LATER, advice))
-
-
-def _parsed(value: Any) -> Any:
-    """Return the number in a string such as that of HTTP's `Retry-After`. Return any other value as it is."""
-    is_number = type(value) is str and re.fullmatch(r"[0-9]+(\.[0-9]+)?", value.strip())
-    return float(value.strip()) if is_number else value
-
-
-def timeout_after(seconds: float) -> Ending:
-    text = f"The job gave no result within {seconds:g} s, the `timeout_s` of its queue."
-    return Ending(End.ERROR, error_line(TimedOut.uri, text))
-
-
-def error_line(uri: str, text: str | None) -> str:
-    line = f"{uri}: {text}" if text else uri
-    return line.encode(errors="replace")[:_ERROR_BYTES_MAX].decode(errors="ignore")
+_DONE: Final = (State.FAILING, State.SETTLED)
 
 
 def _pause_s(failures: int, settings: QueueSettings) -> float:
@@ -165,7 +87,8 @@ class Job:
     losses: int = 0  # attempts that ended with the worker's session
     error: str = ""  # of the last attempt
     worker: int = 0  # the session id of the last worker
-    next_at: float = 0.0  # the end of its pause, or of the wait for its worker's return
+    next_at: float = 0.0  # the end of its pause
+    rejoin_until: float = 0.0  # the end of the wait for its worker, while its run has a `loss`
     run: str = ""  # the random name of the current attempt
     loss: Ending | None = None  # set once that attempt has lost its call; it applies if no call can join the run
     joins: int = 0  # calls that have joined that run
@@ -176,7 +99,7 @@ class Job:
     unclaimed_runs: tuple[str, ...] = ()  # earlier runs whose workers did not return in time
     is_called: bool = False  # this node has called a worker for it
     is_hopeless: bool = False  # it must fail without a further attempt
-    is_done: bool = False  # its outcome is on the way to the log
+    state: State = State.DUE
 
     @staticmethod
     def noted(stored: StoredEvent, note: JobNote, now: float, now_ms: int) -> Job:
@@ -193,7 +116,7 @@ class Job:
             error=error_line(note.error, None),
             worker=note.worker,
             next_at=now + min((note.next_ms - now_ms) / 1000, JOB_DELAY_MAX_S),
-            run=note.run[: RUN_BITS // 4] if note.run.isascii() else "",
+            run=note.run[: _RUN_BITS // 4] if note.run.isascii() else "",
             is_hopeless=note.is_hopeless,
         )
 
@@ -208,6 +131,11 @@ class Job:
             run=self.run,
             is_hopeless=self.is_hopeless,
         )
+
+    @property
+    def is_done(self) -> bool:
+        """True if this node will not call a worker for the job again."""
+        return self.state in _DONE
 
     @property
     def is_suspect(self) -> bool:
@@ -226,6 +154,49 @@ class Job:
             del details[ERROR]
             details.pop(PUBLISHERS_ERROR, None)
         return {"id": self.event.publication, "topic": self.event.topic, "attempt": attempt, "details": details}
+
+    # ---- transitions
+
+    def start(self, worker: int, rng: Random) -> None:
+        """Begin a run at the worker with this session id, or join the run that the job has."""
+        self.state = State.RUNNING
+        self.is_called = True
+        self.worker = worker
+        self.run = self.run or f"{rng.getrandbits(_RUN_BITS):x}"
+
+    def adopt(self, worker: int) -> None:
+        """Follow a call that another node has made."""
+        self.state = State.RUNNING
+        self.worker = worker
+
+    def make_due(self) -> None:
+        self.state = State.DUE
+
+    def pause(self, probe_at: float = 0.0) -> None:
+        self.state = State.PAUSED
+        self.probe_at = probe_at
+
+    def lose(self, loss: Ending, rejoin_until: float) -> None:
+        self.state = State.LOST
+        self.loss = loss
+        self.rejoin_until = rejoin_until
+        self.next_at = 0.0
+
+    def miss_join(self) -> None:
+        """Continue the wait for the worker, which has not got the call that was to join its run."""
+        self.state = State.LOST
+
+    def leave_to_keeper(self) -> None:
+        self.state = State.KEPT
+
+    def fail(self) -> None:
+        self.state = State.FAILING
+        self.is_hopeless = True
+
+    def settle(self) -> None:
+        self.state = State.SETTLED
+
+    # ---- the end of an attempt
 
     def end_run(self) -> None:
         self.run = ""

@@ -8,7 +8,8 @@ from typing import Final
 
 from wampha.config.jobs import QueueSettings
 from wampha.jobs.attempts import Attempt
-from wampha.jobs.job import End, Ending, Job, QueueId
+from wampha.jobs.endings import End, Ending
+from wampha.jobs.job import Job, QueueId
 from wampha.jobs.marks import Ticket, ticket_in
 from wampha.jobs.queue import JobParts, Queue
 from wampha.routing.cluster_queries import QueryResult, Question
@@ -85,7 +86,7 @@ class Keeper:
         session = sessions.of(worker.realm, PURPOSE)
         if job is None or session is None:
             return False
-        job.worker = worker.id
+        job.adopt(worker.id)
         queue = self._queue(QueueId(worker.realm, ticket.queue))
         attempt = Attempt(self._parts.attempts, self, queue.id, job, queue.settings.timeout_s)
         attempt.session = session

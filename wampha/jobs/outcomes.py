@@ -52,7 +52,7 @@ class Outcomes:
 
     def move(self, queue: QueueId, job: Job, target: str) -> None:
         """Move a job to a history of its queue. With `JOBS`, it stays in the queue, and gets a note of its state."""
-        job.is_done = True
+        job.settle()
         self._unwritten.setdefault(queue, {}).setdefault(target, {})[job.order] = job
         if queue not in self._timers:
             self._write_later(queue)

@@ -11,7 +11,8 @@ from typing import Final
 import attrs
 
 from wampha.jobs.attempts import Attempt
-from wampha.jobs.job import FINISHED, End, Ending, Job
+from wampha.jobs.endings import FINISHED, End, Ending
+from wampha.jobs.job import Job
 from wampha.jobs.queue import Queue
 from wampha.jobs.survey import Survey
 from wampha.limits import KIB

@@ -5,11 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 from tests.simulation.outdated.mutants import Mutant
-from wampha.jobs import backlog, job
+from wampha.jobs import backlog, endings
 from wampha.jobs.backlog import Backlog
 from wampha.jobs.dispatcher import Dispatcher
 from wampha.jobs.extension import JobsExtension
 from wampha.jobs.failed_jobs import FailedJobs
+from wampha.jobs.job import Job
 from wampha.jobs.keeper import Keeper
 from wampha.jobs.outcomes import Outcomes
 from wampha.routing.rpc.pinned import named_runs
@@ -53,10 +54,11 @@ MUTANTS = {
     "deleted-job-is-repeated": Mutant(Backlog, "_live", _ignores_deletions, ("removed",)),
     "old-settings-stay": Mutant(JobsExtension, "_advance_queue", _keeps_old_settings, ("liveness",)),
     "delay-is-ignored": Mutant(backlog, "delay_in", lambda _: None, ("early",)),
-    "later-is-an-error": Mutant(job, "LATER", "", ("early", "failed early")),
+    "later-is-an-error": Mutant(endings, "LATER", "", ("early", "failed early")),
     "error-finishes-the-job": Mutant(Dispatcher, "_count_failure", _finishes, ("lost",)),
     "failure-has-no-event": Mutant(FailedJobs, "add", _skips_the_event, ("unreported",)),
     "stop-forgets-pauses": Mutant(Dispatcher, "hand_over", _forgets_pauses, ("attempts", "early")),
+    "paused-job-still-runs": Mutant(Job, "pause", lambda *_: None, ("transition",)),
     "no-node-adopts": Mutant(Keeper, "_adopt", lambda *_: False, ("repeated", "concurrency")),
     "named-runs-are-ignored": Mutant(named_runs, "marks_in", lambda _: [], ("repeated", "failed early")),
 }

@@ -1,4 +1,4 @@
-"""Check that calls make only the transitions that docs/development/architecture.md shows."""
+"""Check that calls and jobs make only legal transitions (`routing/rpc/call_states.py`, `jobs/job.py`)."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from typing import Any
 from unittest.mock import patch
 
+from wampha.jobs.job import Job
 from wampha.routing.rpc.call_states import BaseCall
 
 # class -> state -> the states that may follow it
@@ -26,8 +27,18 @@ LEGAL = {
         "Queued": {"Routing"},
         "Running": {"Routing"},
     },
+    "Job": {
+        None: {"DUE"},
+        "DUE": {"RUNNING", "PAUSED", "LOST", "KEPT", "FAILING", "SETTLED"},
+        "RUNNING": {"DUE", "PAUSED", "LOST", "FAILING", "SETTLED"},
+        "PAUSED": {"RUNNING", "LOST", "KEPT", "FAILING", "SETTLED"},
+        "LOST": {"DUE", "RUNNING", "PAUSED", "FAILING", "SETTLED"},
+        "KEPT": {"DUE", "PAUSED", "LOST"},
+        "FAILING": {"SETTLED"},
+    },
 }
-_CALL_STATE = BaseCall.state
+_CALL_STATE = BaseCall.state  # the descriptors of the slots
+_JOB_STATE = Job.state
 
 
 class Transitions:
@@ -39,7 +50,9 @@ class Transitions:
 
     @contextmanager
     def watching(self) -> Iterator[None]:
-        with patch.object(BaseCall, "state", self._checked(_CALL_STATE, lambda state: type(state).__name__)):
+        call_state = self._checked(_CALL_STATE, lambda state: type(state).__name__)
+        job_state = self._checked(_JOB_STATE, lambda state: state.name)
+        with patch.object(BaseCall, "state", call_state), patch.object(Job, "state", job_state):
             yield
 
     def _checked(self, slot: Any, name_of: Callable[[Any], str]) -> property:

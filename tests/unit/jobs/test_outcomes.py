@@ -10,13 +10,18 @@ import pytest
 
 from tests.support.core import FakeClock
 from wampha.jobs.extension import JobsExtension
-from wampha.jobs.job import QueueId
+from wampha.jobs.job import Job, QueueId
 from wampha.jobs.outcomes import OutcomeKey, Outcomes
 from wampha.metrics import Counters
 from wampha.state.commands import FAILED_JOBS, JOB_KEYS, JOBS, Incarnation, MoveJobs, Outcome
 
 MAIL = QueueId("app", "mail")
 SMS = QueueId("app", "sms")
+
+
+class NotedJob(Job):
+    def note(self, now: float, now_ms: int) -> Any:
+        return SimpleNamespace(text=lambda: "note")
 
 
 class Log:
@@ -41,10 +46,7 @@ class Log:
         self._proposals.append((move, done))
 
     def move(self, number: int, target: str = JOB_KEYS, queue: QueueId = MAIL) -> Any:
-        job = SimpleNamespace(
-            order=(number, 0), event=SimpleNamespace(publication=number), error="error", is_done=False
-        )
-        job.note = lambda *_: SimpleNamespace(text=lambda: "note")
+        job = NotedJob((number, 0), SimpleNamespace(publication=number), due_ms=0, error="error")
         self.outcomes.move(queue, job, target)
         return job
 

@@ -22,8 +22,8 @@ from wampha.routing.access.resume_tokens import cookie_of, digest_of
 from wampha.routing.access.revalidation import readmit
 from wampha.routing.ports import Ports
 from wampha.routing.realms.realm import Realm
-from wampha.routing.resume.resumption import Key, ResumeServices, Resumption, no_such_session
-from wampha.routing.resume.session_registry import discarding, transport_of
+from wampha.routing.resume.resumption import ResumeServices, Resumption, no_such_session
+from wampha.routing.resume.session_registry import Key, discarding, transport_of
 from wampha.routing.rules.client_features import ClientFeatures
 from wampha.routing.rules.permissions import Rights
 from wampha.routing.rules.realm_rules import ResumptionRules

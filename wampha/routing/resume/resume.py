@@ -24,8 +24,8 @@ from wampha.routing.realms.realm import Realm
 from wampha.routing.realms.realms import Realms
 from wampha.routing.resume.handing_over import HandOffs
 from wampha.routing.resume.recovery import Recoveries, Recovery
-from wampha.routing.resume.resumption import RESUMED, Key, ResumeServices, Resumption, Resumptions, no_such_session
-from wampha.routing.resume.session_registry import SessionRegistry, join_of
+from wampha.routing.resume.resumption import RESUMED, ResumeServices, Resumption, Resumptions, no_such_session
+from wampha.routing.resume.session_registry import Key, SessionRegistry, join_of
 from wampha.routing.resume.takeover import Takeover, Takeovers
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rules.client_features import ClientFeatures

@@ -15,9 +15,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple, Protocol
 
 import attrs
-import msgspec
 
-from wampha.auth.digests import with_expiry
 from wampha.errors import SessionRefused, SessionUnavailable, Unavailable
 from wampha.messages.model import Options
 from wampha.routing.access.authentication import Authentication
@@ -28,6 +26,7 @@ from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.realms.realm import Realm
 from wampha.routing.resume.session_outbox import SessionOutbox
+from wampha.routing.resume.session_registry import Key
 from wampha.routing.rules.realm_rules import ResumptionRules
 from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.routing.sessions.end_reasons import NOT_RESUMED, OVERFLOWED, Ending
@@ -40,21 +39,6 @@ OFFERED: Final = "x_resumable_sessions"  # in WELCOME.Details if the realm allow
 GAP: Final = "x_gap"  # WELCOME.Details of a resumed session
 RESUMED: Final = "wampha.close.resumed"  # GOODBYE reason for the session's previous connection
 _SHRINK_TO: Final = 7 / 8  # shrink queues to this fraction of the node's limit, so that not every message causes a pass
-
-
-class Key(NamedTuple):
-    """A resume token's hash, with the session's counts of sent and dropped messages when the token was issued."""
-
-    digest: bytes
-    sent: int
-    dropped: int
-    evidence: Evidence | None = None  # identifies the credentials that admitted the session
-
-    def until(self, expires_ms: int) -> Key:
-        """Return this key for a login that was renewed."""
-        assert self.evidence is not None, "a login that expires has evidence"
-        proof = with_expiry(self.evidence.proof, expires_ms)
-        return self._replace(evidence=msgspec.structs.replace(self.evidence, proof=proof))
 
 
 _NO_KEY: Final = Key(b"", 0, 0)

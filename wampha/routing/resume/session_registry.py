@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Iterable, Mapping, Sequence
 from types import MappingProxyType
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from wampha.auth.digests import with_expiry
 from wampha.names.peer import ClientAddress
 from wampha.routing.ports import Ports
-from wampha.routing.resume.resumption import Key
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.end_reasons import ID_TAKEN, Ending, EndReason
 from wampha.routing.sessions.kill import SessionKiller
@@ -31,6 +31,7 @@ from wampha.state.session_updates import (
     Come,
     Detach,
     End,
+    Evidence,
     Join,
     Kill,
     Lock,
@@ -46,6 +47,21 @@ KILLED: Final = Ending(EndReason.EXPELLED, KILLED_REASON)
 # changes that may end sessions
 _ENDING_CHANGES: Final = frozenset((SessionJoined, SessionLeft, SessionIdTaken, SessionsMatched))
 DISCARDED: Final = Transport("discarded")  # marks a session that joins only to be removed; no event announces it
+
+
+class Key(NamedTuple):
+    """A resume token's hash, with the session's counts of sent and dropped messages when the token was issued."""
+
+    digest: bytes
+    sent: int
+    dropped: int
+    evidence: Evidence | None = None  # identifies the credentials that admitted the session
+
+    def until(self, expires_ms: int) -> Key:
+        """Return this key for a login that was renewed."""
+        assert self.evidence is not None, "a login that expires has evidence"
+        proof = with_expiry(self.evidence.proof, expires_ms)
+        return self._replace(evidence=msgspec.structs.replace(self.evidence, proof=proof))
 
 
 class SessionRegistry(Part):

@@ -24,7 +24,6 @@ from wampha.routing.clients.client_handler import ClientHandler
 from wampha.routing.clients.session_manager import SessionManager
 from wampha.routing.failures import LOGINS, REQUESTS, FailureKey
 from wampha.routing.meta.session_keys import Done
-from wampha.routing.pubsub.retention import RetainedFound, details_of, payload_of, would_have_got
 from wampha.routing.realms.realm import Realm
 from wampha.routing.realms.realms import NO_SUCH_ROLE
 from wampha.routing.reconciler import ROUTES, RowKey
@@ -37,6 +36,7 @@ from wampha.routing.runtime.rounds import Rounds
 from wampha.routing.sessions.end_reasons import LOGIN_EXPIRED, Ending, Notify
 from wampha.routing.sessions.session import NULL_CONNECTION, Session, audit_fields
 from wampha.routing.sessions.unconnected import Unconnected
+from wampha.routing.storage.retention import RetainedFound, details_of, payload_of, would_have_got
 from wampha.state.commands import KeptEvent
 from wampha.state.session_table import SessionRow
 from wampha.state.session_updates import Modify, Testament

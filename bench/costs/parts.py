@@ -11,7 +11,7 @@ PARTS: Final = {  # a part -> the starts of its paths in the package; the first 
     "event loop": ("system/clock", "observe/status/reactor_lag"),
     "MQTT": ("mqtt",),
     "parsing and encoding": ("messages",),
-    "broker": ("routing/pubsub",),
+    "broker": ("routing/pubsub", "routing/storage"),
     "dealer": ("routing/rpc",),
     "sessions": ("routing/sessions", "routing/clients"),
     "names and permissions": ("routing/rules", "routing/access", "names"),

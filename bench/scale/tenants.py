@@ -21,7 +21,7 @@ from bench.rig.command import SHORT, Report, new_parser, run_benchmark
 from bench.rig.errors import BenchError
 from bench.rig.routers import Wampha
 from tests.support.transports import websocket_request
-from wampha.routing.pubsub.event_keys import KEY_LIFETIME_S
+from wampha.routing.storage.event_keys import KEY_LIFETIME_S
 from wampha.state import snapshot
 
 FEW: Final = 500

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from tests.support.core import Cluster, Peer
 from wampha.messages.model import Event, Subscribed
 from wampha.messages.payload import Payload
-from wampha.routing.pubsub.retention import payload_of
+from wampha.routing.storage.retention import payload_of
 from wampha.state.commands import EventToStore, StoreBatch, decode
 
 NAMES = ("a", "b", "c")

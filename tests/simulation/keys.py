@@ -27,7 +27,7 @@ from tests.simulation.nodes.wire import ClientProtocol
 from tests.simulation.nodes.world import World
 from wampha.config.schema import Settings
 from wampha.routing.meta.session_keys import CLAIM
-from wampha.routing.pubsub.retention import payload_of
+from wampha.routing.storage.retention import payload_of
 
 FAULTS = faults.LINKS + faults.PROCESSES + faults.RESTARTS  # after a disaster, testaments are lost
 KEYS = ("k0", "k1", "k2")

@@ -8,7 +8,7 @@ import pytest
 
 from tests.simulation.liveness.cluster import Cluster
 from tests.simulation.liveness.steady import Load, round_trips_max
-from wampha.routing.pubsub.event_store_writer import EventStoreWriter
+from wampha.routing.storage.event_store_writer import EventStoreWriter
 
 ROUND_TRIP_S = 0.05
 

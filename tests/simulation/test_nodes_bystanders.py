@@ -10,8 +10,8 @@ import pytest
 from tests.simulation.nodes.run import FoundViolationsError, Setting, run
 from wampha.routing.pubsub import subscription
 from wampha.routing.pubsub.broker import Broker
-from wampha.routing.pubsub.receiver_filter import ReceiverFilter
 from wampha.routing.pubsub.subscription import Subscription
+from wampha.routing.sessions.receiver_filter import ReceiverFilter
 from wampha.transport.output.delivery import Delivery
 
 # The functions that select receivers, or rely on an earlier selection. Add each new fast path.

@@ -14,7 +14,7 @@ from tests.simulation.outdated.files import KIB, PROBE, TENANT, File, History, Q
 from tests.simulation.outdated.mutants import MUTANTS
 from tests.simulation.outdated.run import Trial
 from tests.simulation.outdated.stores import INBOX, LARGE_BYTES, Store
-from wampha.routing.pubsub import settings_exchange
+from wampha.routing.storage import settings_exchange
 
 OUTDATED = Setting(outdated=True)
 SEEDS = range(60)  # searched if a change to the router's timing makes the named seed miss its mutant

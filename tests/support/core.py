@@ -42,7 +42,7 @@ from wampha.routing.rules.permissions import ACTIONS, Authorizer, Permission, Pe
 from wampha.routing.rules.realm_rules import RealmRules, ResumptionRules
 from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.routing.runtime.work import SLICE_S, Work
-from wampha.routing.stores import Stores
+from wampha.routing.storage.stores import Stores
 from wampha.state.commands import (
     VERSION,
     Command,

@@ -8,7 +8,7 @@ from wampha.names.uri import Ids
 from wampha.routing.ports import Ports
 from wampha.routing.reconciler import Rows
 from wampha.routing.runtime.work import Work
-from wampha.routing.stores import Stores
+from wampha.routing.storage.stores import Stores
 
 _LIMITS = Limits()
 

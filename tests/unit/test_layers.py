@@ -28,6 +28,7 @@ ROUTING = (
     "order",
     "sessions",
     "rpc",
+    "storage",
     "pubsub",
     "inboxes",
     "realms",
@@ -38,6 +39,7 @@ ROUTING = (
     "router",
 )
 ROUTER = ("router", "session_parts", "relay", "tracer", "traffic_meter")  # the files that use the folders
+STORE_SETTINGS = ("storage.store_settings", "storage.stores")  # `Ports` has them, so they count as ""
 
 # The folders of `routing/rpc/`. They build on the files that track calls, and the rest of the dealer uses them.
 RPC = ("calls", "choice", "waiting", "flow", "pinned", "dealer")
@@ -49,7 +51,7 @@ CORE_IMPORTS = {
     "dashboard": "routing.access.auth_calls routing.access.login_limits routing.clients.login routing.meta.events "
     "routing.ports routing.replies routing.router routing.sessions.session",
     "jobs": "routing.access.internal_session routing.cluster_queries routing.job_reports routing.ports "
-    "routing.pubsub.retention "
+    "routing.storage.retention "
     "routing.replies routing.rpc.dealer routing.rpc.choice.invocation_policy "
     "routing.rpc.call_states routing.rpc.pinned.named_runs "
     "routing.rpc.call_timeouts routing.sessions.session state.apply_jobs state.apply_registrations "
@@ -64,7 +66,7 @@ CORE_IMPORTS = {
     "routing.realms.realm routing.reconciler routing.rpc.meta_procedures routing.rules.feeds routing.runtime.work "
     "routing.sessions.session routing.sessions.unconnected state.commands",
     "tokens": "routing.cluster_queries routing.ports",
-    "web": "routing.cluster_queries routing.ports routing.pubsub.event_keys routing.replies routing.router "
+    "web": "routing.cluster_queries routing.ports routing.storage.event_keys routing.replies routing.router "
     "state.commands",
 }
 ROUTER_HOOKS_OF_MQTT = {
@@ -166,6 +168,8 @@ def test_each_layer_imports_only_from_those_above_it() -> None:
 
 
 def _place_in_routing(module: str) -> int:
+    if ".".join(module.split(".")[2:4]) in STORE_SETTINGS:
+        return ROUTING.index("")
     name = module.split(".")[2]
     is_folder = name != "runtime" and (PACKAGE / "routing" / name).is_dir()
     return ROUTING.index("router" if name in ROUTER else name if is_folder else "")

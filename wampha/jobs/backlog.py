@@ -12,7 +12,7 @@ from wampha.jobs.endings import error_line
 from wampha.jobs.job import Job
 from wampha.jobs.queue import Queue
 from wampha.limits import JOB_DELAY_MAX_S
-from wampha.routing.pubsub.retention import details_of
+from wampha.routing.storage.retention import details_of
 from wampha.state.apply_jobs import ERROR, job_at
 from wampha.state.history import History
 from wampha.state.job_notes import DELAY, JobNote, delay_in, note_in, routers_error

@@ -17,7 +17,7 @@ from wampha.jobs.survey import Procedure, Survey
 from wampha.jobs.workers import Worker, Workers
 from wampha.messages.payload import Untranscodable
 from wampha.routing.access.internal_session import InternalSession
-from wampha.routing.pubsub.retention import details_of, payload_of
+from wampha.routing.storage.retention import details_of, payload_of
 from wampha.state.apply_jobs import job_at
 from wampha.state.commands import JOB_KEYS, JOBS
 from wampha.state.history import History

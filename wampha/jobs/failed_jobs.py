@@ -13,7 +13,7 @@ from wampha.jobs.job import Job
 from wampha.jobs.queue import Queue
 from wampha.messages.model import Error
 from wampha.messages.payload import Payload, Untranscodable
-from wampha.routing.pubsub.retention import payload_of
+from wampha.routing.storage.retention import payload_of
 from wampha.state.commands import FAILED_JOBS, JOB_KEYS
 
 _PUBLISHED_MAX: Final = 200  # per event-loop iteration

@@ -24,8 +24,8 @@ from wampha.config.jobs import QueueSettings
 from wampha.jobs.endings import End, Ending, error_line
 from wampha.jobs.replaced_runs import StopRun
 from wampha.limits import JOB_DELAY_MAX_S
-from wampha.routing.pubsub.retention import details_of
 from wampha.routing.rpc.call_states import PendingCall
+from wampha.routing.storage.retention import details_of
 from wampha.state.apply_jobs import ERROR, job_at
 from wampha.state.commands import JOBS, KeptEvent
 from wampha.state.history import History

@@ -20,13 +20,13 @@ from wampha.node.certificates import file_digests
 from wampha.routing.access.revalidation import is_grant_valid
 from wampha.routing.ports import Ports
 from wampha.routing.realms.catalog import RealmCatalog
-from wampha.routing.realms.history_limits import count_deletions
 from wampha.routing.router import Router
 from wampha.routing.rules.realm_rules import RealmRules, sections_of
 from wampha.routing.runtime.work import Steps, Task, in_steps
 from wampha.routing.sessions.session import Session
-from wampha.routing.store_settings import Section
-from wampha.routing.stores import Stores
+from wampha.routing.storage.history_limits import count_deletions
+from wampha.routing.storage.store_settings import Section
+from wampha.routing.storage.stores import Stores
 from wampha.state.commands import JOBS
 from wampha.state.inbox_table import Inbox, InboxTable
 from wampha.state.route_index import Route

@@ -61,10 +61,10 @@ from wampha.routing.access.decoy_exchange import DecoyExchange
 from wampha.routing.config_check import Configuration
 from wampha.routing.failures import RecentFailures
 from wampha.routing.ports import Clock, Differing, Ports
-from wampha.routing.pubsub.excess_data import ExcessData
 from wampha.routing.router import Router
 from wampha.routing.runtime.work import Work
-from wampha.routing.stores import Stores
+from wampha.routing.storage.excess_data import ExcessData
+from wampha.routing.storage.stores import Stores
 from wampha.state.commands import Incarnation
 from wampha.state.machine import Machine
 from wampha.status import ClusterReport, NodeStatus

@@ -13,9 +13,9 @@ from wampha.observe.job_search import jobs_in
 from wampha.problems import Problem, in_realms
 from wampha.routing.job_reports import QueueKey
 from wampha.routing.ports import Ledger
-from wampha.routing.pubsub.store_users import NEARLY_FULL
 from wampha.routing.router import Router
-from wampha.routing.store_settings import QueueRule
+from wampha.routing.storage.store_settings import QueueRule
+from wampha.routing.storage.store_users import NEARLY_FULL
 from wampha.state.apply_jobs import queue_bytes, realms_with
 from wampha.state.commands import FAILED_JOBS, JOBS
 from wampha.state.event_table import Archive

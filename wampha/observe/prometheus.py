@@ -25,9 +25,9 @@ from wampha.stages import Stage
 from wampha.status import NodeStatus
 
 if TYPE_CHECKING:
-    from wampha.routing.pubsub.store_room import Store
     from wampha.routing.router import Router
     from wampha.routing.sessions.session import Session
+    from wampha.routing.storage.store_room import Store
 
 _SCAN_BATCH_MAX: Final = 500  # sessions counted per event-loop iteration, which takes about 0.3 ms
 

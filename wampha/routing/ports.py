@@ -15,7 +15,7 @@ from wampha.names.peer import ClientAddress
 from wampha.names.uri import Ids
 from wampha.routing.failures import RecentFailures
 from wampha.routing.runtime.work import Work
-from wampha.routing.stores import Stores
+from wampha.routing.storage.stores import Stores
 from wampha.state.commands import Command, Incarnation, Outcome
 from wampha.state.tables import Tables
 

@@ -19,9 +19,6 @@ from wampha.routing.meta.testaments import TestamentApi
 from wampha.routing.meta.wiring import MetaApis
 from wampha.routing.order.parts import OrderParts
 from wampha.routing.ports import Ports
-from wampha.routing.pubsub.job_reserves import JobReserves
-from wampha.routing.pubsub.parts import StoreParts
-from wampha.routing.pubsub.store_users import StoreUsers
 from wampha.routing.realms.realm import RealmServices
 from wampha.routing.realms.realms import RealmHost, Realms
 from wampha.routing.relay import Relay
@@ -33,6 +30,9 @@ from wampha.routing.sessions.kill import SessionKiller
 from wampha.routing.sessions.payload_checks import PayloadChecks
 from wampha.routing.sessions.pending_requests import PendingRequests
 from wampha.routing.sessions.readindex import ReadIndex
+from wampha.routing.storage.job_reserves import JobReserves
+from wampha.routing.storage.parts import StoreParts
+from wampha.routing.storage.store_users import StoreUsers
 from wampha.routing.traffic_meter import TrafficMeter
 
 

@@ -20,12 +20,12 @@ from wampha.names.workers import node_of, nodes_in
 from wampha.routing.failures import GROUPS, Failure, shortened
 from wampha.routing.ports import Clock, Ports
 from wampha.routing.pubsub.broker import Delivered
-from wampha.routing.pubsub.receiver_filter import ReceiverFilter
 from wampha.routing.pubsub.subscription import Subscription
 from wampha.routing.realms.realm import Realm
 from wampha.routing.rpc.call_states import PendingCall
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rules.slow_policy import ABOUT_SLOW, ON_SLOW
+from wampha.routing.sessions.receiver_filter import ReceiverFilter
 from wampha.routing.sessions.session import Session
 from wampha.state.commands import JOBS, EventToStore
 from wampha.state.tables import Route

@@ -17,7 +17,7 @@ from wampha.errors import NotAuthorized, RetryLater, WampError
 from wampha.messages.model import Error, Published
 from wampha.messages.payload import Payload
 from wampha.routing.inboxes.owned import OwnedInbox
-from wampha.routing.pubsub.retention import payload_of
+from wampha.routing.storage.retention import payload_of
 from wampha.state.commands import KeptEvent
 from wampha.state.inbox_requests import Filter
 

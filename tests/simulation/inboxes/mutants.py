@@ -18,7 +18,7 @@ from wampha.auth.users import User
 from wampha.ledger.disk.journal import Journal
 from wampha.routing.inboxes import sweep
 from wampha.routing.inboxes.inboxes import Inboxes
-from wampha.routing.pubsub import event_store_writer
+from wampha.routing.storage import event_store_writer
 from wampha.state import apply_testaments
 from wampha.state.commands import InboxStoreBatch
 from wampha.state.event_table import EventTable

@@ -13,7 +13,7 @@ from enum import Enum
 from tests.simulation.jobs.cluster import ATTEMPTS, REPORTS, JobCluster, Queue
 from tests.simulation.nodes.client import REALM
 from wampha.ledger.timing import Timing
-from wampha.routing.pubsub.retention import payload_of
+from wampha.routing.storage.retention import payload_of
 from wampha.state.commands import FAILED_JOBS, JOBS
 from wampha.state.stored_event import StoredEvent
 from wampha.state.tables import Tables

@@ -14,12 +14,12 @@ from wampha.cluster.dialer import Contacts
 from wampha.cluster.handshake import Channel
 from wampha.ledger.lease import LeaseBook
 from wampha.observe.status import cluster_status
-from wampha.routing.pubsub.event_store_writer import EventStoreWriter
 from wampha.routing.rpc.choice.away_callees import AwayCallees
 from wampha.routing.rpc.choice.callee_health import CalleeHealth
 from wampha.routing.rpc.waiting import free_slots
 from wampha.routing.rpc.waiting.for_any_slot import CallQueues
 from wampha.routing.rpc.waiting.free_slots import FreeSlots
+from wampha.routing.storage.event_store_writer import EventStoreWriter
 
 Patch = pytest.MonkeyPatch
 

@@ -12,7 +12,7 @@ from tests.support.transports import waiting_bytes
 from wampha.messages.payload import Payload
 from wampha.messages.values import Family
 from wampha.metrics import Counters
-from wampha.routing.pubsub.retention import payload_of
+from wampha.routing.storage.retention import payload_of
 from wampha.state.changes import EventsStored, NodeGone
 from wampha.state.commands import EventToStore, Incarnation, Outcome, StoreBatch, decode
 from wampha.state.machine import Machine

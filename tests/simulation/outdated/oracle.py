@@ -28,7 +28,7 @@ from tests.simulation.outdated.stores import (
     would_keep,
 )
 from wampha.errors import InvalidArgument
-from wampha.routing.pubsub.retention import payload_of
+from wampha.routing.storage.retention import payload_of
 from wampha.state.changes import EventsStored
 from wampha.state.commands import JOBS, Incarnation, StoreBatch, decode
 from wampha.state.stored_event import StoredEvent, position_at

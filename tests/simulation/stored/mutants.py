@@ -15,11 +15,11 @@ from wampha.routing.meta.history_resume import ResumeApi
 from wampha.routing.order.link_order import LinkOrder
 from wampha.routing.order.log_delivery import LogDelivery
 from wampha.routing.order.turns import Turns
-from wampha.routing.pubsub import event_store_writer
 from wampha.routing.pubsub.broker import Broker
-from wampha.routing.pubsub.retention import Retention
 from wampha.routing.pubsub.subscription import Subscription
 from wampha.routing.realms import skipped_events
+from wampha.routing.storage import event_store_writer
+from wampha.routing.storage.retention import Retention
 
 Patch = pytest.MonkeyPatch
 CALM = Setting(seconds=8.0, faults=0.0, small_log=False, small_history=False, mix=(("stall", 0), ("lag", 0)))

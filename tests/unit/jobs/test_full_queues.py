@@ -9,7 +9,7 @@ from tests.support.jobs import QUEUE, World, finish, realm_with
 from tests.support.presence import FOUR
 from wampha.messages.model import Published
 from wampha.observe.job_queues import JobQueues
-from wampha.routing.pubsub import store_users
+from wampha.routing.storage import store_users
 
 BYTES_MAX = 256 * 1024
 TEXT = "x" * 1000

@@ -9,8 +9,8 @@ from wampha.jobs import backlog, dispatcher, marks, survey
 from wampha.jobs.view import JobState
 from wampha.messages.model import Interrupt, Registered
 from wampha.messages.payload import Payload
-from wampha.routing.pubsub import retention
 from wampha.routing.rpc.pinned import named_runs, pinned_calls
+from wampha.routing.storage import retention
 from wampha.state.job_notes import JobNote, note_in
 
 EMPTY = {"mail": (0, 0)}

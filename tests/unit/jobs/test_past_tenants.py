@@ -11,7 +11,7 @@ from tests.support.core import Peer
 from tests.support.jobs import QUEUE, World, finish, realm_with
 from wampha.limits import Limits
 from wampha.messages.payload import Payload
-from wampha.routing.pubsub.event_keys import KEY_LIFETIME_S
+from wampha.routing.storage.event_keys import KEY_LIFETIME_S
 from wampha.state import apply_histories
 from wampha.state.event_table import Archive
 

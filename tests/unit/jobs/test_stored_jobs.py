@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.unit.ledger.storing import Process, event
-from wampha.routing.pubsub.retention import details_of
+from wampha.routing.storage.retention import details_of
 from wampha.state.commands import (
     FAILED_JOBS,
     JOB_KEYS,

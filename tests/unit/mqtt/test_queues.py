@@ -25,11 +25,11 @@ from tests.unit.mqtt.durable import (
 )
 from wampha.limits import KIB, MIB, Limits
 from wampha.routing.access.policy_reload import NO_PERMISSIONS
-from wampha.routing.pubsub import posting
-from wampha.routing.pubsub.erasures import Target
 from wampha.routing.rules.named_permissions import static_permissions
 from wampha.routing.rules.permissions import Permission
 from wampha.routing.rules.realm_rules import RealmRules
+from wampha.routing.storage import posting
+from wampha.routing.storage.erasures import Target
 from wampha.state import inbox_requests
 from wampha.state.commands import InboxStoreBatch, Posted, decode, version_of
 from wampha.state.inbox_requests import Open, Trim

@@ -8,7 +8,7 @@ from tests.support.mqtt import Message
 from tests.support.mqtt_node import MqttNode
 from tests.unit.mqtt.durable import returned, subscriber
 from wampha.messages.payload import Payload
-from wampha.routing.pubsub.retention import details_of
+from wampha.routing.storage.retention import details_of
 
 PARENT = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
 CONTEXT = {"_traceparent": PARENT, "_tracestate": "a=1", "_baggage": "b=2"}

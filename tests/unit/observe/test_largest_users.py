@@ -18,7 +18,7 @@ from wampha.observe.actions.stored_deletion import StoredDeletion
 from wampha.observe.http.server import HttpRequest
 from wampha.observe.lists.lists import Lists
 from wampha.observe.lists.shared_answers import SharedAnswers
-from wampha.routing.pubsub import store_users
+from wampha.routing.storage import store_users
 
 ROOMS = {"uri": "room.*", "bytes_max": 2**17}
 SMALL_QUEUE = QUEUE | {"bytes_max": 2**17}

@@ -24,7 +24,7 @@ from wampha.routing.router import Router
 from wampha.routing.rules.permissions import Permissions
 from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.runtime.work import Work
-from wampha.routing.stores import Stores
+from wampha.routing.storage.stores import Stores
 from wampha.state.commands import HistorySpec, Incarnation
 from wampha.state.machine import Machine
 

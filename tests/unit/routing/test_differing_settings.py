@@ -12,11 +12,11 @@ from wampha.auth.steps import BrowserCookie
 from wampha.errors import NodeBehind
 from wampha.limits import KIB, Limits, LiveLimits
 from wampha.messages.model import Error
-from wampha.routing.pubsub import settings_exchange
-from wampha.routing.pubsub.settings_exchange import ABSENT_S
 from wampha.routing.rules.permissions import Permissions
 from wampha.routing.rules.realm_rules import RealmRules, RealmTemplate, sections_of
-from wampha.routing.store_settings import EventLimit, QueueRule, StoreSettings
+from wampha.routing.storage import settings_exchange
+from wampha.routing.storage.settings_exchange import ABSENT_S
+from wampha.routing.storage.store_settings import EventLimit, QueueRule, StoreSettings
 from wampha.state.commands import JOBS, VERSION, DeclareOrdered, HistorySpec, Incarnation, StoreBatch, Up, decode
 
 SHORT = HistorySpec("prefix", "doc.", 2, 10**6)

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from wampha.routing.realms import history_limits
-from wampha.routing.realms.history_limits import NEVER, Ages, count_deletions, cutoff_ms
+from wampha.routing.storage import history_limits
+from wampha.routing.storage.history_limits import NEVER, Ages, count_deletions, cutoff_ms
 from wampha.state.commands import ExtendedHistorySpec, HistorySpec, KeptEvent
 from wampha.state.event_table import Archive
 from wampha.state.history import History

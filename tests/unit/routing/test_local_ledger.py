@@ -17,7 +17,7 @@ from tests.support.core import (
 from tests.unit.routing.standalone import Alone
 from wampha.messages.model import Welcome
 from wampha.messages.payload import Payload
-from wampha.routing.pubsub.late_publications import LatePublications
+from wampha.routing.storage.late_publications import LatePublications
 from wampha.state.commands import HistorySpec
 
 

@@ -14,9 +14,9 @@ from wampha.messages.model import Event, Published, Result, Subscribed
 from wampha.messages.payload import Payload
 from wampha.messages.values import Family
 from wampha.names.patterns import matcher
-from wampha.routing.pubsub import retained_clears, retained_search
 from wampha.routing.rules.permissions import Permission, Permissions
 from wampha.routing.rules.realm_rules import RealmRules
+from wampha.routing.storage import retained_clears, retained_search
 from wampha.state import retained_table
 from wampha.state.event_table import Archive
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.support.core import Node
 from tests.unit.routing.meta.keyed import says, session_of, texts
-from wampha.routing.pubsub.receiver_filter import ReceiverFilter
+from wampha.routing.sessions.receiver_filter import ReceiverFilter
 
 
 def test_a_narrowed_member_gets_only_matching_events_until_it_subscribes_again() -> None:

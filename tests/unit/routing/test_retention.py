@@ -13,9 +13,9 @@ from wampha.limits import Limits
 from wampha.messages.model import Error, Event, Published, Subscribed
 from wampha.messages.payload import Payload
 from wampha.routing.order import log_delivery
-from wampha.routing.pubsub import retention
 from wampha.routing.rules.permissions import ACTIONS, Permission
 from wampha.routing.sessions.session import Session
+from wampha.routing.storage import retention
 from wampha.state.commands import Down, HistorySpec, KeptEvent, Outcome, StoreBatch
 
 TOPIC = "com.topic"

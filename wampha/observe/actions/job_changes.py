@@ -20,9 +20,9 @@ from wampha.observe.http.server import HttpRequest, Respond, Routes, json, text
 from wampha.observe.job_search import FoundJob, find_job, jobs_in, no_such_job
 from wampha.routing.job_reports import DELAYED, REPEATING, JobOf, JobReport, QueueKey
 from wampha.routing.ports import Ledger
-from wampha.routing.pubsub.retention import details_of
-from wampha.routing.pubsub.store_users import Publisher
 from wampha.routing.router import Router
+from wampha.routing.storage.retention import details_of
+from wampha.routing.storage.store_users import Publisher
 from wampha.state.commands import FAILED_JOBS, JOB_KEYS, JOBS, KeptEvent, MoveJobs, Outcome
 from wampha.state.history import DROPS_MAX
 from wampha.state.job_notes import run_now_note

@@ -19,8 +19,8 @@ from wampha.names.uri import EXACT, MATCHES, PREFIX
 from wampha.observe.http.actions import Action, named_realm
 from wampha.observe.http.server import HttpRequest, HttpResponse, Respond, Routes, json, text
 from wampha.routing.ports import Cancellable, Clock, Ledger
-from wampha.routing.pubsub.erasures import Amount, Target
 from wampha.routing.router import Router
+from wampha.routing.storage.erasures import Amount, Target
 from wampha.state.commands import BELOW, Incarnation
 from wampha.state.event_table import Archive
 from wampha.system.logger import Logger

@@ -25,9 +25,9 @@ from wampha.observe.lists.searches import Wanted, truncate
 from wampha.observe.lists.shared_answers import SharedAnswers
 from wampha.routing.job_reports import FAILED, ROWS_MAX, UNFINISHED, JobOf, JobReport, JobsOf, QueueKey, QueueReport
 from wampha.routing.ports import Ledger
-from wampha.routing.pubsub.retention import details_of, payload_of
-from wampha.routing.pubsub.store_users import StoreId
 from wampha.routing.router import Router
+from wampha.routing.storage.retention import details_of, payload_of
+from wampha.routing.storage.store_users import StoreId
 from wampha.state.apply_jobs import ERROR, job_at
 from wampha.state.commands import FAILED_JOBS, JOBS, KeptEvent
 from wampha.state.stored_event import FIRST, LAST, StoredEvent

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from wampha.observe.lists.searches import truncate
 from wampha.routing.ports import Ledger
-from wampha.routing.pubsub.store_users import Amount, Fill, LargestUser, StoreId, StoreUsers
+from wampha.routing.storage.store_users import Amount, Fill, LargestUser, StoreId, StoreUsers
 
 _STORES_SHOWN: Final = 10
 

@@ -9,16 +9,16 @@ from typing import Final
 from wampha.errors import Unavailable
 from wampha.routing.clients.session_manager import SessionManager
 from wampha.routing.ports import Ports
-from wampha.routing.pubsub.declarations import Declarations
-from wampha.routing.pubsub.event_store_writer import EventStoreWriter
-from wampha.routing.realms.expiry import HistoryExpiry, JobKeyExpiry, RetainedExpiry
 from wampha.routing.realms.realm import Realm
 from wampha.routing.realms.realms import Realms
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.work import in_steps
 from wampha.routing.sessions.end_reasons import Ending, EndReason
-from wampha.routing.store_settings import Pattern
-from wampha.routing.stores import RealmStores
+from wampha.routing.storage.declarations import Declarations
+from wampha.routing.storage.event_store_writer import EventStoreWriter
+from wampha.routing.storage.expiry import HistoryExpiry, JobKeyExpiry, RetainedExpiry
+from wampha.routing.storage.store_settings import Pattern
+from wampha.routing.storage.stores import RealmStores
 
 _STEP_REALMS: Final = 200  # that look up their histories in one step
 _ORDER_ENDED: Final = Ending(

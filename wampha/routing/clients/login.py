@@ -24,8 +24,8 @@ from wampha.errors import LoginDenied, LoginFailed, ProtocolViolation, SessionRe
 from wampha.routing.access.auth_calls import HASH, OVERLOADED, AuthCall
 from wampha.routing.access.login_limits import Attempt
 from wampha.routing.clients.session_manager import SessionManager
-from wampha.routing.pubsub.event_keys import KEY_LIFETIME_S
 from wampha.routing.sessions.session import Connection
+from wampha.routing.storage.event_keys import KEY_LIFETIME_S
 
 
 class AwaitLease:

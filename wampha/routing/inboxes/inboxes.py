@@ -15,13 +15,13 @@ from wampha.routing.inboxes.owned import OwnedInbox
 from wampha.routing.inboxes.sweep import Sweep
 from wampha.routing.order.log_delivery import LogDelivery
 from wampha.routing.ports import Ports
-from wampha.routing.pubsub.parts import StoreParts
-from wampha.routing.pubsub.store_conditions import ignore
 from wampha.routing.rules.inbox_limits import declared_limits, widest
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.rounds import Rounds
 from wampha.routing.runtime.work import Task
 from wampha.routing.sessions.session import Session
+from wampha.routing.storage.parts import StoreParts
+from wampha.routing.storage.store_conditions import ignore
 from wampha.state.changes import EventsStored
 from wampha.state.commands import EXTENDED_INBOXES_SINCE, ExtendInboxes, UseInboxes
 from wampha.state.inbox_requests import QUEUE_BYTES_MAX, AnyInboxRequest, Close, InboxLimits, Open

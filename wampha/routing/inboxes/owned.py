@@ -11,8 +11,8 @@ import attrs
 import msgspec
 
 from wampha.limits import KIB
-from wampha.routing.pubsub.posting import Posting
 from wampha.routing.sessions.session import Session
+from wampha.routing.storage.posting import Posting
 from wampha.state.commands import KeptEvent
 from wampha.state.inbox_requests import AnyInboxRequest, Filter, Finish, Listen, Save, removals
 from wampha.state.inbox_table import RECEIPTS_MAX, SEPARATOR, Inbox, InboxChanges, InboxTable, group_name, seat_name

@@ -11,10 +11,10 @@ from weakref import WeakKeyDictionary
 
 from wampha.routing.inboxes.expiring import Expiring
 from wampha.routing.ports import Ports
-from wampha.routing.pubsub.event_store_writer import EventStoreWriter
-from wampha.routing.pubsub.posting import Posting
-from wampha.routing.pubsub.store_conditions import ignore
 from wampha.routing.runtime.work import Task
+from wampha.routing.storage.event_store_writer import EventStoreWriter
+from wampha.routing.storage.posting import Posting
+from wampha.routing.storage.store_conditions import ignore
 from wampha.state.commands import Incarnation
 from wampha.state.inbox_requests import Close, InboxLimits, Open, Trim
 from wampha.state.inbox_table import SEPARATOR, InboxTable

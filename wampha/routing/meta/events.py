@@ -19,9 +19,9 @@ from wampha.names.timestamps import iso, read_instant
 from wampha.names.uri import EXACT, ID_MAX
 from wampha.routing.meta.history_search import Search
 from wampha.routing.ports import Ports
-from wampha.routing.pubsub.retention import details_of, payload_of
 from wampha.routing.realms.realm import Realm
 from wampha.routing.rpc.meta_procedures import MetaCall
+from wampha.routing.storage.retention import details_of, payload_of
 from wampha.state.stored_event import FIRST, LAST, Order, StoredEvent, order_at
 from wampha.state.tables import Route
 

@@ -11,10 +11,10 @@ from wampha.names.uri import EXACT, ID_MAX, PREFIX
 from wampha.routing.meta.auditing import deletion
 from wampha.routing.meta.listing import match_of
 from wampha.routing.ports import Audit
-from wampha.routing.pubsub.erasures import Erasures, Target
 from wampha.routing.realms.realm import Realm
 from wampha.routing.rpc.meta_procedures import MetaCall
 from wampha.routing.sessions.session import audit_fields
+from wampha.routing.storage.erasures import Erasures, Target
 from wampha.state.commands import BELOW
 
 CLEAR: Final = "wampha.history.clear"

@@ -31,11 +31,11 @@ from wampha.routing.meta.listing import match_of
 from wampha.routing.order.kinds import STORE_QUERY
 from wampha.routing.order.log_delivery import LogDelivery
 from wampha.routing.ports import Ports
-from wampha.routing.pubsub.declarations import STANDALONE, Declarations
 from wampha.routing.realms.realm import Realm
 from wampha.routing.rpc.meta_procedures import Handler, MetaCall
 from wampha.routing.runtime.work import Task
 from wampha.routing.sessions.session import Session
+from wampha.routing.storage.declarations import STANDALONE, Declarations
 from wampha.state.commands import ExtendedHistorySpec
 from wampha.state.stored_event import FIRST, POSITION_MIN, StoredEvent, order_at, position_at
 from wampha.state.tables import Route

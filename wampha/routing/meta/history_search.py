@@ -10,11 +10,11 @@ from typing import Final
 from wampha.names.patterns import matcher
 from wampha.names.uri import EXACT, HISTORY_RESUME
 from wampha.routing.ports import Ports
-from wampha.routing.pubsub.receiver_filter import ReceiverFilter
-from wampha.routing.pubsub.retention import lists_of
-from wampha.routing.realms.history_limits import Ages
 from wampha.routing.rpc.meta_procedures import MetaCall
 from wampha.routing.runtime.work import Task
+from wampha.routing.sessions.receiver_filter import ReceiverFilter
+from wampha.routing.storage.history_limits import Ages
+from wampha.routing.storage.retention import lists_of
 from wampha.state.stored_event import FIRST, LAST, PLACES, Order, StoredEvent, order_of
 from wampha.state.tables import Route
 

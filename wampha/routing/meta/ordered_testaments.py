@@ -17,15 +17,15 @@ import msgspec
 from wampha.names.uri import EXACT
 from wampha.routing.order.log_delivery import LogDelivery
 from wampha.routing.ports import Ports
-from wampha.routing.pubsub import large_events
-from wampha.routing.pubsub.declarations import Declarations
-from wampha.routing.pubsub.lowered_limits import next_step, without_exceeded
-from wampha.routing.pubsub.parts import StoreParts
-from wampha.routing.pubsub.settings_exchange import has_settings
-from wampha.routing.pubsub.store_conditions import Condition, Kept
 from wampha.routing.runtime.marks import Callback, Watermark
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session_updates import SessionUpdates
+from wampha.routing.storage import large_events
+from wampha.routing.storage.declarations import Declarations
+from wampha.routing.storage.lowered_limits import next_step, without_exceeded
+from wampha.routing.storage.parts import StoreParts
+from wampha.routing.storage.settings_exchange import has_settings
+from wampha.routing.storage.store_conditions import Condition, Kept
 from wampha.state.apply_testaments import event_of, is_silent
 from wampha.state.changes import EventsStored, NodeUp, SessionLeft, TestamentsDue
 from wampha.state.commands import (

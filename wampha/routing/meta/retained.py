@@ -15,10 +15,10 @@ from wampha.routing.meta.history_clear import deletion_options
 from wampha.routing.meta.listing import match_of
 from wampha.routing.order.kinds import STORE_QUERY
 from wampha.routing.ports import Ports
-from wampha.routing.pubsub.retained_clears import RetainedClears
 from wampha.routing.realms.realm import Realm
 from wampha.routing.rpc.meta_procedures import MetaCall
 from wampha.routing.runtime.work import Task
+from wampha.routing.storage.retained_clears import RetainedClears
 from wampha.state.commands import Clear, EventToStore
 from wampha.state.event_table import ERASURES, erasure_mark
 

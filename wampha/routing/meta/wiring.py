@@ -32,14 +32,14 @@ from wampha.routing.order.kinds import ADD, STORE_QUERY, WATCH, WATCH_SESSIONS
 from wampha.routing.order.last_events import LastEvents
 from wampha.routing.order.parts import OrderParts
 from wampha.routing.ports import Ports
-from wampha.routing.pubsub.declarations import Declarations
-from wampha.routing.pubsub.parts import StoreParts
 from wampha.routing.pubsub.subscription_events import ON_SUBSCRIBE, ON_UNSUBSCRIBE
 from wampha.routing.realms.realm import Realm
 from wampha.routing.realms.realms import Realms
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.work import Steps
 from wampha.routing.sessions.readindex import ReadIndex
+from wampha.routing.storage.declarations import Declarations
+from wampha.routing.storage.parts import StoreParts
 from wampha.state.changes import (
     EventsStored,
     NodeGone,

@@ -15,9 +15,9 @@ from wampha.names.attributes import AttributeIndex
 from wampha.names.filters import REST, FilterIndex
 from wampha.names.uri import EXACT, is_reserved
 from wampha.routing import replies
-from wampha.routing.pubsub.receiver_filter import ReceiverFilter
 from wampha.routing.reconciler import RowKey
 from wampha.routing.sessions.pending_requests import Adoption
+from wampha.routing.sessions.receiver_filter import ReceiverFilter
 from wampha.routing.sessions.session import PendingRequest, Session
 from wampha.state.commands import Outcome
 

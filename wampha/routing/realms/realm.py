@@ -29,10 +29,6 @@ from wampha.routing.order.parts import OrderParts
 from wampha.routing.order.pipeline import Pipeline
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.broker import Broker
-from wampha.routing.pubsub.declarations import Declarations
-from wampha.routing.pubsub.job_reserves import JobReserves
-from wampha.routing.pubsub.parts import StoreParts
-from wampha.routing.pubsub.retention import Retention
 from wampha.routing.pubsub.subscription_events import SubscriptionEvents
 from wampha.routing.pubsub.subscriptions import MetaEvents, Subscriptions
 from wampha.routing.rpc.call_states import Running
@@ -58,6 +54,10 @@ from wampha.routing.sessions.realm_scope import RealmScope
 from wampha.routing.sessions.session import Session, audit_fields
 from wampha.routing.sessions.session_state import Followed, MovingRegistration, SessionState
 from wampha.routing.sessions.session_updates import SessionUpdates
+from wampha.routing.storage.declarations import Declarations
+from wampha.routing.storage.job_reserves import JobReserves
+from wampha.routing.storage.parts import StoreParts
+from wampha.routing.storage.retention import Retention
 from wampha.state.commands import Incarnation
 
 _URI_FIELDS: Final = ("topic", "procedure", "error")  # the message fields that hold a URI

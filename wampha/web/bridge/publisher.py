@@ -9,8 +9,8 @@ from typing import Any, Final
 from wampha.errors import AuthorizationFailed, NotAuthorized, PayloadSizeExceeded, Unavailable
 from wampha.messages.model import Error, Published
 from wampha.messages.options import RECEIVER_LISTS
-from wampha.routing.pubsub.event_keys import KEY_BYTES_MAX
 from wampha.routing.replies import PUBLISH
+from wampha.routing.storage.event_keys import KEY_BYTES_MAX
 from wampha.system.logger import Logger
 from wampha.transport.http.local_client import Reply
 from wampha.web.bridge.bridge import Bridge, error_document

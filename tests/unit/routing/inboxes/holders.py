@@ -9,7 +9,7 @@ from tests.unit.routing.meta.keyed import Devices, says, session_of
 from wampha.auth.fixed import FixedLogin
 from wampha.auth.steps import Grant
 from wampha.routing.inboxes.owned import OwnedInbox
-from wampha.routing.pubsub.retention import payload_of
+from wampha.routing.storage.retention import payload_of
 from wampha.state.commands import KeptEvent
 from wampha.state.inbox_requests import Filter, InboxLimits
 from wampha.state.inbox_table import InboxTable

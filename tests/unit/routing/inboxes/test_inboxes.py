@@ -16,9 +16,9 @@ from wampha.errors import NodeBehind, NotAuthorized
 from wampha.messages.model import Error, Event, Published
 from wampha.messages.payload import Payload
 from wampha.routing.inboxes.inboxes import InboxesFull
-from wampha.routing.pubsub.erasures import Target
-from wampha.routing.pubsub.retention import details_of
 from wampha.routing.rules.permissions import Permissions
+from wampha.routing.storage.erasures import Target
+from wampha.routing.storage.retention import details_of
 from wampha.state import apply_testaments
 from wampha.state.commands import HistorySpec, InboxStoreBatch, UseInboxes, decode
 from wampha.state.inbox_requests import Filter, InboxLimits

@@ -10,10 +10,10 @@ import pytest
 
 from tests.unit.routing.meta.ordered import Place, docs
 from wampha.metrics import Cut
-from wampha.routing.pubsub.erasures import Target
-from wampha.routing.realms.expiry import HistoryExpiry
-from wampha.routing.realms.history_limits import Ages, count_deletions
-from wampha.routing.store_settings import Section
+from wampha.routing.storage.erasures import Target
+from wampha.routing.storage.expiry import HistoryExpiry
+from wampha.routing.storage.history_limits import Ages, count_deletions
+from wampha.routing.storage.store_settings import Section
 from wampha.state.commands import ExtendedHistorySpec, HistorySpec
 from wampha.state.stored_event import weight
 

@@ -13,10 +13,10 @@ from wampha.messages.model import Result
 from wampha.messages.payload import Payload
 from wampha.metrics import Counters
 from wampha.names.uri import ID_MAX
-from wampha.routing.pubsub import erasures
-from wampha.routing.pubsub.erasures import Target
 from wampha.routing.rules.permissions import Permission, Permissions
 from wampha.routing.rules.realm_rules import RealmRules
+from wampha.routing.storage import erasures
+from wampha.routing.storage.erasures import Target
 from wampha.state import apply_erasures
 from wampha.state.commands import HistorySpec, Identity, Outcome, RememberCookie
 from wampha.state.cookie_table import BINDING

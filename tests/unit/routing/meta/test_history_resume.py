@@ -17,12 +17,11 @@ from wampha.messages.model import Event, Publish, Result
 from wampha.messages.payload import NOTHING, Payload
 from wampha.messages.values import Family
 from wampha.routing.meta import events, history_resume, history_search
-from wampha.routing.pubsub import lowered_limits
-from wampha.routing.pubsub.erasures import Target
-from wampha.routing.pubsub.event_keys import key_of
-from wampha.routing.realms import expiry
 from wampha.routing.rules.permissions import Authorizer, Permission, Permissions
 from wampha.routing.rules.realm_rules import RealmRules, RealmTemplate
+from wampha.routing.storage import expiry, lowered_limits
+from wampha.routing.storage.erasures import Target
+from wampha.routing.storage.event_keys import key_of
 from wampha.state.commands import (
     VERSION,
     DeclareOrdered,

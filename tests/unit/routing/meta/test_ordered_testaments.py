@@ -11,9 +11,9 @@ from tests.support.core import ALL
 from tests.unit.routing.meta.keyed import ROUTER, STATUS, Devices, says, session_of, texts
 from wampha.messages.model import Event
 from wampha.routing.meta import ordered_testaments
-from wampha.routing.pubsub.retention import payload_of
 from wampha.routing.rules.permissions import Permissions
 from wampha.routing.rules.realm_rules import RealmRules
+from wampha.routing.storage.retention import payload_of
 from wampha.state.commands import ExtendedHistorySpec, Leave, StoreBatch, decode, version_of
 
 HISTORY = ExtendedHistorySpec("prefix", "dev.", 100, 10**6, ordered=True)

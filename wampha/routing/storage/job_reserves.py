@@ -11,8 +11,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from wampha.routing.ports import Ports
-from wampha.routing.pubsub.store_users import NEARLY_FULL, Publisher, StoreId, StoreUsers
 from wampha.routing.runtime.parts import Part
+from wampha.routing.storage.store_users import NEARLY_FULL, Publisher, StoreId, StoreUsers
 from wampha.state.apply_jobs import queue_bytes
 from wampha.state.commands import JOBS, HistorySpec, KeptEvent
 from wampha.state.event_table import Archive

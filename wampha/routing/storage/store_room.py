@@ -17,7 +17,7 @@ from wampha.routing.cluster_queries import ClusterQueries, Question
 from wampha.routing.ports import Ports
 from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.runtime.parts import Part
-from wampha.routing.store_settings import Pattern
+from wampha.routing.storage.store_settings import Pattern
 from wampha.state.apply_jobs import queue_bytes
 from wampha.state.event_table import Archive
 from wampha.state.inbox_table import InboxTable

@@ -17,8 +17,8 @@ from wampha.limits import KIB
 from wampha.names.workers import node_of, nodes_in
 from wampha.problems import Problem
 from wampha.routing.ports import Ports
-from wampha.routing.store_settings import StoreSettings
-from wampha.routing.stores import OtherNode, keys_that_keep_more
+from wampha.routing.storage.store_settings import StoreSettings
+from wampha.routing.storage.stores import OtherNode, keys_that_keep_more
 from wampha.state.commands import Incarnation
 from wampha.state.ordering import Declaration
 

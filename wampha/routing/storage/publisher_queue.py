@@ -12,10 +12,10 @@ from wampha.errors import WampError
 from wampha.limits import KIB
 from wampha.messages.model import Options, Publish, Published
 from wampha.routing.order.pipeline import Step
-from wampha.routing.pubsub.receiver_filter import ReceiverFilter
-from wampha.routing.pubsub.store_conditions import Kept
 from wampha.routing.sessions.message_steps import weight_of
+from wampha.routing.sessions.receiver_filter import ReceiverFilter
 from wampha.routing.sessions.session import Session
+from wampha.routing.storage.store_conditions import Kept
 from wampha.state.commands import Clear, EventToStore
 
 _WAITING_BYTES_MAX: Final = 64 * KIB  # queued bytes above which the publisher must wait, except by protocol rule 266

@@ -14,11 +14,11 @@ from wampha.names.patterns import matcher, overlap
 from wampha.names.uri import EXACT, PREFIX
 from wampha.routing.order.confirmations import LogWaits
 from wampha.routing.ports import Ports
-from wampha.routing.pubsub.event_store_writer import EventStoreWriter
-from wampha.routing.pubsub.posting import Posting
-from wampha.routing.pubsub.retained_clears import RetainedClears
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.work import SLICE_S, Steps, Task
+from wampha.routing.storage.event_store_writer import EventStoreWriter
+from wampha.routing.storage.posting import Posting
+from wampha.routing.storage.retained_clears import RetainedClears
 from wampha.state.apply_erasures import cookies_of, selected
 from wampha.state.commands import BELOW, SINCE, Clear, Delete, Erase, EventToStore, Outcome
 from wampha.state.event_table import ERASURES, Archive, erasure_mark

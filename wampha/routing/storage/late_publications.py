@@ -12,13 +12,13 @@ from wampha.routing.order.kinds import STORE
 from wampha.routing.order.parts import OrderParts
 from wampha.routing.order.pipeline import Step
 from wampha.routing.ports import Ports
-from wampha.routing.pubsub.gathering import may_wait
-from wampha.routing.pubsub.parts import StoreParts
-from wampha.routing.pubsub.publisher_queue import Publication, PublisherQueue
-from wampha.routing.pubsub.receiver_filter import ReceiverFilter
-from wampha.routing.pubsub.retention import Retention, job_refusal, no_room, report_no_room
-from wampha.routing.pubsub.store_conditions import Condition, Kept
+from wampha.routing.sessions.receiver_filter import ReceiverFilter
 from wampha.routing.sessions.session import Session
+from wampha.routing.storage.gathering import may_wait
+from wampha.routing.storage.parts import StoreParts
+from wampha.routing.storage.publisher_queue import Publication, PublisherQueue
+from wampha.routing.storage.retention import Retention, job_refusal, no_room, report_no_room
+from wampha.routing.storage.store_conditions import Condition, Kept
 from wampha.state.commands import Clear, HistorySpec
 from wampha.state.session_updates import CLEAR
 

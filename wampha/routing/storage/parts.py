@@ -7,13 +7,13 @@ from typing import Final
 from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.order.parts import OrderParts
 from wampha.routing.ports import Ports
-from wampha.routing.pubsub.cut_log import CutLog
-from wampha.routing.pubsub.erasures import Erasures
-from wampha.routing.pubsub.event_store_writer import EventStoreWriter
-from wampha.routing.pubsub.posting import Posting
-from wampha.routing.pubsub.retained_clears import RetainedClears
-from wampha.routing.pubsub.store_room import StoreRoom
 from wampha.routing.runtime.parts import Group
+from wampha.routing.storage.cut_log import CutLog
+from wampha.routing.storage.erasures import Erasures
+from wampha.routing.storage.event_store_writer import EventStoreWriter
+from wampha.routing.storage.posting import Posting
+from wampha.routing.storage.retained_clears import RetainedClears
+from wampha.routing.storage.store_room import StoreRoom
 
 
 class StoreParts(Group):

@@ -23,10 +23,11 @@ from wampha.routing.order.log_delivery import LogDelivery
 from wampha.routing.order.pace import Pace
 from wampha.routing.order.turns import HasTurn
 from wampha.routing.ports import Ports
-from wampha.routing.pubsub.gathering import Gathering
-from wampha.routing.pubsub.large_events import retained_bytes_max
-from wampha.routing.pubsub.retention import report_no_room
-from wampha.routing.pubsub.store_conditions import (
+from wampha.routing.runtime.rounds import Rounds
+from wampha.routing.storage.gathering import Gathering
+from wampha.routing.storage.large_events import retained_bytes_max
+from wampha.routing.storage.retention import report_no_room
+from wampha.routing.storage.store_conditions import (
     Condition,
     Kept,
     OnStored,
@@ -37,7 +38,6 @@ from wampha.routing.pubsub.store_conditions import (
     skip_repeated_deletions,
     skip_unsafe_deletions,
 )
-from wampha.routing.runtime.rounds import Rounds
 from wampha.state.apply_inboxes import cost_of
 from wampha.state.batch_notes import EarlyEvents
 from wampha.state.changes import EventsStored

@@ -22,17 +22,17 @@ from wampha.messages.values import Family
 from wampha.names.patterns import overlap
 from wampha.names.uri import EXACT
 from wampha.routing.ports import Ports
-from wampha.routing.pubsub import large_events
-from wampha.routing.pubsub.declarations import Declarations
-from wampha.routing.pubsub.event_keys import expiring_id, key_of
-from wampha.routing.pubsub.job_reserves import JobReserves
-from wampha.routing.pubsub.lowered_limits import next_step, without_exceeded
-from wampha.routing.pubsub.publisher_queue import Publication
-from wampha.routing.pubsub.receiver_filter import ReceiverFilter
-from wampha.routing.pubsub.retained_search import RetainedSearch
 from wampha.routing.rules.realm_rules import RealmRules
+from wampha.routing.sessions.receiver_filter import ReceiverFilter
 from wampha.routing.sessions.session import Session
-from wampha.routing.stores import RealmStores
+from wampha.routing.storage import large_events
+from wampha.routing.storage.declarations import Declarations
+from wampha.routing.storage.event_keys import expiring_id, key_of
+from wampha.routing.storage.job_reserves import JobReserves
+from wampha.routing.storage.lowered_limits import next_step, without_exceeded
+from wampha.routing.storage.publisher_queue import Publication
+from wampha.routing.storage.retained_search import RetainedSearch
+from wampha.routing.storage.stores import RealmStores
 from wampha.state.apply_histories import is_job
 from wampha.state.apply_jobs import ERROR, full_queue
 from wampha.state.commands import (

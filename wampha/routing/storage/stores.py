@@ -16,7 +16,7 @@ import msgspec
 
 from wampha.limits import Limits, LiveLimits
 from wampha.names.patterns import PatternIndex, overlap
-from wampha.routing.store_settings import Pattern, QueueRule, Section, StoreSettings
+from wampha.routing.storage.store_settings import Pattern, QueueRule, Section, StoreSettings
 from wampha.state.commands import JOBS, ExtendedHistorySpec, HistorySpec
 from wampha.state.stored_event import NUMBER_BYTES
 

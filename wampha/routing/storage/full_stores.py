@@ -10,9 +10,9 @@ import attrs
 
 from wampha.names.uri import EXACT
 from wampha.routing.ports import Ports
-from wampha.routing.pubsub.store_users import HISTORY, NEARLY_FULL, Fill, LargestUser, StoreId, StoreUsers
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.work import Steps, Task
+from wampha.routing.storage.store_users import HISTORY, NEARLY_FULL, Fill, LargestUser, StoreId, StoreUsers
 
 _LOOK_S: Final = 2.0  # between two looks at the sizes of the changed stores
 _REALM_S: Final = 0.001  # that pause grows by this much for each realm

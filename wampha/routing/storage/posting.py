@@ -10,11 +10,11 @@ from wampha.errors import NodeBehind, Unavailable
 from wampha.messages.model import NotRetained, Publish
 from wampha.metrics import Cut
 from wampha.routing.ports import Ports
-from wampha.routing.pubsub.publisher_queue import UNSTORED, Publication
 from wampha.routing.rules.inbox_limits import EXTENDED
 from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import Session
+from wampha.routing.storage.publisher_queue import UNSTORED, Publication
 from wampha.state.commands import EXTENDED_INBOXES_SINCE, Clear, EventToStore, ExtendedHistorySpec, Posted
 from wampha.state.inbox_table import Inbox, InboxChanges, shown_name
 from wampha.state.stored_event import weight

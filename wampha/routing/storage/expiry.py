@@ -15,11 +15,11 @@ from typing import Final, NamedTuple
 
 from wampha.metrics import Cut
 from wampha.routing.ports import Ports
-from wampha.routing.pubsub.declarations import Declarations
-from wampha.routing.pubsub.event_keys import KEY_LIFETIME_S, expiring_id
-from wampha.routing.pubsub.event_store_writer import EventStoreWriter
-from wampha.routing.realms.history_limits import Ages, contested_ages, cutoff_ms
 from wampha.routing.runtime.work import Steps, Task
+from wampha.routing.storage.declarations import Declarations
+from wampha.routing.storage.event_keys import KEY_LIFETIME_S, expiring_id
+from wampha.routing.storage.event_store_writer import EventStoreWriter
+from wampha.routing.storage.history_limits import Ages, contested_ages, cutoff_ms
 from wampha.state.commands import JOB_KEYS, SINCE, Expire, ExtendedHistorySpec, JobRow, MoveJobs
 from wampha.state.event_table import Archive
 from wampha.state.history import DROPS_MAX, History

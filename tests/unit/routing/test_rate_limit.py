@@ -13,8 +13,8 @@ from wampha.errors import RetryLater, TooFast
 from wampha.limits import Limits, RoleLimits
 from wampha.messages.model import Goodbye, Publish
 from wampha.messages.payload import NOTHING, Payload
-from wampha.routing.resume.session_registry import KILLED
 from wampha.routing.rules.permissions import Authorizer
+from wampha.routing.sessions.session_registry import KILLED
 
 
 def node(per_s: float = 10, burst: int = 3, **options: Any) -> Node:

@@ -15,9 +15,9 @@ from wampha.limits import MIB, Limits
 from wampha.messages.model import Abort, Error, Event, Goodbye, Interrupt, Invocation, Result, Subscribed, Welcome
 from wampha.messages.payload import Payload
 from wampha.routing.resume.resumption import GAP, OFFERED
-from wampha.routing.resume.session_registry import KILLED
 from wampha.routing.rules.realm_rules import ResumptionRules
 from wampha.routing.rules.slow_policy import SlowPolicy
+from wampha.routing.sessions.session_registry import KILLED
 
 KIB = Payload.of([b"x" * 1024])
 

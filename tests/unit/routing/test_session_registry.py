@@ -6,9 +6,9 @@ import pytest
 
 from tests.support.core import ALL, MEANT, Cluster, Node, Reconnect
 from wampha.messages.model import Goodbye
-from wampha.routing.resume.session_registry import join_of
 from wampha.routing.sessions import session_updates as reporting
 from wampha.routing.sessions.end_reasons import ID_TAKEN
+from wampha.routing.sessions.session_registry import join_of
 from wampha.state.commands import VERSION, Down, Incarnation, Lead, Leave, Outcome, Report, Up
 from wampha.state.session_updates import Bequeath, End, Join, Modify
 

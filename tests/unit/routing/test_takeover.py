@@ -27,9 +27,9 @@ from wampha.messages.model import Error, Goodbye, Invocation, Published, Result,
 from wampha.messages.payload import Payload
 from wampha.messages.relayed import Forward
 from wampha.routing.pubsub.subscriptions import Subscriptions
-from wampha.routing.resume.session_registry import KILLED
 from wampha.routing.rules.realm_rules import ResumptionRules
 from wampha.routing.rules.slow_policy import SlowPolicy
+from wampha.routing.sessions.session_registry import KILLED
 
 
 @pytest.fixture

@@ -18,7 +18,7 @@ from wampha.observe.http.actions import Action, named_realm
 from wampha.observe.http.server import HttpRequest, Respond, Routes, text
 from wampha.routing.inboxes.inboxes import Inboxes
 from wampha.routing.ports import Clock, Ledger
-from wampha.routing.resume.session_registry import KILLED_REASON
+from wampha.routing.sessions.session_registry import KILLED_REASON
 from wampha.routing.sessions.session_updates import SessionUpdates
 from wampha.state.inbox_table import Inbox
 from wampha.state.session_updates import SESSION, Kill

@@ -26,7 +26,6 @@ from wampha.routing.realms.realm import Realm
 from wampha.routing.realms.realms import Realms
 from wampha.routing.resume.resume import ResumeCoordinator
 from wampha.routing.resume.resumption import OFFERED
-from wampha.routing.resume.session_registry import SessionRegistry, join_of
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rules.auth_procedures import COMPONENT
 from wampha.routing.rules.client_features import ClientFeatures
@@ -45,6 +44,7 @@ from wampha.routing.sessions.end_reasons import (
 )
 from wampha.routing.sessions.kill import SessionKiller
 from wampha.routing.sessions.session import NULL_CONNECTION, Connection, Session, audit_fields
+from wampha.routing.sessions.session_registry import SessionRegistry, join_of
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 
 # WELCOME.Details.roles announces only features that a test covers.

@@ -23,11 +23,11 @@ from wampha.routing.meta.ordered_testaments import OrderedTestaments
 from wampha.routing.meta.publishing import publish_here
 from wampha.routing.ports import Ports
 from wampha.routing.realms.realm import Realm
-from wampha.routing.resume.session_registry import DISCARDED, KILLED_REASON
 from wampha.routing.rpc.meta_procedures import MetaCall
 from wampha.routing.runtime.work import ENDS
 from wampha.routing.sessions import details_like_crossbar
 from wampha.routing.sessions.session import audit_fields
+from wampha.routing.sessions.session_registry import DISCARDED, KILLED_REASON
 from wampha.routing.sessions.session_updates import SessionUpdates
 from wampha.state.apply_testaments import is_silent
 from wampha.state.changes import SessionJoined, SessionLeft

@@ -35,11 +35,11 @@ from wampha.routing.order.kinds import CHECK, MOOT, TESTAMENT
 from wampha.routing.order.pipeline import Pipelines
 from wampha.routing.ports import Ports
 from wampha.routing.realms.realm import Realm
-from wampha.routing.resume.session_registry import SessionRegistry
 from wampha.routing.rpc.meta_procedures import MetaCall
 from wampha.routing.sessions.details import event_details
 from wampha.routing.sessions.receiver_filter import check_lists
 from wampha.routing.sessions.session import Session
+from wampha.routing.sessions.session_registry import SessionRegistry
 from wampha.routing.storage.retention import check_no_session_ids, report_no_room
 from wampha.state.apply_testaments import is_silent
 from wampha.state.changes import EventsStored, SessionLeft, TestamentsDue

@@ -26,9 +26,9 @@ from wampha.routing.order.link_order import Passed
 from wampha.routing.ports import Cancellable, Clock, Ledger, Ports
 from wampha.routing.replies import refusal
 from wampha.routing.resume.resumption import ResumableEnder, ResumeServices, Resumption
-from wampha.routing.resume.session_registry import Key
 from wampha.routing.sessions.end_reasons import LOST_IN_MIGRATION
 from wampha.routing.sessions.session import Session
+from wampha.routing.sessions.session_registry import Key
 from wampha.routing.sessions.session_state import (
     CutSession,
     LeaveSession,

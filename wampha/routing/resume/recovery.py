@@ -23,11 +23,11 @@ from wampha.routing.access.revalidation import readmit
 from wampha.routing.ports import Ports
 from wampha.routing.realms.realm import Realm
 from wampha.routing.resume.resumption import ResumeServices, Resumption, no_such_session
-from wampha.routing.resume.session_registry import Key, discarding, transport_of
 from wampha.routing.rules.client_features import ClientFeatures
 from wampha.routing.rules.permissions import Rights
 from wampha.routing.rules.realm_rules import ResumptionRules
 from wampha.routing.sessions.session import Connection, Session
+from wampha.routing.sessions.session_registry import Key, discarding, transport_of
 from wampha.routing.sessions.session_updates import OnMatched
 from wampha.state.changes import SessionsMatched
 from wampha.state.commands import Incarnation

@@ -25,7 +25,6 @@ from wampha.routing.realms.realms import Realms
 from wampha.routing.resume.handing_over import HandOffs
 from wampha.routing.resume.recovery import Recoveries, Recovery
 from wampha.routing.resume.resumption import RESUMED, ResumeServices, Resumption, Resumptions, no_such_session
-from wampha.routing.resume.session_registry import Key, SessionRegistry, join_of
 from wampha.routing.resume.takeover import Takeover, Takeovers
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rules.client_features import ClientFeatures
@@ -33,6 +32,7 @@ from wampha.routing.sessions.details_like_crossbar import connection_details
 from wampha.routing.sessions.end_reasons import LOGGED_OUT, LOST, Ending
 from wampha.routing.sessions.kill import SessionEnder, SessionKiller
 from wampha.routing.sessions.session import Connection, Session, audit_fields
+from wampha.routing.sessions.session_registry import Key, SessionRegistry, join_of
 from wampha.state.commands import Incarnation
 from wampha.state.session_updates import Modify
 

@@ -26,11 +26,11 @@ from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.realms.realm import Realm
 from wampha.routing.resume.session_outbox import SessionOutbox
-from wampha.routing.resume.session_registry import Key
 from wampha.routing.rules.realm_rules import ResumptionRules
 from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.routing.sessions.end_reasons import NOT_RESUMED, OVERFLOWED, Ending
 from wampha.routing.sessions.session import Connection, Session
+from wampha.routing.sessions.session_registry import Key
 from wampha.routing.sessions.session_updates import SessionUpdates
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.state.session_updates import Evidence

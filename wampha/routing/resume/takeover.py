@@ -26,9 +26,9 @@ from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.realms.realm import Realm
 from wampha.routing.resume.handing_over import UNKNOWN_S, LinkFlush, Nodes
 from wampha.routing.resume.resumption import ResumeServices, Resumption, no_such_session
-from wampha.routing.resume.session_registry import Key
 from wampha.routing.rules.client_features import ClientFeatures
 from wampha.routing.sessions.session import Connection, Session
+from wampha.routing.sessions.session_registry import Key
 from wampha.routing.sessions.session_state import (
     CutSession,
     LeaveSession,

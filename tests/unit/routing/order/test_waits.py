@@ -15,10 +15,10 @@ from wampha.messages.model import Error, Event, Invocation, Registered, Result, 
 from wampha.messages.payload import Payload
 from wampha.routing.clients.drain import BEAT_S
 from wampha.routing.order.pipeline import _PIPELINE_BYTES_MAX
-from wampha.routing.resume.session_registry import KILLED
 from wampha.routing.rules.auth_procedures import AuthProcedure
 from wampha.routing.rules.permissions import Authorizer, Permissions
 from wampha.routing.rules.realm_rules import RealmRules
+from wampha.routing.sessions.session_registry import KILLED
 
 AUTHORIZE = "com.authorize"
 

@@ -1,7 +1,7 @@
 """Features of the advanced profile that need no state of the cluster, message by message, over real connections.
 
 Each test runs on one node and between two, in both directions, and mixes transports and serializers. The detailed rules
-are tested in `tests/unit/routing/test_call_options.py` and `test_publish_options.py`.
+are tested in `tests/unit/routing/rpc/test_call_options.py` and `test_publish_options.py`.
 """
 
 from __future__ import annotations

@@ -27,7 +27,7 @@ from tools.docs.commands import commands, examples
 ROOT: Final = Path(__file__).parents[2]
 KEY: Final = Ed25519PrivateKey.from_private_bytes(b"3" * 32)
 NOT_RUN: Final = {
-    "wampha hash": "asks on a terminal; tests/unit/cli/test_hash.py answers",
+    "wampha hash": "asks on a terminal; tests/unit/cli/configure/test_hash.py answers",
     "wampha plugin test shop.wasm check < order.json": "needs a module; is tests/integration/test_plugin_examples.py",
     "wampha plugin test shop.wasm check --set currency=EUR < order.json": "likewise",
     "wampha plugin test shop check -c config.yaml < order.json": "likewise",

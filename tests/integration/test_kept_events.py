@@ -1,6 +1,7 @@
 """Retained events and history over real connections: on one node, across nodes and after node failures.
 
-The tests mix transports and serializers. The detailed rules are tested in `tests/unit/routing/test_retention.py` and
+The tests mix transports and serializers.
+The detailed rules are tested in `tests/unit/routing/storage/test_retention.py` and
 `meta/test_event_history.py`.
 """
 

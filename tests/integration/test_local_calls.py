@@ -1,4 +1,4 @@
-"""`balance: local` on real nodes. `tests/unit/routing/test_local_calls.py` has the detailed rules."""
+"""`balance: local` on real nodes. `tests/unit/routing/rpc/choice/test_local_calls.py` has the detailed rules."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Procedures with several callees, message by message, over real connections on one node and on three.
 
-The detailed rules are tested in `tests/unit/routing/test_shared.py`.
+The detailed rules are tested in `tests/unit/routing/rpc/test_shared.py`.
 """
 
 from __future__ import annotations

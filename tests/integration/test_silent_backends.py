@@ -1,4 +1,4 @@
-"""Real backends that freeze. `tests/unit/routing/test_backends.py` has the detailed rules."""
+"""Real backends that freeze. `tests/unit/routing/rpc/test_backends.py` has the detailed rules."""
 
 from __future__ import annotations
 

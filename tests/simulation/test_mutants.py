@@ -19,13 +19,13 @@ from tests.simulation.mutants import MUTANTS, noticed
 from tests.simulation.runs import SEEDS, run
 from tests.simulation.world import World
 from tests.support.core import Cluster
-from tests.unit.ledger import test_bootstrap as bootstrap
 from tests.unit.ledger import test_early_commit as early_commit
-from tests.unit.ledger import test_election as election
-from tests.unit.ledger import test_engine as engine
+from tests.unit.ledger.consensus import test_election as election
+from tests.unit.ledger.consensus import test_engine as engine
+from tests.unit.ledger.founding import test_bootstrap as bootstrap
 from tests.unit.routing import test_cluster as routing
 from tests.unit.routing import test_reconciler as rows
-from tests.unit.routing import test_shared as shared
+from tests.unit.routing.rpc import test_shared as shared
 from tests.unit.transport import test_lease_gate as lease_gate
 from wampha.ledger.timing import Timing
 

@@ -19,10 +19,10 @@ coverage: .venv/.coverage-ready ## measure branch coverage, also in child proces
 		$(BIN)/coverage combine --quiet && $(BIN)/coverage html && $(BIN)/coverage report && exit $$status
 
 # These tests cover our patches of Twisted and pysyncobj. The last three run real nodes.
-PATCH_TESTS := $(addprefix tests/unit/test_,twisted_internals.py clock.py new_connections.py sockets.py) \
-	$(addprefix tests/unit/transport/test_,tls.py tls_memory.py http_channel.py http_flow.py http_responses.py write_batching.py) \
-	$(addprefix tests/unit/ledger/test_,engine.py pysyncobj_adapter.py election.py forwarding.py) \
-	$(addprefix tests/unit/web/test_,server.py static.py proxy.py) tests/simulation/test_cluster.py \
+PATCH_TESTS := $(addprefix tests/unit/system/test_,twisted_internals.py clock.py new_connections.py sockets.py) \
+	$(addprefix tests/unit/transport/,test_tls.py test_tls_memory.py http output/test_write_batching.py) \
+	$(addprefix tests/unit/ledger/consensus/test_,engine.py pysyncobj_adapter.py election.py forwarding.py) \
+	$(addprefix tests/unit/web/,test_server.py files/test_static.py test_proxy.py) tests/simulation/test_cluster.py \
 	$(addprefix tests/integration/test_,encrypted_cluster.py http_bridge.py stale_peer.py)
 
 # These tests cover our use of the other libraries.

@@ -15,7 +15,7 @@ from twisted.internet import defer
 from twisted.logger import capturedLogs
 
 from tests.support.core import Cluster
-from tests.unit.node.workers import FIRST, SECOND, Process, total
+from tests.unit.node.workers.support import FIRST, SECOND, Process, total
 from tests.unit.observe.readings import cluster, node
 from wampha.cli.operate.status import lines
 from wampha.config import extensions as table

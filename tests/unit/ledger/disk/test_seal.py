@@ -98,7 +98,7 @@ def test_a_seal_has_the_loss_but_not_the_name_of_erased_data(tmp_path: Path, mat
 def test_a_seal_of_format_1_stays_readable(tmp_path: Path) -> None:
     (tmp_path / "journal").touch()
     os.utime(tmp_path / "journal", (1, 1))
-    (tmp_path / "journal.new").write_bytes(Path(__file__).with_name("seal-1").read_bytes())
+    (tmp_path / "journal.new").write_bytes(Path(__file__).parent.with_name("seal-1").read_bytes())
     seal, tables = take_seal(DataDirectory(tmp_path)), Tables()
     assert seal.continue_in(tables, [seal.end], 7) == 3
     assert list(tables.kept.losses_of("realm", SPEC).by_topic) == ["busy"]

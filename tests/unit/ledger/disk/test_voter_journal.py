@@ -188,7 +188,7 @@ def test_a_full_disk_keeps_the_old_file_and_delays_no_founding(tmp_path: Path) -
 
 
 def write_example(path: Path) -> None:
-    """Create a file like `journal-2`: `python -m tests.unit.ledger.test_voter_journal FILE`."""
+    """Create a file like `journal-2`: `python -m tests.unit.ledger.disk.test_voter_journal FILE`."""
     directory = path.with_name("example")
     voter = Voter(directory)
     voter.found()

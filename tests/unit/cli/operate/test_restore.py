@@ -193,7 +193,7 @@ def test_a_file_is_summarized_and_left_unchanged(site: Site) -> None:
 
 
 def test_the_summary_of_a_journal_has_its_durable_sessions() -> None:
-    command = ("stored", "--file", str(Path(__file__).parents[1] / "ledger" / "journal-inboxes"))
+    command = ("stored", "--file", str(Path(__file__).parents[2] / "ledger" / "journal-inboxes"))
     assert json.loads(wampha(*command, "--json").stdout)["durable_sessions"] == 2
     assert "2 durable session(s), 6 queued message(s)" in wampha(*command).stdout
 

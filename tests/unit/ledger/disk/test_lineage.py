@@ -119,7 +119,7 @@ def test_the_records_of_earlier_foundings_are_limited() -> None:
 def test_the_first_format_of_the_lineage_file_is_read(tmp_path: Path) -> None:
     """Every later release must read this file."""
     copy_sample("journal-2", tmp_path)
-    shutil.copyfile(Path(__file__).with_name("lineage-1.json"), tmp_path / "lineage.json")
+    shutil.copyfile(Path(__file__).parent.with_name("lineage-1.json"), tmp_path / "lineage.json")
     node = Voter(tmp_path)
     node.end()
     assert node.storage.lineage == Lineage(5, (Point(5, 1600000000, 40), Point(0, 0, 12)), False, 1500000000000)

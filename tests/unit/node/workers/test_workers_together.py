@@ -16,7 +16,7 @@ from twisted.logger import InvalidLogLevelError
 
 from tests.support.core import Cluster, Node
 from tests.support.threads import InlineThreads
-from tests.unit.node.workers import FIRST, OTHER, SECOND, THIRD, Process, total
+from tests.unit.node.workers.support import FIRST, OTHER, SECOND, THIRD, Process, total
 from tests.unit.routing.guesses import HASHED, Device, attempt, calculate, states, threads
 from wampha.limits import Limits
 from wampha.messages.model import Welcome

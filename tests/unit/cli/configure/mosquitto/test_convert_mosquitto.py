@@ -24,7 +24,7 @@ from wampha.config.yaml_document import FILE_BYTES_MAX
 from wampha.errors import ConfigError
 from wampha.mqtt.topics import Naming, name_in_uris
 
-SAMPLE = Path(__file__).parents[2] / "integration/mqtt/mosquitto/sample"
+SAMPLE = Path(__file__).parents[4] / "integration/mqtt/mosquitto/sample"
 HASH = (SAMPLE / "passwords").read_text().split("\n")[0].partition(":")[2]
 OPEN = "listener 1883\nallow_anonymous true\n"
 CLOSED = OPEN + "password_file passwords\nacl_file acl\n"

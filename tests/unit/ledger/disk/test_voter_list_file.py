@@ -11,7 +11,7 @@ from wampha.ledger.disk.voter_list_file import VoterListFile
 from wampha.ledger.frames import VoterList
 from wampha.ledger.roster import first_list
 
-SAMPLE = Path(__file__).with_name("voters-1").read_bytes()  # never change it: every later release must read it
+SAMPLE = Path(__file__).parent.with_name("voters-1").read_bytes()  # never change it: every later release must read it
 STORED = VoterList(10188831244238782471, 3, 2, (("a", "10.0.0.1:8071"), ("b", "10.0.0.2:8071"), ("c", "[::3]:8071")))
 
 

@@ -520,7 +520,7 @@ def test_an_unusable_directory_is_named_in_the_error(tmp_path: Path) -> None:
 
 def test_files_of_the_first_format_are_read(tmp_path: Path) -> None:
     """The release that introduced the journal wrote this file. Every later release must read it."""
-    shutil.copyfile(Path(__file__).with_name("journal-1"), tmp_path / "journal")
+    shutil.copyfile(Path(__file__).parent.with_name("journal-1"), tmp_path / "journal")
     node = Process(tmp_path)
     assert [(one.publication, one.topic, one.data) for one in content(node.machine)[0]] == [
         (2, "com.h.b", b"\x01two"),
@@ -532,7 +532,7 @@ def test_files_of_the_first_format_are_read(tmp_path: Path) -> None:
 
 
 def write_example(path: Path) -> None:
-    """Create a file like `journal-1`: `python -m tests.unit.ledger.test_journal FILE`."""
+    """Create a file like `journal-1`: `python -m tests.unit.ledger.disk.test_journal FILE`."""
     directory = path.with_name("example")
     node = Process(directory)
     node.keep(retained(1, data=b"\x01one"))

@@ -6,8 +6,8 @@ import re
 from typing import Final
 
 from wampha.errors import Unavailable, WampError
-from wampha.messages.model import NO_OPTIONS, Error, Options
-from wampha.messages.payload import Payload
+from wampha.messages.model import NO_OPTIONS, Error, Options, Result
+from wampha.messages.payload import NOTHING, Payload
 
 # WAMP codes of the requests that ERROR can answer (basic profile, "Message Codes and Direction").
 PUBLISH: Final = 16
@@ -36,6 +36,11 @@ def refusal(code: int, request: int, error: WampError) -> Error:
     return Error(
         code, request, {"x_undelivered": True} if is_undelivered else NO_OPTIONS, error.uri, error_payload(error)
     )
+
+
+def notice(details: Options) -> Result:
+    """Return a message for a client package that answers no request. An EVENT could be dropped for a slow client."""
+    return Result(0, details, NOTHING)
 
 
 def error_payload(error: WampError) -> Payload:

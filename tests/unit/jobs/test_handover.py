@@ -324,6 +324,15 @@ def test_a_draining_node_lets_its_only_worker_reconnect_at_once(has_substitute, 
     assert runs(calls(back)) == runs(running)
 
 
+def test_a_job_that_a_drain_has_let_go_begins_no_call_on_that_node():
+    world = World("a", "b")
+    worker, _ = start(world, "b", 1, _job_runs=[])
+    worker.client.input_waits = True
+    world["b"].router.drain(spread_s=0, answer_s=2, calls_s=15, done=lambda: None)
+    worker.call("mail.send")
+    assert worker.one().details == {"x_undelivered": True}
+
+
 def test_a_primary_that_returns_as_a_standby_continues_its_job_and_gets_no_new_one():
     world = World("a")
     primary, standby, back = (world.client("a", "worker") for _ in range(3))

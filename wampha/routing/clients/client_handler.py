@@ -28,7 +28,7 @@ from wampha.routing.clients.login import Login
 from wampha.routing.clients.session_manager import SessionManager
 from wampha.routing.ports import Cancellable, Client
 from wampha.routing.realms.realm import Realm
-from wampha.routing.replies import CALL, INVOCATION
+from wampha.routing.replies import CALL, INVOCATION, notice
 from wampha.routing.resume.resumption import no_such_session
 from wampha.routing.rules.client_features import wants_abort
 from wampha.routing.rules.slow_policy import SlowPolicy
@@ -208,6 +208,22 @@ class ClientHandler:
         else:
             self.lost(ending)
             self.client.close_for_reconnect(ending.message or "", clean=False)
+
+    def announce_close(self) -> None:
+        """Answer a client package's calls, and list its other requests that may still take effect (protocol rule 400).
+
+        Call `dismiss` in the same event-loop iteration.
+        """
+        session = self._session
+        if session is None or session.resumable or not session.features.caller_takes_close_notice:
+            return
+        if session.pipeline is not None:
+            if session.pipeline.has_early_events():  # they are in the log, but the list could lack them
+                return
+            session.pipeline.flush()
+        if self._realm is not None:  # otherwise one of the waiting messages has ended the session
+            self._session_manager.caller_dismissed(session)
+            self.client.send(notice({"x_taken": self._realm.broker.unfinished_requests(session)}))
 
     def dismiss(self, ending: Ending) -> None:
         """End the session or login, and notify the client at once.

@@ -203,6 +203,7 @@ class SessionDrain:
     def _dismiss(self, connection: Connection, session: Session) -> None:
         if connection.session is session and session.client.has_input():
             self._audit.record("input_discarded", audit_fields(session))
+        connection.announce_close()
         connection.dismiss(self._ending)
 
     def _has_finished(self, session: Session, departure: Departure) -> bool:
@@ -214,8 +215,10 @@ class SessionDrain:
         realm = self._realms[session.realm]
         now = self._clock.now()
         moves = self._resumes.may_move(session)
-        if session in self._moving_callees and not moves:
+        if session in self._moving_callees and session.invocations and not moves:
             realm.dealer.callees.let_runs_move(session)
+            if not session.invocations:  # the drain no longer waits for its runs, so it would cut their next calls off
+                departure.refuses_calls = True
         serves_queue = now < max(departure.deadline, self._calls_until - self._answer_s)  # so its calls can still end
         is_late = moves or now >= departure.deadline
         if serves_queue and not departure.closing and realm.dealer.callees.has_last_backlog(session, is_late=is_late):

@@ -166,6 +166,10 @@ class Pipeline:
         """Return True if a step of this kind is ahead or in the window."""
         return kind in self._ahead or kind in self._window_kinds
 
+    def has_early_events(self) -> bool:
+        """Return True if a stored event has started, but has not had its turn."""
+        return any(step.kind == STORE and step.pipeline is not None for step in self._window)
+
     def has_only(self, kinds: Kinds) -> bool:
         """Return True if no message waits, and all unfinished requests have one of these kinds."""
         return not self.messages and self._ahead.keys() <= kinds and self._window_kinds.keys() <= kinds

@@ -1,0 +1,47 @@
+"""A drain says which requests it has taken (protocol rule 400)."""
+
+from __future__ import annotations
+
+from tests.support.core import Cluster, Node, Reconnect
+from tests.unit.routing.drains import ANSWER_S, drain
+from tests.unit.routing.steps import run
+from wampha.messages.model import Error
+from wampha.routing.replies import notice
+
+PACKAGE = {"caller": ("x_close_notice",), "publisher": ()}
+
+
+def test_the_notice_follows_the_last_answer_and_nothing_later_takes_effect() -> None:
+    cluster = Cluster("a", "b")
+    callee = cluster.subscribed("b", "t")
+    callee.register("p")
+    run(cluster, 0.1)
+    caller = cluster["a"].join(features=PACKAGE)
+    running = caller.call("p")
+    drain(cluster["a"])
+    run(cluster, ANSWER_S + 0.3)
+    error, last, close = caller.take()
+    assert (type(error), error.request, last, type(close)) == (Error, running, notice({"x_taken": []}), Reconnect)
+    callee.take()
+    caller.call("p")
+    caller.publish("t")
+    run(cluster, 0.1)
+    assert callee.take() == []
+
+
+def test_the_notice_lists_the_publications_that_the_log_has_not_decided() -> None:
+    node = Cluster("a", "b")["a"]
+    publisher = node.join(features=PACKAGE)
+    requests = [publisher.publish("t", acknowledge=True, retain=retain) for retain in (True, False)]
+    drain(node)
+    node.run(2 * ANSWER_S + 3)
+    assert publisher.take()[:-1] == [notice({"x_taken": requests})]
+
+
+def test_a_standalone_node_sends_the_notice_only_to_clients_that_know_it() -> None:
+    node = Node()
+    package = node.join(features=PACKAGE)
+    other = node.join()
+    drain(node)
+    assert package.take()[:-1] == [notice({"x_taken": []})]
+    assert type(other.one()) is Reconnect

@@ -25,6 +25,7 @@ _STALL_SHARE: Final = 0.25  # of the time after which a callee counts as not rea
 _LARGE_SENDER_BYTES: Final = MIB  # a user with less has not filled a connection
 _BATCH_BYTES: Final = 128 * MIB  # from here on, a queued batch waits for room in its queue
 _NO_INVOCATION: Final = Interrupt(2**53 - 1, NO_OPTIONS)  # a valid id that no session reaches, so it has no effect
+_TURN_S: Final = 2.0  # for so long, a sender yields a full connection to the sessions that owe answers
 _RETRY_S: Final = 0.05
 _REST_S: Final = 0.0005  # between two retries, for each waiting caller; far more than the cost of its retry
 _FORGET_S: Final = 1.0  # a caller that has not tried for so long after its turn starts a new wait
@@ -127,15 +128,24 @@ class CallerPacing(Part):
 
     def _level_at_budget(self, caller: Session) -> int:
         """Return the level at which a connection has no room for a large sender."""
-        one_holds_budget = self._connections.budget() <= self._limits.client_queue_bytes_max
-        if one_holds_budget and not self._can_hold_callee(caller, Cause.CALLEE):
-            return FULL
-        return OVERFULL
+        if self._can_hold_callee(caller, Cause.CALLEE) or self._has_turn(caller):
+            return OVERFULL
+        return FULL if self._connections.one_holds_budget() else OVERFULL
+
+    def _has_turn(self, caller: Session) -> bool:
+        """Return True if a waiting call gets the room of the sessions that owe answers, so that it cannot starve."""
+        wait = self._waits.get(caller)
+        if wait is None or not self._holds_callees(Cause.CALLEE):
+            return False
+        return self._clock.now() >= wait.since + _TURN_S
 
     def _can_hold_callee(self, caller: Session, cause: Cause) -> bool:
         """Return True if the session owes answers, and the limit still holds it back. It then gets twice the room."""
+        return bool(caller.invocations) and self._holds_callees(cause)
+
+    def _holds_callees(self, cause: Cause) -> bool:
         is_stated = cause is Cause.SESSION or self._limits.calls_bytes_max is not None
-        return bool(caller.invocations) and is_stated and not self._limits.keep_reading_callees
+        return is_stated and not self._limits.keep_reading_callees
 
     def _lack_of_places(self, caller: Session, call: Call, level: int, is_queue_full: bool) -> Cause | None:
         """Return the limit on the number of calls that a transfer has reached, because the node has buffered it."""

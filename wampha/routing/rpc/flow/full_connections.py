@@ -41,6 +41,10 @@ class FullConnections(Part):
         """Return the bytes of calls that this process buffers before it holds any sender back."""
         return self._limits.calls_bytes_max or int(min(_DEFAULT_BUDGET_BYTES, _MEMORY_SHARE * self.memory_bytes))
 
+    def one_holds_budget(self) -> bool:
+        """Return True if a single full connection holds the budget. OVERFULL then depends on its own calls."""
+        return self.budget() <= self._limits.client_queue_bytes_max
+
     def measure(self, session: Session) -> None:
         """Update a local callee's level, and keep doing so until its connection has room."""
         unread_bytes = session.client.call_bytes
@@ -66,8 +70,10 @@ class FullConnections(Part):
             return CLOSED
         if excess_bytes >= self.budget() + queue_bytes:
             return FLOODED
-        overfull_bytes = max(self.budget(), 2 * queue_bytes)
-        return OVERFULL if self._local_bytes >= min(overfull_bytes, safe_bytes) else FULL
+        if self._local_bytes >= safe_bytes:
+            return OVERFULL
+        counted_bytes = self._local[session] if self.one_holds_budget() else self._local_bytes
+        return OVERFULL if counted_bytes >= max(self.budget(), 2 * queue_bytes) else FULL
 
     def _measure_all(self) -> None:
         self._timer = None

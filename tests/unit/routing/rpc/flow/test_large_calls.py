@@ -309,6 +309,36 @@ def test_a_low_budget_gives_a_session_that_owes_answers_twice_the_room_in_a_conn
     assert backend.one().error == "wamp.error.unavailable"
 
 
+def test_another_full_connection_leaves_a_session_that_owes_answers_its_room() -> None:
+    cluster = Cluster("a", limits=Limits(calls_bytes_max=16 * MIB))
+    backend = busy_backend(cluster)
+    fill(cluster, serve(cluster, "a", "device"))
+    fill(cluster, serve(cluster, "a"), 31 * MIB)
+    assert accepted(backend, 5) == 5
+
+
+@pytest.mark.parametrize(("keeps_reading", "unread_mib", "passed"), [(False, 31, 1), (False, 32, 0), (True, 31, 0)])
+def test_sessions_with_twice_the_room_cannot_starve_a_sender(keeps_reading: bool, unread_mib: int, passed: int) -> None:
+    cluster = Cluster("a", limits=Limits(calls_bytes_max=16 * MIB, keep_reading_callees=keeps_reading))
+    fill(cluster, serve(cluster, "a"), unread_mib * MIB)
+    caller = cluster["a"].join()
+    assert accepted(caller, 5) == 1
+    for _ in range(2):
+        stall(cluster, caller, 2)
+        assert accepted(caller, 5) == passed
+
+
+def test_a_low_budget_stops_the_parts_of_a_progressive_call_at_a_full_connection() -> None:
+    cluster = Cluster("a", limits=Limits(calls_bytes_max=16 * MIB))
+    features = ["progressive_call_invocations", "call_canceling"]
+    callee = serve(cluster, "a", features={"callee": features})
+    caller = cluster["a"].join(features={"caller": features})
+    request = caller.call("work", PIECE, progress=True)
+    fill(cluster, callee)
+    with pytest.raises(RetryLater):
+        caller.call_on(request, "work", PIECE)
+
+
 def test_backends_that_call_each_other_are_read_on() -> None:
     cluster = Cluster("a", limits=Limits(calls_bytes_max=MIB, keep_reading_callees=True))
     first = serve(cluster, "a", "other", features=REROUTES)

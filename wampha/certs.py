@@ -65,7 +65,10 @@ class Authority:
             write(directory, file, created.key, created.certificate)
         authority = cls.load(directory, file)
         if authority.for_nodes != nodes:
-            wrong = "is not a node CA" if nodes else "is a node CA, which must not sign clients"
+            if nodes:
+                wrong = "is not a node CA from `wampha certs --node`"
+            else:
+                wrong = "is a node CA, which must not sign clients"
             raise ValueError(f"{directory / file}.pem {wrong}; rename it and its key, or use another directory")
         return authority
 

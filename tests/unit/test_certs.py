@@ -97,7 +97,11 @@ def test_the_ca_of_an_earlier_release_still_signs(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("file", "name", "options", "words"),
-    [("ca", NODE_CA, [], "must not sign clients"), ("node-ca", CLIENT_CA, ["--node"], "is not a node CA")],
+    [
+        ("ca", NODE_CA, [], "must not sign clients"),
+        ("node-ca", CLIENT_CA, ["--node"], "is not a node CA"),
+        ("node-ca", "etcd-peer-ca", ["--node"], "is not a node CA from `wampha certs --node`"),
+    ],
 )
 def test_a_renamed_ca_does_not_sign_the_other_kind(
     tmp_path: Path, file: str, name: str, options: list[str], words: str

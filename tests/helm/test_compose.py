@@ -97,6 +97,16 @@ def test_prometheus_scrapes_the_ports_of_the_nodes() -> None:
     assert f"check port {port}" in CONFIGURATION
 
 
+@pytest.mark.parametrize(
+    "file", ["packaging/compose/haproxy.cfg", "docs/operate/load-balancers.md", "docs/reference/proxies.md"]
+)
+def test_each_haproxy_has_the_lines_that_disconnect_only_a_dead_node(file: str) -> None:
+    """`make faults ONLY=balancers` tests their effect."""
+    text = (ROOT / file).read_text()
+    assert text.count("http-check expect status 200 error-status L7OKC") == text.count("httpchk GET /readyz") == 1
+    assert text.count("inter 1s fall 5 rise 1 on-marked-down shutdown-sessions") == text.count("default-server")
+
+
 # ---- really run
 
 

@@ -38,6 +38,7 @@ def notes(folder: Path, settings: dict[str, Any]) -> list[str]:
         ({}, PROXIED | BUSY, ["listener"]),
         (BUSY, {**PROXIED, "limits": {"busy_timeout_s": 0}}, []),
         (BUSY, {**PROXIED, "limits": {"ping_timeout_s": 600}}, []),
+        (BUSY, {**PROXIED, "limits": {"ping_timeout_s": 600}, "paths": [PATH]}, []),
         (BUSY, {**PROXIED, "protocols": ["mqtt"], "mqtt": {"realm": "realm1"}}, []),
         (BUSY, {**PROXIED, "paths": [PATH]}, ["listener"]),
         ({}, {**PROXIED, "paths": [PATH | BUSY, PATH | {"path": "/other"}]}, ["path /ws"]),

@@ -85,8 +85,9 @@ class FileSite(Site):
         line = self.line(port=port)
         head = [f"{request} HTTP/1.1", f"Host: v0:{port}", f"Content-Length: {len(body)}", *headers, "", ""]
         line.sendall("\r\n".join(head).encode() + body)
+        beginning = line.recv(0)
         self.run(0.1)
-        response_head, _, response_body = line.recv(0).partition(b"\r\n\r\n")
+        response_head, _, response_body = (beginning + line.unread).partition(b"\r\n\r\n")
         status_line, *header_lines = response_head.decode().split("\r\n")
         pairs = (each.split(": ", 1) for each in header_lines)
         return Response(int(status_line.split()[1]), {name.lower(): value for name, value in pairs}, response_body)

@@ -167,6 +167,8 @@ def test_credentials_work_only_for_their_realm_and_session(site: Tenants, shops:
             site.member(*own.user, node, **other.absent.resumption())
         with pytest.raises(ConnectionEndedError, match="no_such_session"):
             site.member(*other.user, node, **own.absent.resumption() | {"resume-session": other.absent.id})
+        handle = own.ann.welcome["x_handle"].replace(str(own.ann.id), str(other.ann.id))
+        site.member(*own.user, node, x_former=handle)
     for stranger in (other.user, own.user._replace(name="bob")):
         assert refusal(site.member(*own.user).results, "wampha.session.renew", stranger.token())
     other.assert_untouched()

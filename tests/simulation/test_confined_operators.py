@@ -135,3 +135,12 @@ def test_no_operator_learns_the_path_of_a_bridge(site: Tenants) -> None:
         assert response.status == 200 and b"hidden-" not in response.body, page
     assert b"/about" in root("GET /settings").body
     assert b"/about" not in site.operator("acme")("GET /settings").body
+
+
+def test_the_sessions_of_a_silent_node_show_no_path_either(site: Tenants) -> None:
+    site.line("v1").sendall(b"POST /hidden-1 HTTP/1.1\r\nHost: v1\r\nContent-Length: 0\r\n\r\n")
+    root = site.operator("root")
+    site.pause("v1")
+    found = read(root, "GET /sessions")
+    assert found["missing"] == ["v1"]
+    assert [each["peer"] for each in found["sessions"]] == ["bridge"]

@@ -226,6 +226,13 @@ def test_an_authenticator_sets_an_expiry_and_renews_it(site: Site) -> None:
     assert user.outcome == "retry"
 
 
+def test_a_ticket_of_another_realm_renews_nothing(site: Site) -> None:
+    answers = {realm: {"role": "user", "realm": realm, "expires_in_s": 50} for realm in ("realm1", "realm2")}
+    user = site.log_in("realm1", authid="joe", by=with_authenticator(site, answers))
+    assert user.renew("realm2") == REFUSED
+    assert user.renew("realm1") == {"expires_in_s": 50}
+
+
 def test_renewals_are_no_way_around_the_limit_on_guesses(site: Site) -> None:
     by = with_authenticator(site, {"right": {"role": "user", "expires_in_s": 500}})
     user = site.log_in("right", authid="joe", by=by)

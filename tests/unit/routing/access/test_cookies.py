@@ -301,3 +301,25 @@ def test_ended_sessions_leave_no_state() -> None:
         browser.client_handler.lost()
     cookies = node.router.session_manager._cookies
     assert not cookies._by_session and not cookies._sessions
+
+
+def test_the_logout_of_a_lost_session_spares_other_users_and_realms() -> None:
+    node = Node()
+    cookies = [BrowserCookie(letter * 24, 60.0) for letter in "abc"]
+    Browser(node, cookies[0], authid="joe")
+    Browser(node, cookies[1], authid="eva")
+    Browser(node, cookies[2], authid="joe", realm="realm2")
+    manager = node.router.session_manager
+    manager._cookies.log_out_users("realm1", {("ticket", "joe")})
+    assert [manager.knows_cookie(each.value) for each in cookies] == [False, True, True]
+
+
+def test_a_resumed_session_ignores_the_cookie_of_another_realms_user() -> None:
+    node = Node(resumption=RULES)
+    stranger = Browser(node, authid="eva", realm="realm2")
+    first = Browser(node, None, authid="joe", resumable=True)
+    welcome = first.last
+    first.client_handler.lost()
+    resumed = Browser(node, resume_session=welcome.session, resume_token=welcome.details["resume_token"])
+    stranger.log_out()
+    assert isinstance(resumed.last, Welcome) and resumed.last.session == welcome.session

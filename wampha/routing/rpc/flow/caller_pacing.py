@@ -83,7 +83,7 @@ class CallerPacing(Part):
         `level` is that of the connection that may get the call.
         """
         cause = self._lack_of_bytes(caller, call, level)
-        if cause is None and not caller.invocations:
+        if cause is None and self._may_wait_for_place(caller, level):
             cause = self._lack_of_places(caller, call, level, is_queue_full)
         if cause is not None:
             self._slow_down(caller, call, cause, timeout_s)
@@ -147,6 +147,11 @@ class CallerPacing(Part):
         is_stated = cause is Cause.SESSION or self._limits.calls_bytes_max is not None
         return is_stated and not self._limits.keep_reading_callees
 
+    def _may_wait_for_place(self, caller: Session, level: int) -> bool:
+        if not caller.invocations:
+            return True
+        return level >= OVERFULL and self._holds_callees(Cause.CALLS)
+
     def _lack_of_places(self, caller: Session, call: Call, level: int, is_queue_full: bool) -> Cause | None:
         """Return the limit on the number of calls that a transfer has reached, because the node has buffered it."""
         is_transfer = level > 0 or self._exceeds_share(caller, _BATCH_BYTES)
@@ -195,7 +200,7 @@ class CallerPacing(Part):
         raise RetryLater(caller)
 
     def _stall_s(self, cause: Cause) -> float:
-        if cause is Cause.CALLEE:
+        if cause in (Cause.CALLEE, Cause.CALLS):
             return min(STALL_S, _STALL_SHARE * self._limits.ping_timeout_s)
         return STALL_S
 

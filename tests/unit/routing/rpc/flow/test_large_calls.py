@@ -548,6 +548,16 @@ def test_a_buffered_transfer_waits_at_a_limit_on_the_number_of_calls(
     assert type(caller.one()) is Error, "the callee has read its calls, so the limit refuses"
 
 
+@pytest.mark.parametrize(("keeps_reading", "unread_mib", "read"), [(False, 32, 5), (False, 31, 10), (True, 32, 10)])
+def test_a_stated_budget_slows_a_handlers_many_small_calls(keeps_reading: bool, unread_mib: int, read: int) -> None:
+    limits = Limits(calls_bytes_max=16 * MIB, session_calls_max=5, keep_reading_callees=keeps_reading)
+    cluster = Cluster("a", limits=limits)
+    backend = busy_backend(cluster)
+    fill(cluster, serve(cluster, "a"), unread_mib * MIB)
+    assert accepted(backend, 10, payload=SMALL) == read
+    assert len(backend.take()) == read - 5
+
+
 def test_a_caller_that_owes_answers_gets_the_usual_error_of_a_full_queue() -> None:
     cluster = Cluster("a")
     fill(cluster, serve(cluster, "a", concurrency=2))

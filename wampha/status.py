@@ -152,6 +152,7 @@ class NodeStatus(TypedDict, total=False):
     full: First[str | None]
     sessions: Sum[int]
     detached: SumByKey
+    moves: SumByKey
     slow: Annotated[SlowStatus, partial(merged, SlowStatus)]
     call_bytes: Sum[int]  # of the large payloads that are kept for pending calls
     counters: SumByKey

@@ -53,6 +53,7 @@ TABLES: Final[Mapping[str, Mapping[str, object]]] = {
     "0.12": {
         "node.data_dir": Computed(_data_dir, "`/var/lib/wampha`, or `NAME.data` beside the file"),
         "node.run_dir": Computed(_run_dir, "`/run/wampha`, or `NAME.run` beside the file"),
+        "node.drain.move_sessions": True,
         "limits.acknowledge_on_disk": Computed(_acknowledge_on_disk, "`true`, unless `node.data_dir` is null"),
         "limits.expire_removed_histories": True,
         "limits.keep_reading_callees": True,

@@ -37,6 +37,11 @@ class Drain(Section):
         description="shutdown timeout: the node stops after this many seconds, even if work remains; by default, "
         "Kubernetes kills a pod after 30 s",
     )
+    move_sessions: bool = Field(
+        False,
+        description="let the client packages take their sessions to another node, so that they miss no event and need "
+        "no new login; their running calls finish on this node",
+    )
 
     @property
     def step_s(self) -> float:

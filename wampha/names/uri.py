@@ -26,9 +26,23 @@ HISTORY_RESUME: Final = "wampha.history.resume"
 HISTORY_POSITION: Final = "wampha.history.position"
 SESSION_RENEW: Final = "wampha.session.renew"
 SESSION_DRAIN: Final = "wampha.session.drain"
+SESSION_MOVE: Final = "wampha.session.move"
+SESSION_STAY: Final = "wampha.session.stay"
+SESSION_FLUSH: Final = "wampha.session.flush"
 PRESENCE_LIST: Final = "wampha.presence.list"
 # Every session may call these. They concern only that session, or check a permission themselves.
-OPEN_PROCEDURES: Final = frozenset((HISTORY_RESUME, HISTORY_POSITION, SESSION_RENEW, SESSION_DRAIN, PRESENCE_LIST))
+OPEN_PROCEDURES: Final = frozenset(
+    (
+        HISTORY_RESUME,
+        HISTORY_POSITION,
+        SESSION_RENEW,
+        SESSION_DRAIN,
+        SESSION_MOVE,
+        SESSION_STAY,
+        SESSION_FLUSH,
+        PRESENCE_LIST,
+    )
+)
 
 
 def _grammar(character: str) -> dict[str, re.Pattern[str]]:

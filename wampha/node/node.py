@@ -393,6 +393,7 @@ class Node:
             "sessions": self.router.sessions(),
             "call_bytes": self.router.call_bytes.kept_bytes,
             "detached": self.router.session_manager.resumes.status(),
+            "moves": self.router.session_manager.moves.status(),
             **process_usage(),
             "log_lines_lost": self._log_lines_lost(),
             "problems": [problem._asdict() for problem in self.counters.problems.current()],

@@ -112,7 +112,13 @@ class Shutdown:
     def _drain_sessions(self, elapsed_s: float, done: Callable[[], None]) -> None:
         drain = self._drain  # components may have used a part of its deadline
         spread_s = min(drain.spread_s, max(0.0, drain.deadline_s - elapsed_s - DRAIN_END_S - drain.step_s))
-        self._router.drain(spread_s=spread_s, answer_s=drain.step_s, calls_s=drain.calls_s - elapsed_s, done=done)
+        self._router.drain(
+            spread_s=spread_s,
+            answer_s=drain.step_s,
+            calls_s=drain.calls_s - elapsed_s,
+            moves=drain.move_sessions,
+            done=done,
+        )
 
     def _after_ends(self, step: Callable[[], object]) -> defer.Deferred[Any]:
         """Start a step once all sessions have ended, which is usually at once."""

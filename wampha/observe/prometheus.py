@@ -181,6 +181,12 @@ GAUGES: Final[tuple[Family, ...]] = (
         lambda now: now.status["detached"]["bytes"],
     ),
     Family(
+        "wampha_moves",
+        "sessions that are moving away from this node; at the stage `moved`, only their running calls are left",
+        lambda now: [((stage,), count) for stage, count in now.status["moves"].items()],
+        ("stage",),
+    ),
+    Family(
         "wampha_slow_clients",
         "clients that read more slowly than the node sends",
         lambda now: now.status["slow"]["clients"],

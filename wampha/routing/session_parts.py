@@ -13,6 +13,7 @@ from wampha.routing.clients.session_manager import SessionManager
 from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.config_check import ConfigurationCheck
 from wampha.routing.inboxes.inboxes import Inboxes
+from wampha.routing.meta.flush import Flushes
 from wampha.routing.meta.ordered_testaments import OrderedTestaments
 from wampha.routing.meta.session_keys import SessionKeys
 from wampha.routing.meta.testaments import TestamentApi
@@ -92,6 +93,7 @@ class SessionParts(Group):
             random_source=setup.random_source,
         )
         manager.former_sessions = self.former_sessions
+        self.flushes: Final = Flushes(ports, queries, order.link_order, manager.resumes.old_connections)
 
         # Stored events, and the testaments, keys and inboxes that sessions leave behind.
         self.history_upkeep: Final = HistoryUpkeep(

@@ -3,6 +3,7 @@
     AWAITING_HELLO -- HELLO --> AUTHENTICATING -- granted --> OPEN -- GOODBYE from either side --> LEFT
     AWAITING_HELLO -- HELLO that resumes --> RESUMING -- the session is here --> RESUMED -- any message --> OPEN
     OPEN -- an end behind unfinished requests --> ENDING -- they finish --> LEFT or CLOSED
+    OPEN -- a planned move --> RESTRICTED -- the move fails --> OPEN
     LEFT -- HELLO for another session --> AUTHENTICATING or RESUMING
     any state -- ABORT, protocol violation, lost connection or refused HELLO --> CLOSED
 
@@ -23,14 +24,27 @@ from wampha.auth.cookie import LOGOUT
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.steps import Authenticate, SendChallenge
 from wampha.errors import ProtocolViolation, SessionRefused, SessionUnavailable, Unavailable
-from wampha.messages.model import NO_OPTIONS, Abort, Challenge, Error, Goodbye, InvalidPayload, Options, Welcome, Yield
+from wampha.messages.model import (
+    NO_OPTIONS,
+    Abort,
+    Call,
+    Cancel,
+    Challenge,
+    Error,
+    Goodbye,
+    InvalidPayload,
+    Options,
+    Welcome,
+    Yield,
+)
+from wampha.names.uri import SESSION_STAY
 from wampha.routing.clients.login import Login
 from wampha.routing.clients.session_manager import SessionManager
 from wampha.routing.ports import Cancellable, Client
 from wampha.routing.realms.realm import Realm
-from wampha.routing.replies import CALL, INVOCATION, notice
+from wampha.routing.replies import CALL, INVOCATION, notice, refusal
 from wampha.routing.resume.resumption import no_such_session
-from wampha.routing.rules.client_features import wants_abort
+from wampha.routing.rules.client_features import ClientFeatures, wants_abort
 from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.routing.sessions.end_reasons import LOST, Ending, EndReason, Notify
 from wampha.routing.sessions.session import Session
@@ -49,6 +63,7 @@ class State(enum.Enum):
     RESUMING = "waiting for the session to resume"
     RESUMED = "resumed, waiting for the client's first message"
     OPEN = "open"
+    RESTRICTED = "the session moves or has moved, and only its running calls continue here"
     ENDING = "waiting for the session's last requests"
     EXPELLED = "session ended, GOODBYE not sent yet"
     LEFT = "GOODBYE sent"
@@ -92,7 +107,7 @@ class ClientHandler:
     @property
     def established(self) -> bool:
         """True from WELCOME until either side ends the session."""
-        return self._state in (State.OPEN, State.RESUMED, State.ENDING)
+        return self._state in (State.OPEN, State.RESUMED, State.RESTRICTED, State.ENDING)
 
     @property
     def is_ending(self) -> bool:
@@ -103,6 +118,11 @@ class ClientHandler:
     def is_moving(self) -> bool:
         """True while an extension hands the session to another node. A drain waits for that."""
         return False
+
+    @property
+    def is_arriving(self) -> bool:
+        """True while a client package waits here for its session, in a planned move."""
+        return self._state is State.RESUMING and ClientFeatures.of(self._roles).caller_moves
 
     @property
     def listener_auth(self) -> ListenerAuth:
@@ -208,6 +228,11 @@ class ClientHandler:
         else:
             self.lost(ending)
             self.client.close_for_reconnect(ending.message or "", clean=False)
+
+    def restrict(self, is_restricted: bool) -> None:
+        """Accept only the messages of running calls because the session moves, or all messages again."""
+        if self._state in (State.OPEN, State.RESTRICTED):
+            self._state = State.RESTRICTED if is_restricted else State.OPEN
 
     def announce_close(self) -> None:
         """Answer a client package's calls, and list its other requests that may still take effect (protocol rule 400).
@@ -366,6 +391,21 @@ class ClientHandler:
         self._state = State.OPEN
         self.receive(message)
 
+    def _receive_restricted(self, message: Any) -> None:
+        """Handle a message that follows the token of a planned move (protocol rule 402)."""
+        session = self._session
+        assert self._realm is not None and session is not None, "the connection keeps its session"
+        sent = message.message if isinstance(message, InvalidPayload) else message
+        if not isinstance(sent, Yield | Error | Cancel | Call):
+            raise ProtocolViolation(
+                f"Received {type(sent).__name__.upper()} on a connection that its session has left."
+            )
+        if isinstance(sent, Call) and sent.procedure != SESSION_STAY:  # the packages use this as a ping
+            self.client.send(refusal(CALL, sent.request, Unavailable("The session has left this connection.")))
+            return
+        self._realm.receive(session, message)
+        self._session_manager.moves.report_slots(session)
+
     def refused(self, refused: SessionRefused) -> None:
         """Reject the client's HELLO with ABORT, and close the connection.
 
@@ -506,6 +546,7 @@ _STEPS: Final[Mapping[State, Mapping[type, _Step]]] = {
     State.RESUMING: {autobahn.Abort: ClientHandler._aborted},
     State.RESUMED: {},
     State.OPEN: _OPEN,
+    State.RESTRICTED: _OPEN,
     State.ENDING: {},
     State.EXPELLED: {autobahn.Abort: ClientHandler._aborted},
     State.LEFT: {autobahn.Hello: ClientHandler._hello_again, autobahn.Abort: ClientHandler._aborted},
@@ -516,6 +557,7 @@ _DEFAULT_STEPS: Final[Mapping[State, _Step]] = {
     State.AUTHENTICATING: ClientHandler._unexpected,
     State.RESUMING: ClientHandler._unexpected,
     State.RESUMED: ClientHandler._confirm_resume,
+    State.RESTRICTED: ClientHandler._receive_restricted,
     State.ENDING: ClientHandler._wait_for_end,
     State.EXPELLED: ClientHandler._ignore,
     State.LEFT: ClientHandler._ignore,

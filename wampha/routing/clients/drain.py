@@ -15,6 +15,8 @@ The node then accepts no more messages from the session, and ends it when the ac
 A session that can migrate keeps its registrations, and its new invocations wait for its next node. Step 2 does not
 restrict its calls: it may call any procedure until its connection closes, and the migration waits for the results. The
 node waits a while for another node to take the session.
+
+With `node.drain.move_sessions`, a client package's session first tries a planned move (`moves.py`).
 """
 
 from __future__ import annotations
@@ -27,6 +29,7 @@ from typing import Final
 
 import attrs
 
+from wampha.routing.clients.moves import Moves
 from wampha.routing.ports import Audit, Cancellable, Clock
 from wampha.routing.realms.realm import Realm
 from wampha.routing.resume.resume import ResumeCoordinator
@@ -81,27 +84,34 @@ class SessionDrain:
     _answer_s: float  # time for each call to finish
     _realms: Mapping[str, Realm]
     _resumes: ResumeCoordinator
+    _moves: Moves
     _done: Callable[[], None]
     _closes: bool = True  # False for components: they leave by themselves, and may call until then
     _ending: Ending = STOPPING
     _retirements: dict[Session, Retirement] = attrs.Factory(dict)  # of the components and busy callees in step 1
     _moving_callees: set[Session] = attrs.Factory(set)  # their runs go on, and they name them at another node
     _waiting: deque[Connection] = attrs.Factory(deque)
+    _arriving: list[Connection] = attrs.Factory(list)  # it is their turn, but their planned move to here is unfinished
+    _trying: dict[Connection, Session] = attrs.Factory(dict)  # these try a planned move from here
     _leaving: list[Connection] = attrs.Factory(list)
     _components_wait: bool = False  # they stop together, so each keeps its procedures while any has an awaited call
     _per_beat: int = 0
     _calls_until: float = 0.0
+    _arrivals_until: float = 0.0
     _linger_until: float = 0.0
     _timer: Cancellable | None = None
 
-    def start(self, connections: Iterable[Connection], spread_s: float, calls_s: float) -> None:
+    def start(self, connections: Iterable[Connection], spread_s: float, calls_s: float, *, moves: bool = False) -> None:
         """Begin to disconnect the connections now, evenly spread over `spread_s` seconds.
 
         The drain handles at least `RATE_MIN` connections per second, so it may finish sooner. It may also take longer,
         because each session first gets time to finish its calls.
         """
+        if self._closes:
+            self._moves.prepare(self._ending, answer_s=self._answer_s, calls_s=calls_s, is_on=moves)
         self._waiting.extend(connections)
         self._calls_until = self._clock.now() + calls_s
+        self._arrivals_until = self._clock.now() + max(calls_s, self._answer_s)
         rate = max(RATE_MIN, len(self._waiting) / max(spread_s, BEAT_S))
         self._per_beat = min(_DRAINED_MAX, math.ceil(rate * BEAT_S)) if self._closes else _DRAINED_MAX
         self._linger_until = self._clock.now() + LINGER_S
@@ -113,6 +123,7 @@ class SessionDrain:
         Connections whose drain has begun still close, because they may have lost their registrations.
         """
         self._waiting.clear()
+        self._arriving.clear()
 
     def stop(self) -> None:
         if self._timer is not None:
@@ -123,8 +134,7 @@ class SessionDrain:
         """Begin the drain of the next connections, and continue all that have begun."""
         next_at = self._clock.now() + BEAT_S
         yield from in_steps(detached, self._begin_detached, _STEP_SESSIONS)
-        for _ in range(min(self._per_beat, len(self._waiting))):
-            connection = self._waiting.popleft()
+        for connection in self._next_connections():
             self._leaving.append(connection)
             if connection.session is not None:
                 self._begin(connection.session)
@@ -132,15 +142,39 @@ class SessionDrain:
         leaving = self._leaving
         self._leaving = []
         yield from in_steps(leaving, self._visit, _STEP_SESSIONS)
-        if self._waiting or self._leaving:
+        is_busy = bool(self._waiting or self._arriving or self._trying or self._leaving)
+        if is_busy:
             self._linger(0.0)
         lingers = self._closes and self._clock.now() < self._linger_until and self._resumes.awaits_migrations()
-        if self._waiting or self._leaving or lingers:
+        if is_busy or lingers:
             self._timer = self._clock.call_later(max(0.0, next_at - self._clock.now()), self._start_beat)
         else:
             self._retirements.clear()
             self._moving_callees.clear()
             self._done()
+
+    def _next_connections(self) -> list[Connection]:
+        """Give further connections their turn. Return those whose two steps begin now, as they are not moving."""
+        reached = self._arriving + [self._waiting.popleft() for _ in range(min(self._per_beat, len(self._waiting)))]
+        self._arriving = []
+        due = [connection for connection, session in self._trying.items() if session not in self._moves]
+        for connection in due:
+            del self._trying[connection]
+        for connection in reached:
+            session = connection.session
+            if self._awaits_arrival(connection):
+                self._arriving.append(connection)
+            elif session is not None and self._moves.begin(connection, session):
+                self._trying[connection] = session
+            else:
+                due.append(connection)
+        return due
+
+    def _awaits_arrival(self, connection: Connection) -> bool:
+        """Return True while the end of this connection would cut off a planned move to this node (rule 408)."""
+        session = connection.session
+        is_unfinished = connection.is_arriving if session is None else self._resumes.is_settling(session)
+        return is_unfinished and self._clock.now() < self._arrivals_until
 
     def _start_beat(self) -> None:
         self._work.begin(self, self._beat())

@@ -25,7 +25,6 @@ from wampha.routing.access.auth_calls import HASH, OVERLOADED, AuthCall
 from wampha.routing.access.login_limits import Attempt
 from wampha.routing.clients.session_manager import SessionManager
 from wampha.routing.sessions.session import Connection
-from wampha.routing.storage.event_keys import KEY_LIFETIME_S
 
 
 class AwaitLease:
@@ -92,13 +91,7 @@ class Login:
             self._authentication.check_expiry(grant)
         session, details = session_manager.join(hello, self._request, grant, connection)
         if type(handle) is str:
-            details = {
-                **details,
-                "x_handle": session_manager.former_sessions.handle(session),
-                "x_register_bytes_max": session_manager.register_bytes_max,
-            }
-            if session_manager.realm_of(session).rules.queues:
-                details["x_key_lifetime_s"] = KEY_LIFETIME_S
+            details = {**details, **session_manager.package_details(session)}
         connection.welcome(session, details)
         session_manager.welcomed(session, self._request)
         self._authentication.granted(self._request, grant, session)

@@ -18,6 +18,7 @@ from wampha.routing.access.policy_reload import PolicyReload
 from wampha.routing.access.revalidation import Revalidation, is_grant_valid
 from wampha.routing.clients.drain import SessionDrain
 from wampha.routing.clients.former_sessions import FormerSessions
+from wampha.routing.clients.moves import Moves, TakesSessions
 from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.order.kinds import END, MOOT, MOOT_IF_UNWATCHED, PASSES
 from wampha.routing.order.pipeline import Pipelines
@@ -46,6 +47,7 @@ from wampha.routing.sessions.kill import SessionKiller
 from wampha.routing.sessions.session import NULL_CONNECTION, Connection, Session, audit_fields
 from wampha.routing.sessions.session_registry import SessionRegistry, join_of
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
+from wampha.routing.storage.event_keys import KEY_LIFETIME_S
 
 # WELCOME.Details.roles announces only features that a test covers.
 _BROKER_FEATURES: Final = (
@@ -156,6 +158,14 @@ class SessionManager(Part):
             cookies=self._cookies,
             policy_reload=self.policy_reload,
         )
+        self.moves: Final = Moves(
+            ports=ports,
+            cluster_queries=cluster_queries,
+            realms=realms.by_name,
+            resumes=self.resumes,
+            session_registry=self.session_registry,
+        )
+        cluster_queries.answer_later(TakesSessions, self._report_admission, answers=bool)
 
     # ---- connections
 
@@ -204,6 +214,9 @@ class SessionManager(Part):
     def check_open(self) -> None:
         if self._session_drain:
             raise _unavailable(STOPPING)
+
+    def _report_admission(self, _: TakesSessions, answer: Callable[[bool], None]) -> None:
+        answer(self._session_drain is None and not self.drained)
 
     def _check_admitted(self, connection: Connection) -> None:
         self.check_open()
@@ -288,6 +301,16 @@ class SessionManager(Part):
             details["authextra"] = welcome_authextra(authextra, self._ledger.incarnation, peer)
         return details
 
+    def package_details(self, session: Session) -> Options:
+        """Build the further WELCOME.Details for a client package."""
+        details: dict[str, Any] = {
+            "x_handle": self.former_sessions.handle(session),
+            "x_register_bytes_max": self.register_bytes_max,
+        }
+        if self.realm_of(session).rules.queues:
+            details["x_key_lifetime_s"] = KEY_LIFETIME_S
+        return details
+
     def welcomed(self, session: Session, request: LoginRequest) -> None:
         """Add a new session to the cluster's session table, asynchronously. Call this after queueing its WELCOME."""
         key = self.resumes.key_of(session) if session.resumable else None
@@ -353,6 +376,11 @@ class SessionManager(Part):
         """
         if session.pipeline is not None:
             session.pipeline.flush()
+        if not session.open:  # it has moved, and only its running calls were left here
+            session.connection = None
+            self.realm_of(session).leave(session, moves=True)
+            session.client = NULL_CONNECTION
+            return
         lasted_s = round(self._clock.now() - session.since, 1)
         self._audit.record(ending.cause.value, {**audit_fields(session), "lasted_s": lasted_s, **ending.audit_fields()})
         session.open = False
@@ -372,7 +400,7 @@ class SessionManager(Part):
         public = set(self._listener_auths)
         return [each for each in self._connections if each.listener_auth in public]
 
-    def drain_clients(self, *, spread_s: float, answer_s: float, calls_s: float = 0.0) -> None:
+    def drain_clients(self, *, spread_s: float, answer_s: float, calls_s: float = 0.0, moves: bool = False) -> None:
         """Disconnect ordinary clients gradually, and refuse new ones until `take_back`. The node keeps running.
 
         This is an operator's drain. Components, HTTP bridges and the dashboard stay connected.
@@ -381,7 +409,7 @@ class SessionManager(Part):
         if self._client_drain:
             self._client_drain.stop()
         self._client_drain = self._make_drain(answer_s, self._on_clients_drained, closes=True)
-        self._client_drain.start(self._callees_first(self.listener_clients()), spread_s, calls_s)
+        self._client_drain.start(self._callees_first(self.listener_clients()), spread_s, calls_s, moves=moves)
 
     def _on_clients_drained(self) -> None:
         """Let other callees take the calls of shared procedures that still wait for a drained session to resume.
@@ -401,11 +429,13 @@ class SessionManager(Part):
     # ---- the node stops
 
     def refuse_newcomers(self, ending: Ending) -> None:
-        """Disconnect all clients that have no session, in slices."""
-        newcomers = [each for each in self._connections if each.session is None]
+        """Disconnect all clients that have no session, in slices. Spare those whose planned move has begun."""
+        newcomers = [each for each in self._connections if each.session is None and not each.is_arriving]
         self._work.begin(self, in_steps(newcomers, lambda each: None if each.established else each.dismiss(ending)))
 
-    def drain(self, *, spread_s: float, answer_s: float, calls_s: float, done: Callable[[], None]) -> None:
+    def drain(
+        self, *, spread_s: float, answer_s: float, calls_s: float, moves: bool = False, done: Callable[[], None]
+    ) -> None:
         """Refuse new sessions and end the open ones gradually (`SessionDrain`), because the node stops.
 
         `done` is called when all clients are disconnected, and resumable sessions have had some time to migrate. That
@@ -415,7 +445,7 @@ class SessionManager(Part):
         for drain in filter(None, (self._component_drain, self._client_drain)):
             drain.stop()
         self._session_drain = self._make_drain(answer_s, done, closes=True)
-        self._session_drain.start(self._callees_first(self._connections), spread_s, calls_s)
+        self._session_drain.start(self._callees_first(self._connections), spread_s, calls_s, moves=moves)
 
     def _callees_first(self, connections: Iterable[Connection]) -> Iterable[Connection]:
         """Order a drain so that running calls get the most time, if their callees can fail over to another node."""
@@ -443,6 +473,7 @@ class SessionManager(Part):
             answer_s=answer_s,
             realms=self._realms.by_name,
             resumes=self.resumes,
+            moves=self.moves,
             done=done,
             closes=closes,
             ending=DRAINED if self.drained else STOPPING,
@@ -462,6 +493,7 @@ class SessionManager(Part):
             for realm in self._realms.by_name.values():
                 realm.subscriptions.mute()
         self.resumes.clear(STOPPING)
+        self.moves.clear()
 
     # ---- changes in the cluster and the configuration
 
@@ -519,6 +551,7 @@ class SessionManager(Part):
             notifications.append(connection.expel(ending))
         self._session_killer.notify(notifications)
         self.resumes.clear(ending)
+        self.moves.clear()
 
     def ticked(self) -> None:
         """Expire cookies and logins, finish logins if the lease is back, and time out clients without a session."""

@@ -467,23 +467,30 @@ class Realm:
     def migrate_out(self, session: Session, unsent: Iterable[int]) -> None:
         """Remove a session that migrates to another node, and reroute the calls that it never received.
 
-        `unsent` has the request ids of their INVOCATIONs.
+        `unsent` has the request ids of their INVOCATIONs. A session that still has its connection keeps its other
+        calls here, until `leave`.
         """
         self.dealer.callees.reroute_unsent(session, unsent)
-        self.leave(session, moves=True)
+        if session.connection is None:
+            self.leave(session, moves=True)
+        else:
+            self._remove_rows(session, moves=True)
 
     def leave(self, session: Session, *, moves: bool = False) -> None:
         """Remove all of a session's state from this realm. `moves` is True if the session continues on another node."""
+        self._remove_rows(session, moves=moves)
+        self.dealer.leave(session)
+        self.sessions.pop(session, None)
+        if not self.sessions:
+            self._on_empty(self)
+
+    def _remove_rows(self, session: Session, *, moves: bool) -> None:
         self.lift_rate_limit(session)
         for pending_request in list(session.pending_requests):
             pending_request.withdraw()
         self.subscriptions.leave(session, moves=moves)
         is_hosted = session.registrations and session.grant.authmethod == COMPONENT
         self.registrations.leave(session, self.dealer.failovers.announce_component if is_hosted else None)
-        self.dealer.leave(session)
-        self.sessions.pop(session, None)
-        if not self.sessions:
-            self._on_empty(self)
 
     def refuse(self, session: Session, message: Any, error: WampError) -> None:
         """Answer a request with ERROR, unless it is a PUBLISH without `acknowledge`."""

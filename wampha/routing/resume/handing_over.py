@@ -26,14 +26,17 @@ from wampha.routing.order.link_order import Passed
 from wampha.routing.ports import Cancellable, Clock, Ledger, Ports
 from wampha.routing.replies import refusal
 from wampha.routing.resume.resumption import ResumableEnder, ResumeServices, Resumption
+from wampha.routing.rpc import moving_calls
 from wampha.routing.sessions.end_reasons import LOST_IN_MIGRATION
 from wampha.routing.sessions.session import Session
 from wampha.routing.sessions.session_registry import Key
 from wampha.routing.sessions.session_state import (
     CutSession,
     LeaveSession,
+    PausedSessionAnswer,
     RestOfSession,
     SessionState,
+    TakePausedSession,
     TakeSession,
     TakeSessionAnswer,
     WaitingPiece,
@@ -89,6 +92,7 @@ class LinkFlush:
 # ---- releasing sessions
 
 _PIECE_BYTES_MAX: Final = 256 * 1024  # queued messages in one answer
+_SETTLE_S: Final = 0.02  # between two checks of a moving session's calls
 UNKNOWN_S: Final = 5.0  # a node that is neither up nor dead may be new, or from an earlier cluster (rule 29)
 _MOVED_MAX: Final = 10_000  # migrated sessions whose new node is remembered, in case a client missed its WELCOME
 
@@ -109,6 +113,7 @@ class _HandOff:
     session_state: SessionState
     stage: _Stage = _Stage.FROZEN
     out: bytearray = attrs.Factory(bytearray)  # encoded messages that the new node has not acknowledged
+    settles_until: float = 0.0  # a planned move waits this long for calls that may come back
     start: int = 0  # offset of `out` in the whole stream
     timer: Cancellable | None = None
 
@@ -120,7 +125,7 @@ class Coordinator(ResumableEnder, Protocol):
 
     def supersede(self, resumption: Resumption) -> None: ...
 
-    def migrate_out(self, session: Session) -> None: ...
+    def migrate_out(self, session: Session, last_sent: int) -> None: ...
 
 
 class HandOffs:
@@ -144,6 +149,7 @@ class HandOffs:
         # session id -> its new node and when, oldest first
         self._moved: Final[dict[int, tuple[Incarnation, float]]] = {}
         services.cluster_queries.answer(TakeSession, self._take, answers=TakeSessionAnswer)
+        services.cluster_queries.answer(TakePausedSession, self._take_paused, answers=PausedSessionAnswer)
         services.cluster_queries.answer(CutSession, self._cut, answers=bool)
         services.cluster_queries.answer(RestOfSession, self._rest, answers=WaitingPiece)
         services.cluster_queries.answer(LeaveSession, self._left, answers=bool)
@@ -183,16 +189,16 @@ class HandOffs:
             )
         resumption = self._resumptions.by_session.get(session)
         used = resumption.opened_by(ask.digest) if resumption is not None else None
-        if resumption is None or used is None:
+        if resumption is None or used is None or resumption.is_planned != isinstance(ask, TakePausedSession):
             return TakeSessionAnswer()
         if session.moving or not self._ledger.serving():
             return TakeSessionAnswer(busy=True)
-        calls_pending = session.departure is not None and session.departure.awaits_answers(self._clock.now())
-        if self._coordinator.finish_first(resumption) or calls_pending:
+        if self._is_finishing(resumption):
             return TakeSessionAnswer(busy=True, finishing=True)
         if ask.session in self._hand_offs:  # left over from an earlier migration; the session has returned since
             self._forget(self._hand_offs[ask.session])
-        self._coordinator.supersede(resumption)
+        if not resumption.is_planned:
+            self._coordinator.supersede(resumption)
         self._resumptions.freeze(resumption)
         for pending_request in list(session.pending_requests):
             error = Unavailable("The session is moving to another node; repeat the request there.")
@@ -202,6 +208,22 @@ class HandOffs:
         self._hand_offs[session.id] = hand_off
         self._restart_timer(hand_off)
         return TakeSessionAnswer(session_state=hand_off.session_state)
+
+    def _take_paused(self, ask: TakePausedSession) -> PausedSessionAnswer:
+        answer = self._take(ask)
+        if answer.session_state is None:
+            return PausedSessionAnswer(answer, {})
+        registrations = self._realms[ask.realm].registrations
+        slots = moving_calls.taken_slots(self._sessions[ask.session], registrations, answer.session_state.invoked)
+        return PausedSessionAnswer(answer, slots)
+
+    def _is_finishing(self, resumption: Resumption) -> bool:
+        """Return True if the migration must wait for the session's earlier messages or calls."""
+        session = resumption.session
+        if resumption.is_planned:
+            return session.has_waiting_messages()
+        calls_pending = session.departure is not None and session.departure.awaits_answers(self._clock.now())
+        return self._coordinator.finish_first(resumption) or calls_pending
 
     def _state_of(self, resumption: Resumption, used: Key) -> SessionState:
         session = resumption.session
@@ -225,6 +247,7 @@ class HandOffs:
         self._restart_timer(hand_off)
         if hand_off.stage is _Stage.FROZEN:
             hand_off.stage = _Stage.FLUSHING
+            hand_off.settles_until = self._clock.now() + self._limits.order_wait_s
             # A report of this node that followed the new node's report would move the session's row back here.
             self._session_updates.after(lambda: self._wait_for_all(hand_off), soon=True)
         return True
@@ -274,13 +297,33 @@ class HandOffs:
         if (broker := self._realms[session.realm].broker).holds_up(session):
             broker.when_stored(session, partial(self._wait_for_all, hand_off))
         else:
-            self._link_flush.wait(lambda: self._find(session.id) is hand_off, partial(self._passed, hand_off))
+            passed = partial(self._passed, hand_off, moving_calls.forwarded_numbers(session))
+            self._link_flush.wait(lambda: self._find(session.id) is hand_off, passed)
 
-    def _passed(self, hand_off: _HandOff, skipped: Nodes) -> None:
+    def _could_be_overtaken(self, caller: Session, flushed: set[int]) -> bool:
+        """Return True if one of the session's calls is on its way, or waits for a callee that moves too (rule 404).
+
+        `flushed` has the numbers of the calls that were forwarded before the last link flush.
+        """
+        if not moving_calls.forwarded_numbers(caller) <= flushed:
+            return True
+        last_requests = {running.callee: running.request for running in moving_calls.running_here(caller)}
+        for callee, request in last_requests.items():
+            resumption = self._resumptions.by_session.get(callee)
+            if resumption is not None and request in resumption.session_outbox.unsent_invocations():
+                return True
+        return False
+
+    def _passed(self, hand_off: _HandOff, flushed: set[int], skipped: Nodes) -> None:
         if hand_off.taker in skipped:
             self._give_up(hand_off)
             return
         session = hand_off.resumption.session
+        if hand_off.resumption.is_planned and self._could_be_overtaken(session, flushed):
+            if self._clock.now() < hand_off.settles_until:
+                self._clock.call_later(_SETTLE_S, self._wait_for_all, hand_off)
+                return
+            self._counters.add("order_waits_expired")
         own = node_of(self._ledger.incarnation.name)
         for peer in skipped:  # this node announces the gap when the link returns, but the session has left by then
             gap = Payload.of([node_of(peer.name), own], {"frames": None, "noticed_by": own})
@@ -288,7 +331,7 @@ class HandOffs:
                 "wampha.link.on_gap", self._ids.publication(), gap, options={"eligible": [session.id]}
             )
         hand_off.stage = _Stage.CUT
-        self._coordinator.migrate_out(session)
+        self._coordinator.migrate_out(session, hand_off.session_state.invoked)
         self._resumptions.handed_over(hand_off.resumption)
         self._remember(session.id, hand_off.taker)
 

@@ -3,11 +3,13 @@
 resumption.py   keeps this node's resumable sessions; `session_outbox.py` queues their messages
 takeover.py     fetches a session from another node, where `handing_over.py` releases it
 recovery.py     recovers the identity of a session whose node has died
+
+A planned move (`clients/moves.py`) makes an ordinary session resumable for the time of one migration.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final, Protocol
 
@@ -19,13 +21,22 @@ from wampha.routing.access.policy_reload import PolicyReload
 from wampha.routing.access.resume_tokens import cookie_of
 from wampha.routing.access.revalidation import check_resume
 from wampha.routing.cluster_queries import ClusterQueries
-from wampha.routing.ports import Ports
+from wampha.routing.ports import Client, Ports
 from wampha.routing.realms.realm import Realm
 from wampha.routing.realms.realms import Realms
 from wampha.routing.resume.handing_over import HandOffs
+from wampha.routing.resume.old_connections import OldConnections
 from wampha.routing.resume.recovery import Recoveries, Recovery
-from wampha.routing.resume.resumption import RESUMED, ResumeServices, Resumption, Resumptions, no_such_session
+from wampha.routing.resume.resumption import (
+    RESUMED,
+    ResumeServices,
+    Resumption,
+    Resumptions,
+    is_planned_move,
+    no_such_session,
+)
 from wampha.routing.resume.takeover import Takeover, Takeovers
+from wampha.routing.rpc import moving_calls
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rules.client_features import ClientFeatures
 from wampha.routing.sessions.details_like_crossbar import connection_details
@@ -33,16 +44,20 @@ from wampha.routing.sessions.end_reasons import LOGGED_OUT, LOST, Ending
 from wampha.routing.sessions.kill import SessionEnder, SessionKiller
 from wampha.routing.sessions.session import Connection, Session, audit_fields
 from wampha.routing.sessions.session_registry import Key, SessionRegistry, join_of
+from wampha.routing.sessions.session_state import Remainder
 from wampha.state.commands import Incarnation
 from wampha.state.session_updates import Modify
 
 _INPUT_POLL_S: Final = 0.1  # between checks whether a replaced connection still has input
+_REPLAY_POLL_S: Final = 0.01  # between checks whether a session has got the messages from its planned move
 
 
 class Manager(SessionEnder, Protocol):
     """The methods of `SessionManager` that resuming needs."""
 
     def welcome_details(self, realm: Realm, session: Session, peer: ClientAddress) -> Options: ...
+
+    def package_details(self, session: Session) -> Options: ...
 
 
 class ResumeCoordinator:
@@ -86,6 +101,7 @@ class ResumeCoordinator:
         self._hand_offs: Final = HandOffs(ports, services, self, sessions=sessions)
         self._takeovers: Final = Takeovers(ports, services, self)
         self._recoveries: Final = Recoveries(ports, services, self)
+        self.old_connections: Final = OldConnections(ports, cluster_queries)
 
     # ---- called by the session manager and the client handler
 
@@ -113,6 +129,12 @@ class ResumeCoordinator:
         """
         session = self._sessions.get(hello.resume_session)
         realm = self._all_realms.find(hello.realm)
+        if is_planned_move(hello):
+            if session is not None or realm is None or not connection.listener_auth.resumes or self._ending(hello):
+                self._counters.add("resumptions_refused")
+                raise no_such_session()
+            self._takeovers.begin(connection, hello, realm, moved_to=None)
+            return
         if session is None and realm is not None and realm.rules.resumption is not None:
             if self._ending(hello) is not None:
                 self._counters.add("resumptions_refused")
@@ -141,11 +163,12 @@ class ResumeCoordinator:
 
     def proved(self, session: Session) -> None:
         """Invalidate the session's previous token, because its client has sent a message after resuming."""
-        self._resumptions.by_session[session].proved()
+        if session.resumable:
+            self._resumptions.by_session[session].proved()
 
     def renewed(self, session: Session) -> None:
         """Give a resumable session's token the new expiry of its login, here and in the cluster."""
-        if session.resumable:
+        if self._outlives_connection(session):
             resumption = self._resumptions.by_session[session]
             resumption.key = resumption.key.until(session.grant.expires_ms)
             self._session_registry.report_key(session, resumption.key)
@@ -161,7 +184,7 @@ class ResumeCoordinator:
         if proved:
             resumption.proved()
         fields = {**audit_fields(session), **ending.audit_fields()}
-        if not self._resumptions.detach(resumption):
+        if resumption.is_planned or not self._resumptions.detach(resumption):
             self._manager.end_session(session, ending)
             return
         self._audit.record("detached", fields)
@@ -174,7 +197,10 @@ class ResumeCoordinator:
 
     def may_move(self, session: Session | None) -> bool:
         """Return True if the session is resumable and another node is up to take it over."""
-        return session is not None and session.resumable and len(self._ledger.tables.up) > 1
+        return session is not None and self._outlives_connection(session) and len(self._ledger.tables.up) > 1
+
+    def _outlives_connection(self, session: Session) -> bool:
+        return session.resumable and not self._resumptions.by_session[session].is_planned
 
     def prepare_move(self, session: Session) -> None:
         """Stop sending new INVOCATIONs to a resumable session that a drain is about to disconnect.
@@ -213,6 +239,7 @@ class ResumeCoordinator:
 
     def ended(self, session: Session) -> None:
         self._resumptions.ended(session)
+        self.old_connections.discard(session)
 
     def node_gone(self, peer: Incarnation) -> None:
         """Start the grace period in which clients can resume the resumable sessions of a dead node."""
@@ -225,6 +252,85 @@ class ResumeCoordinator:
         self._hand_offs.clear()
         for session in self._resumptions.detached():
             self._manager.end_session(session, ending)
+
+    # ---- planned moves
+
+    def pause(self, connection: Connection, session: Session, send_token: Callable[[str], None]) -> None:
+        """Issue the token for an ordinary session's move, and queue all messages that follow it (rule 402)."""
+        realm = self._realms[session.realm]
+        resumption = self._resumptions.open(connection, self._resumptions.planned_rules, realm.rules.slow_clients)
+        send_token(self.opened(session, resumption)["resume_token"])
+        resumption.session_outbox.mute()
+        self._set_client(session, resumption.session_outbox, resumable=True)
+        connection.restrict(True)
+        realm.dealer.callees.mark_away(session)
+
+    def unpause(self, connection: Connection, session: Session) -> None:
+        """Undo `pause` for a session that is not migrating, and send it the queued messages."""
+        resumption = self._resumptions.by_session[session]
+        resumption.revoke_tokens()
+        connection.restrict(False)
+        self._realms[session.realm].dealer.callees.mark_present(session)
+        resumption.session_outbox.attach(connection.client)
+        self._make_ordinary(resumption)
+
+    def has_token(self, session: Session) -> bool:
+        """Return True if another node can still take this paused session."""
+        return self._resumptions.by_session[session].has_token
+
+    def has_migrated(self, session: Session) -> bool:
+        """Return True if the session has left for a node that is still alive."""
+        return self._hand_offs.moved_to(session.id) is not None
+
+    def is_settling(self, session: Session) -> bool:
+        """Return True if the session still has its old connection or queued messages from a planned move."""
+        return session in self.old_connections or (session.resumable and not self._outlives_connection(session))
+
+    def _make_ordinary(self, resumption: Resumption) -> None:
+        """Remove the outbox of a session after its planned move, as soon as that is empty."""
+        session = resumption.session
+        if session.connection is None:
+            return
+        resumption.session_outbox.flush()
+        if resumption.session_outbox.is_direct():
+            self._resumptions.ended(session)
+            self._set_client(session, session.connection.client, resumable=False)
+        else:
+            self._clock.call_later(_REPLAY_POLL_S, self._make_ordinary, resumption)
+
+    def _set_client(self, session: Session, client: Client, *, resumable: bool) -> None:
+        session.client = client
+        session.resumable = resumable
+        for local in self._realms[session.realm].registrations.of(session):
+            local.derive_is_direct()
+
+    def _leave_calls(self, resumption: Resumption, connection: Connection, last_sent: int) -> None:
+        """Complete the queue of a session that has moved away, and let its running calls use the old connection."""
+        session = resumption.session
+        session_outbox = resumption.session_outbox
+        session_outbox.send(Remainder.of(session, moving_calls.give_back_waiting(session, self._calls)))
+        self._set_client(session, connection.client, resumable=False)
+        for interrupt in session_outbox.unsent_interrupts():
+            if interrupt.request <= last_sent:
+                connection.client.send(interrupt)
+
+    def _finish_move(self, takeover: Takeover, remainder: Remainder, used: Key) -> None:
+        """Send WELCOME to a session that has moved here, and make it an ordinary one again."""
+        resumption = takeover.resumption
+        session = resumption.session
+        resumption.revoke_tokens()
+        remainder.restore(session)
+        if remainder.joins_runs:
+            takeover.realm.registrations.named_runs.enter(session)
+        slots = [request for requests in takeover.old_slots.values() for request in requests]
+        if slots or remainder.has_calls:
+            self.old_connections.add(session, takeover.owner, slots)
+        self._connect(session, takeover.connection)
+        dropped = resumption.session_outbox.dropped - used.dropped
+        move = {"repeat": remainder.repeat, "dropped": dropped}
+        self._counters.add("moves_arrived")
+        self._welcome(resumption, takeover.connection, {**self._manager.package_details(session), "x_handover": move})
+        self._make_ordinary(resumption)
 
     # ---- resuming and migrating
 
@@ -287,6 +393,13 @@ class ResumeCoordinator:
         lost: Sequence[int] = (),
         node_lost: bool = False,
     ) -> None:
+        self._connect(session, connection)
+        own_name = self._ledger.incarnation.name
+        resumed = self._resumptions.resume(resumption, used, own_name, lost=lost, node_lost=node_lost)
+        self._session_registry.report_key(session, resumption.key)
+        self._welcome(resumption, connection, resumed)
+
+    def _connect(self, session: Session, connection: Connection) -> None:
         realm = self._realms[session.realm]
         session.connection = connection
         if session.departure is not None:  # an operator drained this node, and has ended the drain
@@ -299,9 +412,10 @@ class ResumeCoordinator:
         if realm.rules.sessions_like_crossbar:
             headers = connection_details(connection.client.connection_details())
             self._session_registry.session_updates.report(Modify(realm.name, session.id, headers))
-        own_name = self._ledger.incarnation.name
-        resumed = self._resumptions.resume(resumption, used, own_name, lost=lost, node_lost=node_lost)
-        self._session_registry.report_key(session, resumption.key)
+
+    def _welcome(self, resumption: Resumption, connection: Connection, resumed: Options) -> None:
+        session = resumption.session
+        realm = self._realms[session.realm]
         peer = connection.client.peer
         details = {**self._manager.welcome_details(realm, session, peer), **resumed}
         fields = {"session": session.id, "authid": session.authid, "authrole": session.authrole}
@@ -321,7 +435,10 @@ class ResumeCoordinator:
         self._session_registry.came(session, join_of(session, connection.client.peer))
         if not self._admit_arrival(session, takeover.hello, connection):
             return
-        resume = partial(self._resume, session, takeover.resumption, used, connection, lost=takeover.lost)
+        if takeover.remainder is None:
+            resume = partial(self._resume, session, takeover.resumption, used, connection, lost=takeover.lost)
+        else:
+            resume = partial(self._finish_move, takeover, takeover.remainder, used)
         self._policy_reload.arrive(takeover.realm, session, resume, takeover.resumption.session_outbox.hold)
 
     def on_recovered(self, recovery: Recovery, resumption: Resumption, used: Key) -> None:
@@ -337,12 +454,18 @@ class ResumeCoordinator:
         if self._admit_arrival(session, recovery.hello, recovery.connection):
             self._resume(session, resumption, used, recovery.connection, node_lost=True)
 
-    def migrate_out(self, session: Session) -> None:
-        """Remove a session that moves to another node. Fail the calls it made, and reroute its unsent invocations."""
+    def migrate_out(self, session: Session, last_sent: int) -> None:
+        """Remove a session that moves to another node, and reroute its INVOCATIONs with ids above `last_sent`.
+
+        Its other calls fail, unless a planned move has kept its connection.
+        """
+        resumption = self._resumptions.by_session[session]
         session.open = False
         del self._sessions[session.id]
         self._session_registry.migrated_out(session)
         self._cookies.on_leave(session)
-        self._calls.caller_dismissed(session)
-        unsent = self._resumptions.by_session[session].session_outbox.unsent_invocations()
-        self._realms[session.realm].migrate_out(session, sorted(unsent))
+        if session.connection is None:
+            self._calls.caller_dismissed(session)
+        self._realms[session.realm].migrate_out(session, sorted(resumption.session_outbox.unsent_invocations()))
+        if session.connection is not None:
+            self._leave_calls(resumption, session.connection, last_sent)

@@ -26,6 +26,7 @@ from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.realms.realm import Realm
 from wampha.routing.resume.session_outbox import SessionOutbox
+from wampha.routing.rules.client_features import ClientFeatures
 from wampha.routing.rules.realm_rules import ResumptionRules
 from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.routing.sessions.end_reasons import NOT_RESUMED, OVERFLOWED, Ending
@@ -44,6 +45,10 @@ _SHRINK_TO: Final = 7 / 8  # shrink queues to this fraction of the node's limit,
 _NO_KEY: Final = Key(b"", 0, 0)
 
 
+class PlannedMoveRules(ResumptionRules):
+    """The limits that replace those of the realm in a planned move (`clients/moves.py`)."""
+
+
 @attrs.define(eq=False, repr=False)
 class Resumption:
     """A resumable session's tokens, queue and grace timer. Set `session_outbox` and `session` before using it."""
@@ -59,6 +64,19 @@ class Resumption:
     timer: Cancellable | None = None  # for the grace period
     accounted_bytes: int = 0  # this session's share of the node's queued bytes
     dropped: int = 0  # dropped events that the node's counter already includes
+
+    @property
+    def is_planned(self) -> bool:
+        """True if the session is resumable only for a planned move. It then ends with its connection."""
+        return isinstance(self.rules, PlannedMoveRules)
+
+    @property
+    def has_token(self) -> bool:
+        return self.key is not _NO_KEY
+
+    def revoke_tokens(self) -> None:
+        self.key = _NO_KEY
+        self.former = None
 
     def opened_by(self, digest: bytes) -> Key | None:
         """Return the record of this session's resume token with this hash, or None if no valid token has it.
@@ -113,6 +131,9 @@ class Resumptions:
         self._of_realm: Final[dict[str, int]] = {}  # realm -> number of detached sessions
         self._holders: Final[dict[Resumption, None]] = {}  # those with queued messages
         self._used_bytes = 0
+        self.planned_rules: Final = PlannedMoveRules(
+            grace_s=0.0, buffer_bytes=ports.limits.client_queue_bytes_max, sessions_max=0
+        )
         self.by_session: Final[dict[Session, Resumption]] = {}  # for this node's open sessions
 
     def status(self) -> dict[str, int]:
@@ -156,7 +177,7 @@ class Resumptions:
         """Check HELLO's resume token. Return the session's state and the token's record, or raise SessionRefused."""
         resumption = self.by_session.get(session) if session is not None and session.realm == hello.realm else None
         key = resumption.opened_by(digest_of(hello.resume_token)) if resumption is not None else None
-        if resumption is None or key is None:
+        if resumption is None or key is None or resumption.is_planned:
             self._counters.add("resumptions_refused")
             raise no_such_session()
         if resumption.session.moving:
@@ -198,15 +219,18 @@ class Resumptions:
 
     def freeze(self, resumption: Resumption) -> None:
         """Queue the messages of a session that migrates away, stop its grace period, and refuse to resume it here."""
-        if resumption not in self._detached:
+        if resumption not in self._detached and not resumption.is_planned:
             self._mark_detached(resumption)
         self._stop_grace(resumption)
         resumption.session.moving = True
 
     def unfreeze(self, resumption: Resumption) -> None:
-        """Cancel the session's migration to another node. It stays detached here, with a new grace period."""
+        """Cancel the session's migration to another node. It gets a new grace period, or its planned move fails."""
         resumption.session.moving = False
-        self._start_grace(resumption)
+        if resumption.is_planned:
+            resumption.revoke_tokens()
+        else:
+            self._start_grace(resumption)
 
     def handed_over(self, resumption: Resumption) -> None:
         """Forget a session that has migrated to another node.
@@ -319,6 +343,11 @@ def _gap(resumption: Resumption, used: Key, lost: Sequence[int]) -> Options:
         "invocations": [each for each in session.invocations if each not in waiting],
         "unregistered": list(lost),
     }
+
+
+def is_planned_move(hello: Any) -> bool:
+    """Return True if a HELLO that resumes a session is a step of a planned move."""
+    return not hello.resumable and ClientFeatures.of(hello.roles).caller_moves
 
 
 def no_such_session() -> SessionRefused:

@@ -359,6 +359,13 @@ class SessionOutbox:
         messages = (*self._waiting_messages, *(self._postponed or ()))
         return {message.request for message in messages if type(message) is Invocation}
 
+    def unsent_interrupts(self) -> list[Interrupt]:
+        return [message for message in self._waiting_messages if type(message) is Interrupt]
+
+    def is_direct(self) -> bool:
+        """Return True if each message goes straight to the connection."""
+        return self.group is not _UNFRAMED
+
     def postpone_invocations(self, *, after: int) -> None:
         """Withhold INVOCATIONs with request ids above `after`, and their INTERRUPTs, from the current connection.
 

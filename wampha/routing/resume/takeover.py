@@ -25,15 +25,18 @@ from wampha.routing.cluster_queries import LINK_DECIDED_S, QueryResult, Question
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.realms.realm import Realm
 from wampha.routing.resume.handing_over import UNKNOWN_S, LinkFlush, Nodes
-from wampha.routing.resume.resumption import ResumeServices, Resumption, no_such_session
+from wampha.routing.resume.resumption import ResumeServices, Resumption, is_planned_move, no_such_session
 from wampha.routing.rules.client_features import ClientFeatures
 from wampha.routing.sessions.session import Connection, Session
 from wampha.routing.sessions.session_registry import Key
 from wampha.routing.sessions.session_state import (
     CutSession,
     LeaveSession,
+    PausedSessionAnswer,
+    Remainder,
     RestOfSession,
     SessionState,
+    TakePausedSession,
     TakeSession,
     TakeSessionAnswer,
     WaitingPiece,
@@ -59,6 +62,7 @@ class Takeover:
     realm: Realm
     owner: Incarnation  # the node that is being asked for the session
     moved_to: Incarnation | None  # the node that it once migrated to from here, unless that node was asked already
+    is_planned: bool
     resumption: Resumption = attrs.field(init=False)  # unset until the old node has described the session
     hops: int = 1
     waiting: int = 0  # subscriptions and registrations that the cluster has not decided yet
@@ -66,6 +70,20 @@ class Takeover:
     reader: WaitingReader = attrs.Factory(WaitingReader)
     messages: list[Any] = attrs.Factory(list)  # fetched from the old node's queue
     timer: Cancellable | None = None
+    # Only in a planned move:
+    old_slots: dict[int, list[int]] = attrs.Factory(dict)  # registration id -> INVOCATIONs on the old connection
+    remainder: Remainder | None = None
+
+
+def _take_old_slots(takeover: Takeover, registration: int) -> None:
+    """Count the calls on the old connection against a registration's limit, before it gets its first call here."""
+    session = takeover.resumption.session
+    local = takeover.realm.registrations.active.get((registration, session.id))
+    if local is None or local.slots is None:
+        return
+    for request in takeover.old_slots[registration]:
+        if request not in session.slots:
+            local.slots.take(session, request)
 
 
 class Coordinator(Protocol):
@@ -103,9 +121,13 @@ class Takeovers:
                 raise SessionUnavailable(Unavailable.uri, _TRY_AGAIN)
             self._counters.add("resumptions_refused")
             raise no_such_session()
+        is_planned = is_planned_move(hello)
         if hello.resume_session in self._takeovers or len(self._takeovers) >= _ARRIVALS_MAX:
+            if is_planned:  # its old node limits the number of these
+                connection.resume_later(hello)
+                return
             raise SessionUnavailable(Unavailable.uri, _TRY_AGAIN)
-        takeover = Takeover(connection, hello, realm, owner, moved_to)
+        takeover = Takeover(connection, hello, realm, owner, moved_to, is_planned)
         self._takeovers[hello.resume_session] = takeover
         realm.resuming += 1
         try:
@@ -135,13 +157,17 @@ class Takeovers:
 
     def _look_for(self, takeover: Takeover) -> None:
         hello = takeover.hello
-        take = TakeSession(hello.realm, hello.resume_session, digest_of(hello.resume_token), self._ledger.incarnation)
+        kind = TakePausedSession if takeover.is_planned else TakeSession
+        take = kind(hello.realm, hello.resume_session, digest_of(hello.resume_token), self._ledger.incarnation)
         self._cluster_queries.ask(
             take, partial(self._found, takeover), nodes=(takeover.owner,), extra_s=self._decide_timeout_s
         )
 
     def _found(self, takeover: Takeover, query_result: QueryResult) -> None:
-        answer: TakeSessionAnswer | None = query_result.answers.get(takeover.owner)
+        answer: TakeSessionAnswer | PausedSessionAnswer | None = query_result.answers.get(takeover.owner)
+        if isinstance(answer, PausedSessionAnswer):
+            takeover.old_slots = answer.slots
+            answer = answer.answer
         if not self._wanted(takeover):
             return
         if answer is not None and answer.finishing:
@@ -201,7 +227,8 @@ class Takeovers:
     # ---- moving the session here
 
     def _adopt(self, takeover: Takeover, session_state: SessionState, skipped: Nodes) -> None:
-        if takeover.owner in skipped:
+        has_given_up = takeover.is_planned and not takeover.connection.is_arriving
+        if has_given_up or takeover.owner in skipped:
             self._fail(takeover)
             return
         hello = takeover.hello
@@ -213,7 +240,7 @@ class Takeovers:
             )
             self._authentication.check_expiry(grant)
             permissions = self._authentication.permissions(realm, hello.resume_session, grant, connection.client)
-            rules = realm.rules.resumption
+            rules = self._resumptions.planned_rules if takeover.is_planned else realm.rules.resumption
             if rules is None:  # the configuration has changed meanwhile
                 raise no_such_session()
         except SessionRefused as refused:  # another attempt here would fail too; the old node keeps the session
@@ -245,6 +272,8 @@ class Takeovers:
         takeover.waiting -= 1
         if not accepted:
             takeover.lost.append(row)
+        elif row in takeover.old_slots:
+            _take_old_slots(takeover, row)
         if not takeover.waiting:
             self._ask(takeover, CutSession(takeover.hello.resume_session), self._cut)
 
@@ -289,8 +318,10 @@ class Takeovers:
         used = takeover.resumption.former
         session_outbox = takeover.resumption.session_outbox
         assert used is not None, "`arrive` sets the previous key"
+        if takeover.messages and isinstance(takeover.messages[-1], Remainder):
+            takeover.remainder = takeover.messages.pop()
         session_outbox.prepend(takeover.messages)
-        if session_outbox.ended:  # the queue has overflowed
+        if session_outbox.ended or (takeover.is_planned and takeover.remainder is None):  # a queue has overflowed
             self._fail(takeover)
             return
         takeover.resumption.session.unfinished = dict.fromkeys(piece.unfinished)

@@ -31,6 +31,7 @@ class ClientFeatures:
     caller_passthru: bool = False  # payload_passthru_mode: may send such calls
     caller_takes_passthru: bool = False  # may receive such results
     caller_takes_close_notice: bool = False  # x_close_notice: it repeats the requests that a drain has not taken
+    caller_moves: bool = False  # x_handover: it takes its session to another node when a drain offers that
     callee_cancels: bool = False  # call_canceling
     callee_progresses: bool = False  # progressive_call_results, which by the specification needs call_canceling
     callee_streams: bool = False  # progressive_call_invocations, which needs call_canceling too
@@ -90,6 +91,7 @@ def _derive_features(
         caller_passthru=may_use or has("caller", "payload_passthru_mode"),
         caller_takes_passthru=assume_all or has("caller", "payload_passthru_mode"),
         caller_takes_close_notice=has("caller", "x_close_notice"),
+        caller_moves=has("caller", "x_handover"),
         callee_cancels=cancels,
         callee_progresses=may_use or (cancels and has("callee", "progressive_call_results")),
         callee_streams=(may_use or cancels) and has("callee", "progressive_call_invocations"),

@@ -32,7 +32,9 @@ from wampha.messages.model import (
     Unsubscribed,
 )
 from wampha.routing.cluster_queries import Question
+from wampha.routing.sessions.session import Session
 from wampha.state.commands import Incarnation
+from wampha.state.session_table import Load
 from wampha.state.session_updates import Evidence
 
 
@@ -43,6 +45,20 @@ class TakeSession(Question, frozen=True, tag="TakeSession"):
     session: int
     digest: bytes  # of its token
     taker: Incarnation
+
+
+class TakePausedSession(TakeSession, frozen=True, tag="TakePausedSession"):
+    """The same for a planned move, in which the session keeps its old connection. Only this request takes its token."""
+
+
+class OldSlots(Question, frozen=True, tag="OldSlots"):
+    """Ask a moved session's old node for the INVOCATIONs that still take a concurrency slot there.
+
+    It answers once their number differs from `known`, or with None once it has closed the old connection.
+    """
+
+    session: int
+    known: int
 
 
 class CutSession(Question, frozen=True, tag="CutSession"):
@@ -112,6 +128,47 @@ class TakeSessionAnswer(msgspec.Struct, frozen=True, array_like=True):
     finishing: bool = False  # with `busy`: its earlier messages or calls are not done yet, so ask again soon
 
 
+class PausedSessionAnswer(msgspec.Struct, frozen=True, array_like=True):
+    """The answer to TakePausedSession."""
+
+    answer: TakeSessionAnswer
+    slots: dict[int, list[int]]  # registration id -> the running INVOCATIONs that take its concurrency slots
+
+
+class Remainder(msgspec.Struct, frozen=True, array_like=True):
+    """The last entry of a session's queue in a planned move. It is for the new node, and no client gets it."""
+
+    repeat: list[int]  # the request ids of the calls that the client must send again
+    has_calls: bool  # they finish on the old connection
+    testaments: dict[str, tuple[int, int]]  # scope -> count and bytes
+    # These are the fields of `Session`:
+    resumed_in: list[tuple[str, str]]
+    was_unsubscribed: bool
+    has_revocation: bool
+    joins_runs: bool
+
+    @classmethod
+    def of(cls, session: Session, repeat: list[int]) -> Remainder:
+        return cls(
+            repeat=repeat,
+            has_calls=bool(session.calls or session.invocations),
+            testaments={scope: (load.count, load.bytes) for scope, load in session.testaments.items()},
+            resumed_in=sorted(session.resumed_in),
+            was_unsubscribed=session.was_unsubscribed,
+            has_revocation=session.has_revocation,
+            joins_runs=session.joins_runs,
+        )
+
+    def restore(self, session: Session) -> None:
+        """Copy the state to the session at its new node, which may have revoked a subscription too."""
+        for scope, (count, size) in self.testaments.items():
+            session.testaments[scope] = Load(count, size)
+        if self.resumed_in:
+            session.resumed_in = frozenset(self.resumed_in)
+        session.was_unsubscribed = self.was_unsubscribed or (session.has_revocation and bool(self.resumed_in))
+        session.has_revocation |= self.has_revocation
+
+
 class WaitingPiece(msgspec.Struct, frozen=True, array_like=True):
     """The answer to RestOfSession: a piece of the session's queued messages, encoded by `write`."""
 
@@ -135,6 +192,7 @@ _KINDS: Final[tuple[type, ...]] = (
     Unregistered,
     Revoked,
     SubscriptionRevoked,
+    Remainder,
 )
 _NUMBERS: Final = {kind: number for number, kind in enumerate(_KINDS)}
 _DECODERS: Final[list[msgspec.msgpack.Decoder[Any]]] = [msgspec.msgpack.Decoder(kind) for kind in _KINDS]

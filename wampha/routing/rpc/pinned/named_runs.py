@@ -24,10 +24,14 @@ class NamedRuns:
     def __init__(self) -> None:
         self.by_callee: Final[dict[Session, dict[str, list[Mark]]]] = {}  # callee -> registered URI -> its marks
 
+    def enter(self, callee: Session) -> None:
+        callee.joins_runs = True
+        self.by_callee.setdefault(callee, {})
+
     def add(self, callee: Session, procedure: str, option: Any) -> None:
         """Record the `NAMED_RUNS` option of a REGISTER."""
-        callee.joins_runs = True
-        by_procedure = self.by_callee.setdefault(callee, {})
+        self.enter(callee)
+        by_procedure = self.by_callee[callee]
         room = MARKS_MAX * _MARK_LISTS_MAX - sum(map(len, by_procedure.values()))
         if marks := marks_in(option)[:room]:
             by_procedure[procedure] = marks

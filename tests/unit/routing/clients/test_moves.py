@@ -1,0 +1,340 @@
+"""A client package's session moves before its node stops (protocol rules 401-408)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+import pytest
+
+from tests.support.core import ALL, MEANT, Cluster, Node, Peer, Reconnect
+from tests.unit.routing.drains import outcomes, serve
+from tests.unit.routing.resuming import RULES, arrived, at_rest, back, joined, refusal, token_of
+from tests.unit.routing.steps import kinds, number, numbers, registered, run, subscribed
+from wampha.messages.model import Abort, Event, Interrupt, Result, Welcome
+from wampha.names.uri import SESSION_FLUSH, SESSION_MOVE, SESSION_STAY
+from wampha.routing.clients import moves
+from wampha.routing.replies import notice
+from wampha.routing.rules.realm_rules import RealmRules
+
+PACKAGE = {"caller": ("x_handover", "x_close_notice"), "callee": ("call_canceling",)}
+OFFER = notice({"x_handover": moves.STEP_S})
+CLOSE_NOTICE = notice({"x_taken": []})
+NO_SUCH_SESSION = "wamp.error.no_such_session"
+CALLS_S = 4.0
+
+
+@pytest.fixture
+def cluster() -> Cluster:
+    return Cluster("a", "b", "c", permissions=(ALL, MEANT), reports_sessions=True, resumption=RULES, call_queue_max=10)
+
+
+@pytest.fixture
+def old(cluster: Cluster) -> Peer:
+    """A package's connection to the node `a`, with a subscription."""
+    peer = cluster["a"].join(features=PACKAGE)
+    subscribed(cluster, peer, "t")
+    return peer
+
+
+def stop(cluster: Cluster, name: str = "a", *, is_on: bool = True) -> list[bool]:
+    """Begin a node's drain. The result gets an entry when that has ended."""
+    ended: list[bool] = []
+    cluster[name].router.drain(spread_s=0, answer_s=1, calls_s=CALLS_S, moves=is_on, done=lambda: ended.append(True))
+    run(cluster, 0.1)
+    return ended
+
+
+def accept(old: Peer) -> str:
+    assert old.take()[-1] == OFFER
+    old.call(SESSION_MOVE)
+    token: str = old.one().payload.args()[0]
+    return token
+
+
+def resume(cluster: Cluster, old: Peer, token: str, name: str = "b", role: str = "user") -> Peer:
+    return arrived(cluster, back(cluster[name], old, token, features=PACKAGE, role=role))
+
+
+def move(cluster: Cluster, old: Peer) -> Peer:
+    stop(cluster)
+    return resume(cluster, old, accept(old))
+
+
+def call_to(cluster: Cluster, callee: Peer, **options: int) -> Peer:
+    """Register `p`, and return a caller on the node `c` whose call with the number 1 is running."""
+    registered(cluster, callee, "p", **options)
+    caller = cluster["c"].join()
+    caller.call("p", number(1))
+    cluster.settle()
+    return caller
+
+
+# ---- a move
+
+
+def test_a_session_keeps_its_state_and_becomes_ordinary_again(cluster: Cluster, old: Peer) -> None:
+    watcher = cluster.subscribed("c", "wamp.session.on_leave")
+    old.ask("wamp.session.add_testament", "gone", [], {})
+    registered_before = old.register("p", _job_runs=[])
+    run(cluster)
+    assert old.take()[-1].request == registered_before
+    before = old.client_handler.session
+    before.resumed_in = frozenset({("exact", "t")})
+    before.was_unsubscribed = before.has_revocation = True
+    ended = stop(cluster)
+    token = accept(old)
+    assert cluster["a"].router.session_manager.moves.status() == {"waiting": 0, "offered": 0, "paused": 1, "moved": 0}
+    watcher.publish("t", number(1))
+    new = resume(cluster, old, token)
+    welcome, event = new.opening
+    assert (welcome.session, numbers([event])) == (old.session, [1])
+    assert "x_handle" in welcome.details and "resume_token" not in welcome.details
+    after = new.client_handler.session
+    for name in ("resumed_in", "was_unsubscribed", "has_revocation", "joins_runs", "testaments"):
+        assert getattr(after, name) == getattr(before, name), name
+    assert after.client is new.client and not after.resumable
+    assert all(local.is_direct for local in cluster["b"].router.session_manager.realm_of(after).registrations)
+    assert (kinds(old), ended, watcher.take()) == ([Reconnect], [True], [])
+    at_rest(cluster)
+    new.client_leaves()
+    run(cluster)
+    assert numbers(watcher.take()) == [old.session]
+
+
+def test_the_stop_waits_until_the_log_has_the_new_node(cluster: Cluster, old: Peer) -> None:
+    ended = stop(cluster)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(cluster["b"].router.session_updates, "_report", lambda: None)
+        assert resume(cluster, old, accept(old)).session == old.session
+        run(cluster, 1)
+        assert not ended
+    run(cluster)
+    assert ended
+
+
+@pytest.mark.parametrize("dies", [False, True])
+def test_a_call_on_the_old_connection_keeps_its_concurrency_slot(cluster: Cluster, old: Peer, dies: bool) -> None:
+    caller = call_to(cluster, old, concurrency=1)
+    running = old.take()
+    caller.call("p", number(2))
+    new = move(cluster, old)
+    caller.call("p", number(3))
+    run(cluster)
+    assert new.opening[1:] + new.take() == []
+    if dies:
+        cluster.die("a")
+    else:
+        serve(old, running)
+    for value in (2, 3):
+        cluster.settle()
+        assert serve(new) == [value]
+    cluster.settle()
+    assert outcomes(caller.take()) == ["wamp.error.canceled" if dies else 1, 2, 3]
+
+
+def test_the_client_repeats_the_calls_that_only_waited(cluster: Cluster, old: Peer) -> None:
+    callee = cluster["c"].join()
+    registered(cluster, callee, "p", concurrency=1, invoke="roundrobin")
+    requests = [old.call("p", number(value)) for value in range(3)]
+    new = move(cluster, old)
+    assert new.opening[0].details["x_handover"] == {"repeat": requests[1:], "dropped": 0}
+    assert serve(callee) == [0]
+    run(cluster)
+    assert (outcomes(old.take()), callee.take(), new.take()) == ([0], [], [])
+
+
+def test_a_caller_waits_for_its_call_to_a_callee_that_moves_too(cluster: Cluster, old: Peer) -> None:
+    callee = cluster["a"].join(features=PACKAGE)
+    registered(cluster, callee, "p")
+    stop(cluster)
+    token = accept(callee)
+    old.call("p", number(1))
+    new = back(cluster["c"], old, accept(old), features=PACKAGE)
+    run(cluster)
+    assert new.take() == []
+    assert numbers(resume(cluster, callee, token).opening[1:]) == [1]
+    assert kinds(new) == [Welcome]
+
+
+def test_an_interrupt_during_the_pause_reaches_the_old_connection(cluster: Cluster, old: Peer) -> None:
+    caller = call_to(cluster, old)
+    stop(cluster)
+    token = accept(old)
+    caller.cancel(1)
+    resume(cluster, old, token)
+    assert kinds(old) == [Interrupt, Reconnect]
+
+
+def test_a_flush_follows_the_stored_events_that_its_node_lacks(cluster: Cluster, old: Peer) -> None:
+    new = move(cluster, old)
+    cluster["c"].join().publish("t", retain=True)
+    cluster.hear("c")
+    cluster["c"].ledger.commit()
+    new.call(SESSION_FLUSH)
+    cluster.hear("b")
+    assert new.take() == []
+    cluster.settle()
+    assert kinds(new) == [Event, Result]
+
+
+def test_a_flush_gives_up_on_a_silent_node(cluster: Cluster, old: Peer) -> None:
+    new = move(cluster, old)
+    cluster.hold("c")
+    new.call(SESSION_FLUSH)
+    run(cluster, cluster["b"].limits.order_wait_s + 0.2)
+    assert (kinds(new), cluster["b"].counters["order_waits_expired"]) == ([Result], 1)
+
+
+def kill(node: Node, peer: Peer) -> None:
+    node.join().ask("wamp.session.kill", peer.session)
+
+
+def expire(node: Node, peer: Peer) -> None:
+    session = peer.client_handler.session
+    proved = msgspec.structs.replace(session.grant.proved, expires_ms=node.clock.wall_ms())
+    session.grant = msgspec.structs.replace(session.grant, proved=proved)
+    node.router.session_manager.expiries.watch(session)
+
+
+def remove_role(node: Node, _: Peer) -> None:
+    node.router.reconfigure([RealmRules("realm1", {})])
+
+
+@pytest.mark.parametrize("end", [kill, expire, remove_role])
+def test_the_end_reaches_both_connections(cluster: Cluster, old: Peer, end: Callable[[Node, Peer], None]) -> None:
+    caller = call_to(cluster, old)
+    new = move(cluster, old)
+    assert old.client_handler.established
+    end(cluster["b"], new)
+    run(cluster)
+    assert not (old.client_handler.established or new.client_handler.established)
+    assert outcomes(caller.take()) == ["wamp.error.canceled"]
+
+
+def test_an_endless_call_ends_with_the_time_for_calls(cluster: Cluster, old: Peer) -> None:
+    caller = call_to(cluster, old)
+    ended = stop(cluster)
+    new = resume(cluster, old, accept(old))
+    run(cluster, CALLS_S)
+    assert ended and new.client_handler.established
+    assert outcomes(caller.take()) == ["wamp.error.canceled"]
+
+
+def test_the_next_node_stops_too(cluster: Cluster, old: Peer) -> None:
+    caller = call_to(cluster, old)
+    running = old.take()
+    stop(cluster)
+    new = back(cluster["b"], old, accept(old), features=PACKAGE)
+    ended = stop(cluster, "b")
+    assert list(map(type, arrived(cluster, new).opening)) == [Welcome]
+    serve(old, running)
+    run(cluster)
+    assert resume(cluster, new, accept(new), "c").session == old.session
+    assert (outcomes(caller.take()), ended) == ([1], [True])
+
+
+def test_a_stop_continues_the_move_of_an_operators_drain(cluster: Cluster, old: Peer) -> None:
+    cluster["a"].listener_auths.append(old.client_handler.listener_auth)
+    cluster["a"].router.session_manager.drain_clients(spread_s=0, answer_s=1, moves=True)
+    run(cluster, 0.1)
+    token = accept(old)
+    ended = stop(cluster)
+    assert resume(cluster, old, token).session == old.session
+    assert ended
+
+
+def test_offers_wait_for_earlier_moves_but_not_forever(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(moves, "OFFERS_MAX", 1)
+    first, *others = (cluster["a"].join(features=PACKAGE) for _ in range(4))
+    ended = stop(cluster)
+    assert cluster["a"].counters["moves_offered"] == 1
+    resume(cluster, first, accept(first))
+    assert cluster["a"].counters["moves_offered"] == 2
+    run(cluster, 2 * moves.STEP_S + 0.3)
+    assert [each.take()[:-1] for each in others] == [[OFFER, CLOSE_NOTICE], [OFFER, CLOSE_NOTICE], [CLOSE_NOTICE]]
+    assert (ended, cluster["a"].counters["moves_failed"]) == ([True], 3)
+
+
+# ---- no move
+
+
+def test_without_the_setting_no_node_is_asked(cluster: Cluster, old: Peer) -> None:
+    cluster["a"].router.session_manager.drain(spread_s=0, answer_s=1, calls_s=0, done=lambda: None)
+    assert old.take()[:-1] == [CLOSE_NOTICE]
+    assert not any(cluster.wires.values())
+
+
+def test_there_is_no_offer_if_the_other_nodes_stop_or_are_older(cluster: Cluster, old: Peer) -> None:
+    stop(cluster, "b", is_on=False)
+    del cluster["c"].router.cluster_queries._kinds[moves.TakesSessions]
+    ended = stop(cluster)
+    run(cluster, 0.1)
+    assert (old.take()[:-1], ended) == ([CLOSE_NOTICE], [True])
+
+
+def test_a_client_that_stays_gets_its_queue_and_then_the_drain(cluster: Cluster, old: Peer) -> None:
+    ended = stop(cluster)
+    accept(old)
+    cluster["c"].join().publish("t")
+    cluster.settle()
+    old.call(SESSION_STAY)
+    run(cluster)
+    assert (kinds(old), ended) == ([Event, Result, Result, Reconnect], [True])
+
+
+def test_there_is_no_token_without_an_offer(old: Peer) -> None:
+    old.call(SESSION_MOVE)
+    assert outcomes(old.take()) == ["wamp.error.unavailable"]
+
+
+def test_the_old_connection_takes_no_new_request(cluster: Cluster, old: Peer) -> None:
+    call_to(cluster, old)
+    new = move(cluster, old)
+    old.call("p")
+    assert outcomes(old.take()) == ["wamp.error.unavailable"]
+    old.publish("t", exclude_me=False)
+    run(cluster)
+    assert (kinds(old), new.take()) == ([Abort], [])
+
+
+# ---- tokens
+
+
+def test_a_token_works_once(cluster: Cluster, old: Peer) -> None:
+    stop(cluster)
+    token = accept(old)
+    rivals = [back(cluster[name], old, token, features=PACKAGE) for name in "bbc"]
+    run(cluster)
+    rivals += [back(cluster[name], old, token, features=features) for name in "bc" for features in (PACKAGE, {})]
+    run(cluster)
+    assert sum(each.client_handler.established for each in rivals) == 1
+    assert sum(each.client.finished for each in rivals) == len(rivals) - 1
+
+
+def test_a_late_token_is_refused(cluster: Cluster, old: Peer) -> None:
+    call_to(cluster, old)
+    stop(cluster)
+    token = accept(old)
+    run(cluster, moves.STEP_S + 0.1)
+    assert refusal(resume(cluster, old, token)) == NO_SUCH_SESSION
+    assert old.client_handler.established
+
+
+def test_a_token_fits_only_its_session_and_its_kind_of_resuming(cluster: Cluster, old: Peer) -> None:
+    other = cluster["a"].join(features=PACKAGE)
+    resumable = joined(cluster["c"])
+    stop(cluster)
+    token = accept(old)
+    accept(other)
+    assert refusal(resume(cluster, other, token)) == NO_SUCH_SESSION
+    assert refusal(arrived(cluster, back(cluster["b"], old, token, resumable=True))) == NO_SUCH_SESSION
+    assert refusal(resume(cluster, resumable, token_of(resumable))) == NO_SUCH_SESSION
+    assert resume(cluster, old, token).session == old.session
+
+
+def test_a_listener_that_would_refuse_the_login_refuses_the_token(cluster: Cluster, old: Peer) -> None:
+    ended = stop(cluster)
+    assert refusal(resume(cluster, old, accept(old), role="guest")) == "wamp.error.no_such_principal"
+    assert (old.take()[:-1], ended) == ([CLOSE_NOTICE], [True])
+    assert "move_failed" in [kind for kind, _ in cluster["a"].audit]

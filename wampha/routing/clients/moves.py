@@ -1,0 +1,274 @@
+"""Lead the sessions of client packages to other nodes, because this one stops or is drained (protocol rules 401-408).
+
+    WAITING -- offer --> OFFERED -- `move` --> PAUSED -- migration --> MOVED -- its calls end --> connection closed
+
+The migration is that of a resumable session (`resume/`). A session that drops out before MOVED gets the ordinary drain.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections import Counter
+from collections.abc import Callable, Mapping
+from typing import Final
+
+import attrs
+
+from wampha.errors import Unavailable
+from wampha.names.workers import node_of
+from wampha.routing.access.authorizer import Authorization
+from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
+from wampha.routing.ports import Cancellable, Ports
+from wampha.routing.realms.realm import Realm
+from wampha.routing.replies import notice
+from wampha.routing.resume.resume import ResumeCoordinator
+from wampha.routing.rpc import moving_calls
+from wampha.routing.rpc.meta_procedures import MetaCall
+from wampha.routing.runtime.work import Steps, in_steps
+from wampha.routing.sessions.end_reasons import STOPPING, Ending
+from wampha.routing.sessions.session import Connection, Session, audit_fields
+from wampha.routing.sessions.session_registry import SessionRegistry
+from wampha.routing.sessions.session_state import OldSlots
+
+STEP_S: Final = 3.0  # for the client to accept an offer, and again to use its token
+WAIT_S: Final = 5.0  # for an offer; so a drain falls at most this far behind its schedule
+OFFERS_MAX: Final = 250  # unfinished ones; the other nodes need about half a second for that many migrations
+_CHECK_S: Final = 0.05
+_STEP_MOVES: Final = 50
+
+
+class TakesSessions(Question, frozen=True, tag="TakesSessions"):
+    """Ask a node if it admits clients. A release without planned moves cannot answer."""
+
+
+class Stage(enum.Enum):
+    WAITING = "waiting"  # the session is served as usual
+    OFFERED = "offered"  # the same, and its client opens a second connection
+    PAUSED = "paused"  # its messages are queued, and its client has the token
+    MOVED = "moved"  # only its running calls are left here
+
+
+@attrs.define(eq=False, repr=False)
+class _Move:
+    connection: Connection
+    session: Session
+    since: float  # the start of its stage
+    stage: Stage = Stage.WAITING
+    staying: MetaCall | None = None  # the client's unanswered call of `stay`
+    report_slots: Callable[[list[int] | None], None] | None = None  # answers the new node's `OldSlots`
+    reported_slots: int = 0
+
+
+@attrs.define(eq=False, repr=False, kw_only=True)
+class Moves:
+    """The unfinished planned moves from this node."""
+
+    _ports: Ports
+    _cluster_queries: ClusterQueries
+    _realms: Mapping[str, Realm]
+    _resumes: ResumeCoordinator
+    _session_registry: SessionRegistry
+    _moves: dict[int, _Move] = attrs.Factory(dict)  # by session id, in the order of the drain
+    _offers: set[_Move] = attrs.Factory(set)  # those in OFFERED or PAUSED
+    _unanswered: int = 0  # questions `TakesSessions`
+    _has_successor: bool = False
+    _ending: Ending = STOPPING
+    _answer_s: float = 0.0
+    _calls_until: float = 0.0
+    _timer: Cancellable | None = None
+
+    def __attrs_post_init__(self) -> None:
+        self._cluster_queries.answer_later(OldSlots, self._on_slots_asked, answers=list[int] | None)
+
+    def status(self) -> dict[str, int]:
+        counts = Counter(move.stage for move in self._moves.values())
+        return {stage.value: counts[stage] for stage in Stage}
+
+    # ---- called by the drain
+
+    def prepare(self, ending: Ending, *, answer_s: float, calls_s: float, is_on: bool) -> None:
+        """Take the settings of a drain that begins now, and find out if another node could take its sessions."""
+        self._ending = ending
+        self._answer_s = answer_s
+        self._calls_until = self._ports.clock.now() + calls_s
+        self._has_successor = False
+        if not is_on:
+            return
+        own = node_of(self._ports.ledger.incarnation.name)
+        for member in self._ports.ledger.tables.up:
+            if node_of(member.name) != own and self._ports.node.is_linked(member.name):
+                self._unanswered += 1
+                self._cluster_queries.ask(TakesSessions(), self._on_node_answered, nodes=(member,), is_limited=False)
+
+    def _on_node_answered(self, result: QueryResult) -> None:
+        self._unanswered -= 1
+        if any(result.answers.values()):
+            self._has_successor = True
+
+    def begin(self, connection: Connection, session: Session) -> bool:
+        """Begin the session's move, unless an earlier drain has. Return False if it cannot have one."""
+        may_get_offer = (self._has_successor or self._unanswered) and self._can_move(connection, session)
+        if may_get_offer and session.id not in self._moves:
+            self._moves[session.id] = _Move(connection, session, self._ports.clock.now())
+            self._schedule()
+        return session in self
+
+    def __contains__(self, session: Session) -> bool:
+        return session.id in self._moves
+
+    def clear(self) -> None:
+        """Forget all moves, because this node closes all its connections."""
+        self._moves.clear()
+        self._offers.clear()
+        self._unanswered = 0
+        self._ports.work.drop(self)
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _can_move(self, connection: Connection, session: Session) -> bool:
+        if not (session.features.caller_moves and connection.listener_auth.resumes):
+            return False
+        if not session.open or connection.is_ending or session.departure is not None:
+            return False
+        if session.resumable or session.features.callee_streams:
+            return False
+        registrations = self._realms[session.realm].registrations
+        if isinstance(session.permissions, Authorization) and registrations.has_auth_procedure(session):
+            return False  # its requests could wait for the answers that its client holds back
+        return not (session in registrations.drained or moving_calls.has_runs(session, registrations))
+
+    # ---- the client's calls
+
+    def accept(self, call: MetaCall) -> None:
+        """Handle `wampha.session.move`: answer with the token, and queue all later messages for the next node."""
+        session = call.caller
+        move = self._moves.get(session.id)
+        if move is None or move.stage is not Stage.OFFERED:
+            raise Unavailable("This session has no offer to move, or the offer has expired. Keep this connection.")
+        has_other_requests = bool(session.pending_requests) or moving_calls.count_bound_calls(session) > 1
+        if has_other_requests or not self._can_move(move.connection, session):
+            self._fail(move, "the session has a job or a request that cannot move")
+            raise Unavailable("This session has a job or a request that cannot move. Keep this connection.")
+        self._enter(move, Stage.PAUSED)
+        self._resumes.pause(move.connection, session, call.answer)
+
+    def decline(self, call: MetaCall) -> None:
+        """Handle `wampha.session.stay`: answer once it is certain that the session continues on this connection."""
+        move = self._moves.get(call.caller.id)
+        if move is None:
+            call.answer()
+            return
+        if move.staying is not None:
+            raise Unavailable("This session has already asked to stay. Wait for the first call's answer.")
+        move.staying = call
+
+    # ---- the stages
+
+    def _schedule(self) -> None:
+        if self._timer is None and self._moves:
+            self._timer = self._ports.clock.call_later(_CHECK_S, self._start_checks)
+
+    def _start_checks(self) -> None:
+        self._ports.work.begin(self, self._checking())
+
+    def _checking(self) -> Steps:
+        try:
+            yield from in_steps(list(self._moves.values()), self._check, _STEP_MOVES)
+        finally:
+            self._timer = None
+            self._schedule()
+
+    def _check(self, move: _Move) -> None:
+        session = move.session
+        if self._moves.get(session.id) is not move:
+            return
+        if move.stage is Stage.PAUSED and not session.open and self._resumes.has_migrated(session):
+            self._offers.remove(move)
+            self._enter(move, Stage.MOVED)
+        waited_s = self._ports.clock.now() - move.since
+        if move.stage is Stage.MOVED:
+            self._check_moved(move, waited_s)
+        elif not session.open:
+            self._close(move)
+        elif session.moving:
+            return  # the migration has its own time limits
+        elif move.stage is Stage.PAUSED and not self._resumes.has_token(session):
+            self._fail(move, "the next node has refused the session, or has failed")
+        elif move.staying is not None:
+            self._fail(move, "the client has declined, or has reached no node that takes it")
+        elif move.stage is Stage.WAITING:
+            self._check_waiting(move, waited_s)
+        elif waited_s >= STEP_S:
+            self._fail(move, f"the client has not reached another node within {STEP_S:g} s")
+
+    def _check_waiting(self, move: _Move, waited_s: float) -> None:
+        if not (self._has_successor or self._unanswered):
+            self._forget(move)
+        elif self._has_successor and len(self._offers) < OFFERS_MAX:
+            self._offers.add(move)
+            self._enter(move, Stage.OFFERED)
+            self._ports.counters.add("moves_offered")
+            move.session.client.send(notice({"x_handover": STEP_S}))
+        elif waited_s >= WAIT_S:
+            self._fail(move, "earlier moves have taken too long; raise `node.drain.spread_s`")
+
+    def _check_moved(self, move: _Move, waited_s: float) -> None:
+        """Close the old connection when its calls or their time have ended, or the session has (rule 407)."""
+        session = move.session
+        ledger = self._ports.ledger
+        row = ledger.tables.session_table.get(session.realm, session.id)
+        if row is None or move.staying is not None:
+            is_needed = False
+        elif row.owner == ledger.incarnation:  # this node's `leave` would still end the session
+            is_needed = self._resumes.has_migrated(session) and waited_s < self._ports.limits.decide_timeout_s
+        else:
+            has_time = waited_s < self._answer_s or self._ports.clock.now() < self._calls_until
+            is_needed = has_time and bool(session.calls or session.invocations)
+        if is_needed:
+            self.report_slots(session)
+        else:
+            self._close(move)
+
+    def _enter(self, move: _Move, stage: Stage) -> None:
+        move.stage = stage
+        move.since = self._ports.clock.now()
+
+    def _fail(self, move: _Move, why: str) -> None:
+        """Leave an open session to the ordinary drain."""
+        if move.stage is Stage.PAUSED:
+            self._resumes.unpause(move.connection, move.session)
+        self._ports.counters.add("moves_failed")
+        self._ports.audit.record("move_failed", {**audit_fields(move.session), "why": why})
+        self._forget(move)
+        if move.staying is not None:
+            move.staying.answer()
+
+    def _close(self, move: _Move) -> None:
+        self._forget(move)
+        if move.connection.session is move.session:
+            move.connection.dismiss(self._session_registry.killed(move.session.id) or self._ending)
+        if move.report_slots is not None:
+            move.report_slots(None)
+
+    def _forget(self, move: _Move) -> None:
+        del self._moves[move.session.id]
+        self._offers.discard(move)
+
+    # ---- the new node's question
+
+    def _on_slots_asked(self, question: OldSlots, answer: Callable[[list[int] | None], None]) -> None:
+        move = self._moves.get(question.session)
+        if move is None:
+            answer(None)
+            return
+        move.report_slots = answer
+        move.reported_slots = question.known
+        self.report_slots(move.session)
+
+    def report_slots(self, session: Session) -> None:
+        """Notify a moved session's new node if a call here has freed its concurrency slot."""
+        move = self._moves.get(session.id)
+        if move is not None and move.report_slots is not None and len(session.slots) != move.reported_slots:
+            move.report_slots(list(session.slots))
+            move.report_slots = None

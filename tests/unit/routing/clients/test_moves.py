@@ -244,6 +244,7 @@ def test_a_stop_continues_the_move_of_an_operators_drain(cluster: Cluster, old: 
     assert ended
 
 
+@pytest.mark.limit("OFFERS_MAX")
 def test_offers_wait_for_earlier_moves_but_not_forever(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(moves, "OFFERS_MAX", 1)
     first, *others = (cluster["a"].join(features=PACKAGE) for _ in range(4))

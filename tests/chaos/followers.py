@@ -5,6 +5,7 @@ appends JSON lists to NAME.jsonl, and each of its feeds (a followed topic) to NA
 
     client: ["joined", time]  ["sent", number, topic, time]  ["acknowledged", number, id]  ["result", value]
             ["error", uri, message, may have run]  ["state", state]  ["token"]  ["users", authids, joined, left]
+            ["session", id, url]  ["interrupted"]
     feed:   ["live"]  ["event", topic, publisher, number, id, epoch]  ["missed", time]
 """
 
@@ -44,8 +45,8 @@ class Followers:
     ) -> None:
         """`urls` has, for each library, the URLs of each of its clients. `feeds` has each topic's match policy.
 
-        `plan` may have a `cursor`, `rewind`, `heartbeat_s`, `anonymous`, a topic for `presence`, `registers`, and a
-        `token_port` that answers the library's name with a token.
+        `plan` may have a `cursor`, `rewind`, `heartbeat_s`, `anonymous`, a topic for `presence`, `registers`,
+        `movable`, and a `token_port` that answers the library's name with a token.
         """
         directory.mkdir()
         self.names: Final[list[str]] = []

@@ -29,9 +29,15 @@ function start(plan) {
   const attach = (uri, attachment) => attachment.ready().then(() => record("attached", uri), onError);
 
   let isUp = false;
+  let session;
+  function recordSession(what) {
+    if (client.session !== session) record(what, client.session.node);
+    session = client.session;
+  }
+  setInterval(() => recordSession("moved"), 100); // a move changes no state
   client.onState((state) => {
-    if (state === "connected") record("up", client.session.node);
-    else if (isUp) note("down", String(client.error));
+    recordSession(state === "connected" ? "up" : "moved");
+    if (isUp) note("down", String(client.error));
     isUp = state === "connected";
   });
 

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from wampha_client import Call, Event
 
 _WORK_S: Final = 0.02
+_POLL_S: Final = 0.1  # a move changes no state
 _TIMEOUT_S: Final = 40
 
 
@@ -59,6 +60,7 @@ class Python:
         self._load: Final = load
         self._plan: Final = plan
         self._is_up = False
+        self._session: object = None  # the last recorded one
         plan.announce(load, steady=steady)
         defaults = {"token": lambda: load.token(plan.name, token_s), "on_error": self._error, **plan.options(load)}
         self.client: Final = Client(**(defaults | options))
@@ -71,6 +73,7 @@ class Python:
             load.task(self.name, self._watch(plan.watches))
         if plan.publishes or plan.calls:
             load.task(self.name, self._send())
+        load.task(self.name, self._follow_moves())
         self.client.start()
 
     def publish(self, topic: str, number: int, *more: Any, **options: Any) -> asyncio.Future[bool]:
@@ -132,11 +135,22 @@ class Python:
             if self._is_up:
                 self._load.record(self.name, "list", detail=presence.users)
 
+    async def _follow_moves(self) -> None:
+        while self.client.state != "closed":
+            self._record_session("moved")
+            await asyncio.sleep(_POLL_S)
+
+    def _record_session(self, what: str) -> None:
+        session = self.client.session
+        if session is not None and session is not self._session:
+            self._session = session
+            self._load.record(self.name, what, str(session.node))
+
     def _state_changed(self, state: str) -> None:
         if state == "connected":
-            assert self.client.session
-            self._load.record(self.name, "up", str(self.client.session.node))
+            self._record_session("up")
         elif self._is_up:
+            self._record_session("moved")
             self._load.record(self.name, "down", detail=str(self.client.error))
         self._is_up = state == "connected"
 

@@ -3,6 +3,7 @@
 | `what`                   | Meaning                                                                          |
 | `client`                 | It exists. `detail` is true if it is *steady*: it never closes its connection.   |
 | `up`, `down`             | It has logged in at the node `uri`; its connection has ended (`OWN`: by itself). |
+| `moved`                  | Its session has moved to the node `uri`.                                         |
 | `wants`, `attached`      | It will subscribe to or register `uri`; that is in effect (again).               |
 | `sent`, `done`, `failed` | An event or a call, and its answer. `sender` and `number` identify it.           |
 | `unsent`                 | The node has not accepted that message, so it must arrive nowhere.               |
@@ -89,6 +90,7 @@ class Connection:
     begin: float
     end: float = math.inf
     reason: Any = None
+    has_moved: bool = False  # its session has continued on the next one, so its end excuses nothing
 
 
 class Outage(NamedTuple):
@@ -157,6 +159,11 @@ class Run:
             self._by_uri[uri].remove(self._messages.pop((uri, sender, number)))
         elif what == "up":
             self.connections[who].append(Connection(uri, at))
+        elif what == "moved":
+            self.connections[who][-1].end = at
+            self.connections[who][-1].reason = OWN
+            self.connections[who][-1].has_moved = True
+            self.connections[who].append(Connection(uri, at))
         elif what == "down":
             self.connections[who][-1].end, self.connections[who][-1].reason = at, detail
         elif what == "fault":
@@ -212,7 +219,7 @@ class Run:
         last = bisect_left(connections, end, key=lambda connection: connection.begin)
         for index in range(min(last, len(connections) - 1), -1, -1):
             connection, back = connections[index], math.inf
-            if connection.end == math.inf:
+            if connection.end == math.inf or connection.has_moved:
                 continue
             if uri:
                 back = next((each.at for each in self.since("attached", who, connection.end) if each.uri == uri), back)

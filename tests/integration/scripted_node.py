@@ -22,11 +22,14 @@ class Peer:
     def send(self, *message: Any) -> None:
         self._connection.send(json.dumps(message))
 
-    def next(self) -> Any:
+    def next(self, timeout_s: float | None = None) -> Any:
         """Return the next message, apart from heartbeats."""
-        while (message := json.loads(self._connection.recv()))[0] == 48 and message[3] == POSITION:
+        while (message := json.loads(self._connection.recv(timeout_s)))[0] == 48 and message[3] == POSITION:
             self.send(50, message[1], {}, [{"ordered": False}])
         return message
+
+    def close(self) -> None:
+        self._connection.close(1012)
 
     def welcome(self, **extra: Any) -> None:
         self.next()

@@ -1,5 +1,6 @@
+import { Lost } from "./connection.js";
 import type { Host } from "./host.js";
-import { type Link, Lost } from "./link.js";
+import type { Link } from "./link.js";
 import { Flag, ignore, Scope } from "./scope.js";
 import { hasUri, UNAVAILABLE, WampError } from "./values.js";
 

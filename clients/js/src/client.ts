@@ -1,10 +1,12 @@
 import type { Attachment } from "./attachment.js";
 import { Replies } from "./commands.js";
+import { Patience } from "./connection.js";
 import { Feed } from "./feed.js";
 import { combine, type Place, placed } from "./hooks.js";
 import type { Host, Source } from "./host.js";
-import { Link, type LinkOptions, Patience } from "./link.js";
+import { Link, type LinkOptions } from "./link.js";
 import { Login } from "./login.js";
+import { Move } from "./move.js";
 import { takesOrigin } from "./origin.js";
 import { readOptions } from "./options.js";
 import { Roster } from "./presence.js";
@@ -39,6 +41,7 @@ const OPTIONS = {
   heartbeatS: "number",
   binary: "string",
   lazy: "boolean",
+  movable: "boolean",
   WebSocket: "any",
 } as const;
 
@@ -72,7 +75,7 @@ export class Client<A extends types.Api = types.Untyped> {
   constructor(given: types.ClientOptions) {
     const warnings: string[] = [];
     const options = readOptions(given, OPTIONS, { warn: (message) => warnings.push(message) });
-    const { urls, realm, timeoutS = 30, heartbeatS = 2, binary = "bytes", WebSocket = globalThis.WebSocket } = options;
+    const { urls, realm, timeoutS = 30, heartbeatS = 2, binary = "bytes", movable = true, WebSocket = globalThis.WebSocket } = options;
     if (!Array.isArray(urls) || !urls.length) throw new TypeError("`urls` must be an array with at least one URL.");
     if (!realm) throw new TypeError("`realm` must be the name of a realm.");
     if (!(timeoutS > 0 && heartbeatS > 0)) throw new TypeError("`timeoutS` and `heartbeatS` must be positive numbers.");
@@ -84,7 +87,7 @@ export class Client<A extends types.Api = types.Untyped> {
     this.#requests = new Requests(this.#host, new Replies(this.#host, (feed) => this.#add(feed)));
     // A server that renders a page has no base for relative URLs, and never starts the client.
     this.#urls = options.lazy && !globalThis.location ? [...urls] : urls.map(webSocketUrl);
-    this.#linkOptions = { realm, heartbeatS, binary, WebSocket, patience: new Patience() };
+    this.#linkOptions = { realm, heartbeatS, binary, movable, WebSocket, patience: new Patience() };
     if (!options.lazy) this.#start();
   }
 
@@ -327,6 +330,7 @@ export class Client<A extends types.Api = types.Untyped> {
         method.hello.x_former = former;
         const link = (this.#link = new Link(urls[attempt % urls.length], options, method));
         if (await this.#serve(link)) pauseMaxS = TOKEN_RETRY_MAX_S;
+        if (link.url !== urls[attempt % urls.length]) attempt = urls.indexOf(link.url); // the session has moved
         if (link.session) former = link.former;
         if (link.session && Date.now() - started > STABLE_MS) failures = 0;
       } catch (error) {
@@ -352,6 +356,8 @@ export class Client<A extends types.Api = types.Untyped> {
 
   /** Use the connection until it ends. Return true if the node refused the login, so that the next try should wait longer. */
   async #serve(link: Link): Promise<boolean> {
+    link.onOffer = (offerS) => new Move(link, offerS, this.#linkOptions).run(this.#urls).catch(this.#host.report);
+    link.onMoved = () => (this.#session = link.session);
     await link.joined.then(() => this.#scope.error || this.#joined(link), ignore);
     const reason = await link.ended;
     this.#isConnected.set(false);
@@ -416,7 +422,7 @@ export class Client<A extends types.Api = types.Untyped> {
     attachAll([...this.#attachments], link);
     this.#requests.joined(link);
     this.#login.keepAlive(link);
-    link.onHeartbeat = () => this.#askPosition(link).catch(ignore);
+    link.onBeat = () => this.#askPosition(link).catch(ignore);
     link.onGap = () => this.#feeds().forEach((feed) => feed.onGap());
     this.#isConnected.set(true);
     this.#setState("connected");

@@ -1,8 +1,9 @@
 import { Attachment } from "./attachment.js";
 import { Backlog, persist } from "./backlog.js";
+import { Lost } from "./connection.js";
 import type { Host } from "./host.js";
 import { encodePayload } from "./json.js";
-import { type Link, Lost, type RawEvent } from "./link.js";
+import type { Link, RawEvent } from "./link.js";
 import { metaOf } from "./meta.js";
 import { readOptions } from "./options.js";
 import { ignore, Scope } from "./scope.js";

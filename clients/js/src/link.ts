@@ -1,30 +1,27 @@
+import { Connection, type ConnectionOptions, type Listener, type Lost } from "./connection.js";
 import { decode, encodePayload } from "./json.js";
 import { metaOf } from "./meta.js";
 import type { Method } from "./methods.js";
 import { ignore, Scope } from "./scope.js";
+import { FLUSH, Tail } from "./tail.js";
 import type { Args, ClientOptions, Cursor, IncomingCall, Kwargs, Match, Session } from "./types.js";
-import { withoutSecrets } from "./urls.js";
-import { failure, hasUri, UNAVAILABLE, valueOf, WampError } from "./values.js";
+import { failure, hasUri, UNAVAILABLE, unknownOutcome, valueOf, WampError } from "./values.js";
 
-const [HELLO, WELCOME, ABORT, CHALLENGE, AUTHENTICATE, GOODBYE, ERROR] = [1, 2, 3, 4, 5, 6, 8];
+export const [HELLO, WELCOME, ABORT, CHALLENGE, AUTHENTICATE, GOODBYE, ERROR] = [1, 2, 3, 4, 5, 6, 8];
 const [PUBLISH, PUBLISHED, SUBSCRIBE, SUBSCRIBED, UNSUBSCRIBE, UNSUBSCRIBED, EVENT] = [16, 17, 32, 33, 34, 35, 36];
-const [CALL, CANCEL, RESULT, REGISTER, REGISTERED, UNREGISTER, UNREGISTERED] = [48, 49, 50, 64, 65, 66, 67];
+export const [CALL, CANCEL, RESULT, REGISTER, REGISTERED, UNREGISTER, UNREGISTERED] = [48, 49, 50, 64, 65, 66, 67];
 const [INVOCATION, INTERRUPT, YIELD] = [68, 69, 70];
 const role = (features: string) => ({ features: Object.fromEntries(features.split(" ").map((name) => [name, true])) });
 const ROLES = {
-  caller: role("call_canceling progressive_call_results"),
+  caller: role("call_canceling progressive_call_results x_close_notice"),
   callee: role("call_canceling progressive_call_results caller_identification pattern_based_registration shared_registration registration_revocation x_job_run"),
   publisher: role("publisher_exclusion subscriber_blackwhite_listing"),
   subscriber: role("publisher_identification pattern_based_subscription subscription_revocation x_gap_notices x_resubscribes"),
 };
 const DENIALS = ["wamp.error.not_authorized", "wamp.error.authorization_failed"];
 const DRAIN = "wampha.session.drain";
-const OPEN = 1; // a WebSocket's state
-const TOO_LARGE = 1009; // a WebSocket close code
-const SILENT_BEATS_MAX = 3;
-const PATIENCE_KEPT = 0.98; // at each heartbeat that the node has answered
-const UPLOADED_MIN = 2048; // bytes of a long message that leave in one heartbeat, and so count as a sign of life
 const GOODBYE_S = 1;
+const LAST_MESSAGES_S = 2; // before the GOODBYE of a session that moves
 
 /** An event in the format of `wampha.history.resume`. */
 export interface RawEvent {
@@ -56,28 +53,29 @@ export interface Invocation extends Task {
 
 export type OnPart = (value: unknown, size: number) => void;
 type OnEvent = (event: RawEvent) => void;
-export type LinkOptions = Required<Pick<ClientOptions, "realm" | "heartbeatS" | "WebSocket" | "binary">> & { patience: Patience };
-
-/** The error of requests whose connection has ended. */
-export class Lost extends Error {}
+export type LinkOptions = Required<Pick<ClientOptions, "realm" | "binary" | "movable">> & ConnectionOptions;
 
 /** The router's own refusal of a call that no callee has got. */
 export class Undelivered extends WampError {}
 
-/**
- * The heartbeats for which a session may be silent. A browser shows nothing of a message until it is complete, so a
- * long one looks like a dead node. Each such end doubles the patience, until the message fits.
- */
-export class Patience {
-  beats = SILENT_BEATS_MAX;
+/** A message for the router. */
+interface Message {
+  readonly head: unknown[];
+  readonly payload?: string;
+  readonly uri?: string;
+  readonly request?: number; // if it awaits an answer
+  connection?: Connection; // that it must use, or has used
+}
 
-  /** Stay at twice the silences that end, and return to the default within minutes if there are none. */
-  adapt(silentBeats: number): void {
-    if (this.beats > SILENT_BEATS_MAX) this.beats = Math.max(this.beats * PATIENCE_KEPT, 2 * silentBeats, SILENT_BEATS_MAX);
-  }
+/** The optional parts of a request. */
+interface Asking extends Pick<Message, "payload" | "connection"> {
+  readonly convert?: (value: any) => unknown; // gets the answer before the next message
+  readonly onPart?: OnPart;
+  readonly isUrgent?: boolean;
 }
 
 interface Asked {
+  readonly message: Message;
   readonly resolve: (value: any) => void;
   readonly reject: (error: Error) => void;
   readonly onPart?: OnPart;
@@ -91,9 +89,16 @@ interface Topic {
   id?: number;
 }
 
-/** A WAMP session at one node. Its end fails all its requests with `Lost`. */
-export class Link extends Scope {
-  readonly url: string;
+/** Return true if the session's state does not depend on the request's outcome. */
+const canFailAlone = ({ head, uri }: Message) => head[0] === CALL && (uri === FLUSH || !uri!.startsWith("wampha."));
+
+/** A WAMP session. It lasts as long as its connection, unless it moves. Its end fails all its requests with `Lost`. */
+export class Link extends Scope implements Listener {
+  connection: Connection;
+  /** Set after a move, until the old connection has ended. */
+  tail?: Tail;
+  /** After the end: the requests that have certainly had no effect. */
+  readonly untaken = new Set<number>();
   readonly joined: Promise<void>;
   /** Resolves with the reason for the end: the router's own, or else `wamp.error.unavailable`. */
   readonly ended: Promise<WampError>;
@@ -117,7 +122,9 @@ export class Link extends Scope {
   hasSent = false;
   /** The node has refused the login because its authenticator crashed. */
   mayRetry = false;
-  onHeartbeat: () => void = ignore;
+  onBeat: () => void = ignore;
+  onOffer: (seconds: number) => void = ignore;
+  onMoved: () => void = ignore;
   onGap: () => void = ignore;
 
   readonly #asked = new Map<number, Asked>(); // by request id
@@ -125,16 +132,16 @@ export class Link extends Scope {
   readonly #subscriptions = new Map<number, Topic>(); // by id
   readonly #registrations = new Map<number, [procedure: string, handler: (invocation: Invocation) => void, onRevoked: () => void]>(); // by id
   readonly #removals = new Map<string, Promise<unknown>>(); // procedure -> its unfinished UNREGISTER
-  readonly #invocations = new Map<number, AbortController>(); // the unanswered ones, by id
-  readonly #socket: WebSocket & { terminate?(): void; onprogress?: unknown };
+  readonly #invocations = new Map<number, { controller: AbortController; connection: Connection }>(); // the unanswered ones, by id
+  readonly #options: LinkOptions;
   readonly #method: Method;
-  readonly #patience: Patience;
   readonly #decode: (text: string) => any;
   #onJoined = ignore;
   #lastId = 0;
   #size = 0; // of the current message
-  #silentBeats = 1;
-  #buffered = 0; // unsent bytes after the last heartbeat
+  #held?: Message[]; // during a move
+  #taken?: Set<number>; // from a planned close: the only unanswered requests that may take effect
+  #isDraining = false;
   #isLeaving = false;
   #handle = ""; // from WELCOME; older routers send none
   #isCallee = false; // it has sent a REGISTER
@@ -142,30 +149,13 @@ export class Link extends Scope {
 
   constructor(url: string, options: LinkOptions, method: Method) {
     super();
-    this.url = url;
+    this.#options = options;
     this.#method = method;
-    this.#patience = options.patience;
     this.#decode = options.binary === "string" ? JSON.parse : decode;
-    const socket = (this.#socket = new options.WebSocket(url, ["wamp.2.json"]) as WebSocket);
-    socket.addEventListener("open", () => {
-      this.#heard();
-      this.#send([HELLO, options.realm, { agent: "wampha-client (JavaScript)", roles: ROLES, ...method.hello }]);
-    });
-    socket.addEventListener("message", ({ data }) => this.#receive(data));
-    socket.addEventListener("error", (event) => {
-      const { message, error } = event as ErrorEvent;
-      this.drop(message || error?.code || "The connection failed."); // Node.js has no message if several addresses fail
-    });
-    socket.addEventListener("close", ({ code, reason }) => {
-      this.wasTooLarge = code === TOO_LARGE;
-      this.drop(reason || "The connection was closed.");
-    });
-    if ("onprogress" in socket) socket.onprogress = this.#heard; // see node.js
-    const timer = setInterval(() => this.#beat(), options.heartbeatS * 1000);
-    this.ended = this.guard<never>().catch((lost: Lost) => {
-      clearInterval(timer);
-      return this.#farewell ?? failure(UNAVAILABLE, lost.message);
-    });
+    this.connection = new Connection(url, options);
+    this.connection.onOpen = () => this.#sayHello(this.connection, method.hello);
+    this.connection.listen(this);
+    this.ended = this.guard<never>().catch((lost: Lost) => this.#farewell ?? failure(UNAVAILABLE, lost.message));
     this.joined = this.guard(new Promise<void>((resolve) => (this.#onJoined = resolve)));
   }
 
@@ -174,81 +164,188 @@ export class Link extends Scope {
     return this.hasSent || this.#isCallee ? this.#handle : "";
   }
 
+  get url(): string {
+    return this.connection.url;
+  }
+
+  /** The name and role, whatever the login method: a page may return with a cookie. It is empty for an anonymous session. */
+  get user(): string {
+    return this.identity ? JSON.stringify([this.session.authid, this.session.authrole]) : "";
+  }
+
   get lastRequest(): number {
     return this.#lastId;
   }
 
   /** True while a message can still reach the session. */
   get isOpen(): boolean {
-    return this.#socket.readyState === OPEN && !this.#isLeaving && !this.error;
+    return (this.connection.isOpen || Boolean(this.#held)) && !this.#isLeaving;
   }
 
   // ---- the connection
 
-  readonly #heard = () => {
-    if (this.#silentBeats) this.#patience.adapt(this.#silentBeats);
-    this.#silentBeats = 0;
-  };
-
-  /** Count intervals instead of reading a clock, so that a blocked or throttled program does not blame its node. */
-  #beat(): void {
-    const { bufferedAmount, onprogress } = this.#socket;
-    const isBlind = this.session && !onprogress;
-    if (isBlind && bufferedAmount && bufferedAmount + UPLOADED_MIN < this.#buffered) this.#silentBeats = 0;
-    if (++this.#silentBeats <= (isBlind ? this.#patience.beats : SILENT_BEATS_MAX)) {
-      this.onHeartbeat();
-      this.#buffered = this.#socket.bufferedAmount;
-    } else {
-      if (isBlind) this.#patience.beats *= 2;
-      this.drop("The node does not answer.");
-    }
+  #sayHello(connection: Connection, details: Kwargs): void {
+    const { realm, movable } = this.#options;
+    const roles = movable ? { ...ROLES, caller: { features: { ...ROLES.caller.features, x_handover: true } } } : ROLES;
+    this.#write({ head: [HELLO, realm, { agent: "wampha-client (JavaScript)", roles, ...details }], connection });
   }
 
-  #send(message: unknown[], payload = "", uri = "", request = 0): void {
-    if (!this.isOpen) return;
-    const head = JSON.stringify(message);
+  #send(message: Message): void {
+    if (this.isOpen) this.#sendInTurn(message);
+  }
+
+  #sendInTurn(message: Message): void {
+    if (this.#held) this.#held.push(message);
+    else if (this.tail && message.connection === this.tail.connection) this.tail.add(() => this.#write(message));
+    else this.#write(message);
+  }
+
+  #write(message: Message): void {
+    const { payload, uri = "", request = 0 } = message;
+    const head = JSON.stringify(message.head);
     const text = payload ? `${head.slice(0, -1)},${payload}]` : head;
     const mayBeLargest = text.length * 3 > this.largest.bytes; // in UTF-8
     const bytes = mayBeLargest && /[^ -~]/.test(text) ? new TextEncoder().encode(text).length : text.length;
     if (bytes > this.largest.bytes) this.largest = { bytes, uri, request };
-    this.#socket.send(text);
+    message.connection ??= this.connection;
+    message.connection.send(text);
   }
 
-  /** End the connection at once. */
+  /** End the session at once. */
   drop(reason: string): void {
-    if (this.error) return;
-    this.end(new Lost(withoutSecrets(`${this.url}: ${reason}`)));
-    for (const { reject } of this.#asked.values()) reject(this.error!);
-    this.#asked.clear();
-    for (const invocation of this.#invocations.values()) invocation.abort();
-    if (this.#socket.terminate) this.#socket.terminate();
-    else this.#socket.close();
+    this.connection.drop(reason);
+    this.onLost(); // a paused connection does not call it
   }
 
-  /** Say GOODBYE, and wait briefly for the connection's end. */
-  leave(reason = "wamp.close.normal"): void {
+  onLost(): void {
+    this.#held = undefined;
+    this.tail?.abort();
+    if (this.error) return;
+    this.wasTooLarge ||= this.connection.wasTooLarge;
+    this.end(this.connection.error!);
+    for (const [request, { message, reject }] of this.#asked) {
+      if (this.#isUntaken(message)) this.untaken.add(request);
+      reject(this.error!);
+    }
+    this.#asked.clear();
+    for (const { controller } of this.#invocations.values()) controller.abort();
+  }
+
+  #isUntaken({ connection, request }: Message): boolean {
+    if (connection === this.connection && this.#taken) return !this.#taken.has(request!);
+    return !connection;
+  }
+
+  /** Say GOODBYE behind all earlier messages, and wait briefly for the connection's end. */
+  leave(): void {
     if (!this.session) return this.drop("The client has left.");
-    this.#send([GOODBYE, {}, reason]);
+    if (this.#oldConnection) this.guard(this.#flush(this.#oldConnection), LAST_MESSAGES_S, ignore).then(() => this.#sayGoodbye(), ignore);
+    else this.#sayGoodbye();
+    this.#isLeaving = true;
+  }
+
+  #sayGoodbye(reason = "wamp.close.normal"): void {
+    this.#sendInTurn({ head: [GOODBYE, {}, reason] });
     this.#isLeaving = true;
     this.sleep(GOODBYE_S).then(() => this.drop("The client has left."), ignore);
   }
 
+  // ---- the steps of a move; move.ts has their order
+
+  get mayMove(): boolean {
+    return this.isOpen && !this.#isDraining;
+  }
+
+  /** The connection that the session is leaving, or has left with running calls. */
+  get #oldConnection(): Connection | undefined {
+    return this.#held ? this.connection : this.tail?.connection;
+  }
+
+  /** Keep all further messages until `release`. */
+  hold(): void {
+    this.#held = [];
+  }
+
+  release(): void {
+    const held = this.#held ?? [];
+    this.#held = undefined;
+    for (const message of held) this.#sendInTurn(message);
+  }
+
+  askToResume(next: Connection, token: string): void {
+    this.#sayHello(next, { "resume-session": this.session.id, "resume-token": token });
+  }
+
+  /** Continue on a connection that has answered `askToResume`. Return false if it has refused. */
+  resumeOn(next: Connection): boolean {
+    const [kind, session, details] = this.#decode(next.unread.shift()!);
+    if (kind !== WELCOME || session !== this.session.id || this.error) return false;
+    const { repeat, dropped } = details.x_handover;
+    const old = this.connection;
+    this.connection = next;
+    this.tail = new Tail(this, old);
+    for (const request of repeat) {
+      const message = this.#asked.get(request)?.message; // it has only waited at the old node
+      if (!message) continue;
+      message.connection = next;
+      this.#write(message);
+    }
+    this.release();
+    old.listen(this.tail);
+    this.#readWelcome(session, details);
+    this.onMoved();
+    if (dropped) this.onGap();
+    next.listen(this);
+    return true;
+  }
+
+  /** Fail the calls of an old connection that has ended. Any other loss there needs a new session. */
+  endCallsOn(old: Connection): void {
+    this.tail = undefined;
+    const unanswered = [...this.#asked.values()].map(({ message }) => message).filter(({ connection }) => connection === old);
+    this.wasTooLarge = old.wasTooLarge;
+    if (this.wasTooLarge || !unanswered.every(canFailAlone)) return this.drop("The session's previous connection has ended too early.");
+    for (const { request } of unanswered) this.#take(request!)?.reject(unknownOutcome("The call may have run"));
+    for (const { connection, controller } of this.#invocations.values()) {
+      if (connection === old) controller.abort();
+    }
+  }
+
   // ---- requests
 
-  /** Send a request, and return its answer. `convert` gets that before the next message. */
-  #ask(kind: number, fields: unknown[], payload = "", convert = (value: any) => value, onPart?: OnPart): Promise<any> {
+  /** Send a request, and return its answer. */
+  #ask(kind: number, fields: unknown[], { payload, convert, onPart, connection, isUrgent }: Asking = {}): Promise<any> {
     return new Promise((resolve, reject) => {
       if (this.error) throw this.error;
-      this.#asked.set(++this.#lastId, { resolve: (value) => resolve(convert(value)), reject, onPart });
-      this.#send([kind, this.#lastId, ...fields], payload, `${fields.at(-1)}`, this.#lastId);
+      const request = ++this.#lastId;
+      const message = { head: [kind, request, ...fields], payload, uri: `${fields.at(-1)}`, request, connection };
+      this.#asked.set(request, { message, resolve: convert ? (value) => resolve(convert(value)) : resolve, reject, onPart });
+      if (isUrgent) this.#write(message);
+      else this.#send(message);
     });
+  }
+
+  /** Send a call ahead of all waiting messages. */
+  callNow(procedure: string, how?: Asking): Promise<any> {
+    return this.#ask(CALL, [{}, procedure], { ...how, isUrgent: true });
+  }
+
+  /** Make a round trip behind the earlier messages for this connection. Never rejects. */
+  #flush(connection: Connection): Promise<unknown> {
+    const answer = connection === this.#oldConnection ? this.#ask(CALL, [{}, FLUSH], { connection }) : this.ping();
+    return answer.catch(ignore);
+  }
+
+  #cancel(request: number, reason?: string): void {
+    const call = this.#take(request)?.message;
+    if (call) this.#send({ head: [CANCEL, request, { mode: "killnowait", x_reason: reason }], connection: call.connection });
   }
 
   /** Send a call. Return its answer, and a function that cancels it. */
   startCall(procedure: string, payload: string, onPart?: OnPart, meta?: Kwargs): [Promise<any>, (reason?: string) => void] {
-    const answer = this.#ask(CALL, [onPart ? { ...meta, receive_progress: true } : (meta ?? {}), procedure], payload, undefined, onPart);
+    const answer = this.#ask(CALL, [onPart ? { ...meta, receive_progress: true } : (meta ?? {}), procedure], { payload, onPart });
     const request = this.#lastId;
-    return [answer, (reason) => this.#asked.delete(request) && this.#send([CANCEL, request, { mode: "killnowait", x_reason: reason }])];
+    return [answer, (reason) => this.#cancel(request, reason)];
   }
 
   call(procedure: string, ...args: Args): Promise<any> {
@@ -272,7 +369,7 @@ export class Link extends Scope {
   }
 
   publish(topic: string, payload: string, options: Kwargs): Promise<number> {
-    return this.#ask(PUBLISH, [{ acknowledge: true, ...options }, topic], payload);
+    return this.#ask(PUBLISH, [{ acknowledge: true, ...options }, topic], { payload });
   }
 
   /** Add a handler. Return the subscription's id, and a function that removes the handler. */
@@ -281,11 +378,12 @@ export class Link extends Scope {
     const shared: Topic = this.#topics.get(key) ?? { handlers: new Map(), users: 0 };
     this.#topics.set(key, shared);
     shared.users++;
-    const subscribed = this.#ask(SUBSCRIBE, [options, topic], "", (id: number) => {
+    const convert = (id: number) => {
       shared.handlers.set((shared.newest = handler), onRevoked);
       this.#subscriptions.set(id, shared);
       return (shared.id = id);
-    });
+    };
+    const subscribed = this.#ask(SUBSCRIBE, [options, topic], { convert });
     const answered = subscribed.catch(ignore);
     const remove = () => {
       shared.handlers.delete(handler);
@@ -300,7 +398,7 @@ export class Link extends Scope {
   register(procedure: string, options: Kwargs, handler: (invocation: Invocation) => void, onRevoked: () => void): [Promise<number>, () => void] {
     const send = () => {
       this.#isCallee = true;
-      return this.#ask(REGISTER, [options, procedure], "", (id) => this.#registrations.set(id, [procedure, handler, onRevoked]) && id);
+      return this.#ask(REGISTER, [options, procedure], { convert: (id) => this.#registrations.set(id, [procedure, handler, onRevoked]) && id });
     };
     const registered = this.#removals.get(procedure)?.then(send) ?? send();
     const unregister = (id: number) => this.#ask(UNREGISTER, [id]).finally(() => this.#registrations.delete(id));
@@ -318,6 +416,7 @@ export class Link extends Scope {
    */
   async drain(removers: (() => void)[], timeoutS: number, handlers: Promise<unknown>[]): Promise<void> {
     if (!this.#isCallee) return;
+    this.#isDraining = true;
     const busy = handlers.length > 0;
     const finiteS = Math.min(timeoutS, Number.MAX_SAFE_INTEGER); // JSON has no infinity
     try {
@@ -333,13 +432,13 @@ export class Link extends Scope {
 
   // ---- the router's messages
 
-  #receive(text: string): void {
+  onMessage(text: string, source = this.connection): void {
     if (this.error) return;
-    this.#heard();
     try {
       const [kind, ...fields] = this.#decode(text);
       this.#size = text.length;
-      this.#handlers[kind](...fields);
+      if (source !== this.connection && [GOODBYE, ABORT].includes(kind)) source.drop("The node has ended the connection.");
+      else this.#handlers[kind](...fields);
     } catch (error) {
       this.drop(`Cannot handle a message of the node: ${error}`);
     }
@@ -350,7 +449,7 @@ export class Link extends Scope {
     [WELCOME]: (session, details) => this.#welcome(session, details),
     [ABORT]: (details, reason) => this.#part(details, reason),
     [GOODBYE]: (details, reason) => {
-      this.leave("wamp.close.goodbye_and_out");
+      if (!this.#isLeaving) this.#sayGoodbye("wamp.close.goodbye_and_out");
       this.#part(details, reason);
     },
     [ERROR]: (_kind, request, details, uri, args, kwargs) =>
@@ -364,6 +463,7 @@ export class Link extends Scope {
     },
     [UNSUBSCRIBED]: (request, details) => (request ? this.#take(request)?.resolve(undefined) : this.#revoke(details.subscription)),
     [RESULT]: (request, details, args = [], kwargs = {}) => {
+      if (!request) return this.#notice(details);
       const value = valueOf(args, kwargs);
       if (details.progress) this.#asked.get(request)?.onPart?.(value, this.#size);
       else this.#take(request)?.resolve(value);
@@ -378,6 +478,11 @@ export class Link extends Scope {
     [INVOCATION]: (request, registration, details, args, kwargs) => this.#invoke(request, registration, details, args, kwargs),
     [INTERRUPT]: (request, options) => this.#interrupt(request, options),
   };
+
+  #notice(details: Kwargs): void {
+    if (details.x_taken) this.#taken = new Set(details.x_taken);
+    else if (details.x_handover) this.onOffer(details.x_handover);
+  }
 
   #revoke(subscription: number): void {
     const handlers = this.#subscriptions.get(subscription)?.handlers;
@@ -395,7 +500,7 @@ export class Link extends Scope {
 
   async #authenticate(name: string, challenge: Kwargs): Promise<void> {
     if (name !== this.#method.name) throw new Error(`The router asks for the login method ${name}, which the client has not offered.`);
-    this.#send([AUTHENTICATE, await this.#method.answer!(challenge), {}]);
+    this.#send({ head: [AUTHENTICATE, await this.#method.answer!(challenge), {}] });
   }
 
   #failLogin({ message }: Error): void {
@@ -409,7 +514,13 @@ export class Link extends Scope {
     } catch (error) {
       return this.#failLogin(error as Error);
     }
+    this.#readWelcome(id, details);
+    this.#onJoined();
+  }
+
+  #readWelcome(id: number, details: Kwargs): void {
     const { authid, authrole, authmethod = "anonymous", authextra, x_handle = "" } = details;
+    this.connection.hasSession = true;
     this.#handle = x_handle;
     this.registerBytesMax = details.x_register_bytes_max;
     this.keyLifetimeS = details.x_key_lifetime_s ?? 0;
@@ -417,37 +528,36 @@ export class Link extends Scope {
     this.session = { id, authid, authrole, url: this.url, node: authextra?.x_cb_node };
     if (authmethod !== "anonymous") this.identity = JSON.stringify([authid, authrole, authmethod]);
     if (typeof authextra?.expires_in_s === "number") this.expiresInS = authextra.expires_in_s;
-    this.#onJoined();
   }
 
   #part(details: Kwargs, reason: string): void {
     this.#farewell = failure(reason, details.message ?? "");
     this.mayRetry = details.x_may_retry === true;
-    this.#socket.close(1000);
+    this.connection.close();
   }
 
   #interrupt(request: number, options: Kwargs): void {
-    const controller = this.#invocations.get(request) ?? this.claimedRuns.get(options.x_job_run);
+    const controller = this.#invocations.get(request)?.controller ?? this.claimedRuns.get(options.x_job_run);
     if (!controller) return;
     if (options.reason === "wamp.error.timeout") this.timedOut.add(controller.signal);
     controller.abort();
   }
 
-  readonly #flush = () => this.ping().catch(ignore);
-
   #invoke(request: number, registration: number, details: Kwargs, args: Args = [], kwargs: Kwargs = {}): void {
     if (!this.isOpen) return; // no answer may follow GOODBYE, so don't run the call
     const [registered, handler] = this.#registrations.get(registration) ?? [];
+    const { connection } = this;
+    const send = (head: unknown[], payload: string) => this.#send({ head, payload, uri: registered, connection });
     const finish = (payload: string, error?: string) => {
       this.#invocations.delete(request);
-      this.#send(error === undefined ? [YIELD, request, {}] : [ERROR, INVOCATION, request, {}, error], payload, registered);
+      send(error === undefined ? [YIELD, request, {}] : [ERROR, INVOCATION, request, {}, error], payload);
     };
     if (!handler) return finish("", "wamp.error.no_such_procedure");
     const controller = new AbortController();
-    this.#invocations.set(request, controller);
+    this.#invocations.set(request, { controller, connection });
     const { procedure = registered, caller_authid: caller, caller_authrole: callerRole, receive_progress } = details;
-    const sendPart = receive_progress ? (payload: string) => this.#send([YIELD, request, { progress: true }], payload, registered) : undefined;
+    const sendPart = receive_progress ? (payload: string) => send([YIELD, request, { progress: true }], payload) : undefined;
     const call = { procedure, args, kwargs, caller, callerRole, meta: metaOf(details), signal: controller.signal };
-    handler({ call, link: this, job: details.x_job, sendPart, flush: this.#flush, finish });
+    handler({ call, link: this, job: details.x_job, sendPart, flush: () => this.#flush(connection), finish });
   }
 }

@@ -1,5 +1,6 @@
+import { Lost } from "./connection.js";
 import type { Host } from "./host.js";
-import { type Link, Lost } from "./link.js";
+import type { Link } from "./link.js";
 import { anonymous, cryptosign, type Method, scram, ticket, wampCra } from "./methods.js";
 import type { Scope } from "./scope.js";
 import type { ClientOptions } from "./types.js";

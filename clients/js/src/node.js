@@ -24,7 +24,10 @@ class Socket extends WebSocket {
     let giveUp;
     super(address, protocols, proxy && { createConnection: (_, done) => void (giveUp = tunnel(proxy, url, done)) });
     this.once("close", () => giveUp?.());
-    this.once("open", () => route.worked(proxy));
+    this.once("open", () => {
+      route.worked(proxy);
+      this.once("close", () => route.worked(proxy)); // the attempts of a failed move must not change the next way
+    });
     this.once("upgrade", ({ socket }) => (this.#tcp = socket));
     this.once("open", () => (this.#tcp ? this.#tcp.on("data", () => this.onprogress?.()) : (this.onprogress = null)));
   }

@@ -1,8 +1,9 @@
 import { Attachment } from "./attachment.js";
+import { Lost } from "./connection.js";
 import type { Host } from "./host.js";
 import { Jobs, sizeOf } from "./jobs.js";
 import { encodePayload } from "./json.js";
-import { type Invocation, type Link, Lost, type Task } from "./link.js";
+import type { Invocation, Link, Task } from "./link.js";
 import { readOptions } from "./options.js";
 import { ignore } from "./scope.js";
 import type { IncomingCall, Kwargs, RegisterOptions } from "./types.js";

@@ -1,12 +1,13 @@
 import { Command, type Replies } from "./commands.js";
+import { Lost } from "./connection.js";
 import type { Host } from "./host.js";
 import { encodePayload } from "./json.js";
-import { type Link, Lost, type OnPart, Undelivered } from "./link.js";
+import { type Link, type OnPart, Undelivered } from "./link.js";
 import { optionsOf } from "./meta.js";
 import { inSnakeCase, readOptions } from "./options.js";
 import { Flag, ignore, later } from "./scope.js";
 import type { Args, CallOptions, Kwargs, PublishOptions, RequestOptions, StreamOptions } from "./types.js";
-import { CANCELED, failure, TIMEOUT, UNAVAILABLE, WampError } from "./values.js";
+import { CANCELED, failure, TIMEOUT, UNAVAILABLE, unknownOutcome, WampError } from "./values.js";
 
 const REQUESTS_MAX = 10_000;
 const CHARACTERS_MAX = 64 << 20;
@@ -15,6 +16,7 @@ const QUEUE_FULL = "wampha.error.queue_full";
 const REPEAT_PAUSE_S = 0.5;
 const DELAY_MAX_S = 366 * 86_400;
 const NO_DELAYS = "This node would ignore the job's delay. Upgrade it, or publish without a delay.";
+const OTHER_LOGIN = "The session ended before its node took the request, which was not meant for the next login.";
 const STREAM_OPTIONS = { kwargs: "any", meta: "object", signal: "signal", timeoutS: "number" } as const;
 const CALL_OPTIONS = { ...STREAM_OPTIONS, repeatable: "boolean" } as const;
 const PUBLISH_OPTIONS = {
@@ -64,6 +66,7 @@ interface Request {
   cancel?: (reason?: string) => void;
   mayHaveRun: boolean; // in an earlier attempt
   publisher?: string; // the identity of that attempt
+  user?: string; // of a session that ended before its node took the request
   keyKnownUntilMs?: number; // by the wall clock, which also runs while the machine sleeps
 }
 
@@ -76,6 +79,9 @@ function keyExpiry(request: Request, link: Link): Kwargs | undefined {
   request.keyKnownUntilMs ??= Date.now() + 1000 * knownS;
   return { x_key_expires: true };
 }
+
+/** Return true if the next session may send an untaken request. Programs add their testaments at each login. */
+const suits = ({ repeatable, user, uri }: Request, link: Link) => repeatable || (user === link.user && uri !== "wamp.session.add_testament");
 
 /** The unanswered calls and publications. They are sent in order, also after a reconnect. */
 export class Requests {
@@ -223,7 +229,7 @@ export class Requests {
     for (const request of this.#pending) this.#send(request, link);
   }
 
-  /** Fail the requests that were sent on this connection and cannot be repeated. */
+  /** Fail the requests that may have taken effect in this session, and cannot be repeated. */
   lost(link: Link): void {
     this.#link = undefined;
     this.#paused.clear();
@@ -237,6 +243,10 @@ export class Requests {
       else this.#host.report(error);
     }
     for (const request of sent) {
+      if (link.untaken.has(request.id!)) {
+        Object.assign(request, { sentOn: undefined, user: link.user });
+        continue;
+      }
       Object.assign(request, { sentOn: undefined, mayHaveRun: true, publisher: link.identity });
       if (!(request.publishOptions ? link.identity : request.repeatable)) this.#giveUp(request);
     }
@@ -255,6 +265,7 @@ export class Requests {
   #send(request: Request, link: Link): void {
     const { uri, payload, meta, publishOptions, command, onPart } = request;
     if (!link.isOpen || request.sentOn || command?.isHeld || (!publishOptions && this.#paused.has(uri))) return;
+    if (request.user !== undefined && !suits(request, link)) return this.#fail(request, failure(CANCELED, OTHER_LOGIN), false);
     if (publishOptions?._delay_s && !link.canDelay) return this.#fail(request, failure("wamp.error.feature_not_supported", NO_DELAYS), false);
     link.hasSent = true;
     const [answer, cancel] = publishOptions
@@ -327,7 +338,7 @@ export class Requests {
       return;
     }
     const doubt = request.publishOptions ? "The event may have been published" : "The call may have run";
-    this.#fail(request, new WampError(CANCELED, [`The connection was lost. ${doubt}.`], { outcome: "unknown" }));
+    this.#fail(request, unknownOutcome(doubt));
   }
 
   #fail(request: Request, { uri, args, kwargs }: WampError, mayHaveRun = true): void {

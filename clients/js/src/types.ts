@@ -60,6 +60,8 @@ export interface ClientOptions {
   timeoutS?: number;
   /** The interval of the heartbeat. The client leaves a node that is silent for three intervals. Default: 2. */
   heartbeatS?: number;
+  /** With false, the client logs in again when its node stops, even if the session could move. Default: true. */
+  movable?: boolean;
   /** The type of received binary values: a Uint8Array, or WAMP's string of NUL and base64. Default: "bytes". */
   binary?: "bytes" | "string";
   /** Connect only at the first request, subscription, registration, `ready` or `onState`. For server-side rendering. */

@@ -44,6 +44,9 @@ export const UNAVAILABLE = "wamp.error.unavailable";
 /** @internal Build an error for something that had no effect. */
 export const failure = (uri: string, message: string) => new WampError(uri, [message], {}, false);
 
+/** @internal Build the error for a request whose answer was lost. */
+export const unknownOutcome = (doubt: string) => new WampError(CANCELED, [`The connection was lost. ${doubt}.`], { outcome: "unknown" });
+
 /** @internal */
 export const hasUri = (error: unknown, ...uris: string[]): error is WampError =>
   error instanceof WampError && uris.includes(error.uri);

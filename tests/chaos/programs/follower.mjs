@@ -1,4 +1,5 @@
 // Clients of the JavaScript package. tests/chaos/followers.py describes the plan and the records.
+import { once } from "node:events";
 import { openSync, writeSync } from "node:fs";
 import { connect } from "node:net";
 import { createInterface } from "node:readline";
@@ -24,7 +25,7 @@ function start({ name, urls }) {
     return text(socket);
   }
   const login = plan.token_port ? { token } : plan.anonymous ? {} : { authid: plan.library, ticket: "secret" };
-  const client = new Client({ urls, realm: plan.realm, heartbeatS: plan.heartbeat_s, onError: failed, ...login });
+  const client = new Client({ urls, realm: plan.realm, heartbeatS: plan.heartbeat_s, movable: plan.movable, onError: failed, ...login });
   client.onState((state) => (state === "connected" ? record("joined", now()) : record("state", state)));
   for (const [topic, match] of plan.feeds) {
     const record = recorder(`${name}@${topic}`);
@@ -34,9 +35,15 @@ function start({ name, urls }) {
     client.subscribe(topic, onEvent, { match, onMissed, cursor, rewind }).ready().then(() => record("live"), () => {});
   }
   if (plan.presence) client.presence(plan.presence, (users, { joined, left }) => record("users", users, joined, left));
-  if (plan.registers) client.register(`test.${name}`, () => name);
+  async function answer({ args, signal }) {
+    if (args[0] === "hang") await once(signal, "abort").then(() => record("interrupted"));
+    return name;
+  }
+  if (plan.registers) client.register(`test.${name}`, answer);
   let sent = 0;
   return {
+    close: () => client.close(),
+    show_session: () => record("session", client.session.id, client.session.url),
     publish(topic, count) {
       for (const end = sent + count; sent < end; sent++) {
         const number = sent;

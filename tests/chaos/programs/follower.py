@@ -39,10 +39,8 @@ class Follower:
         login: dict[str, Any] = {} if PLAN.get("anonymous") else {"authid": PLAN["library"], "ticket": "secret"}
         if "token_port" in PLAN:
             login = {"token": self._token}
-        heartbeat_s = PLAN.get("heartbeat_s", 2)
-        client = self._client = Client(
-            urls, realm=PLAN["realm"], heartbeat_s=heartbeat_s, on_error=self._error, **login
-        )
+        options = {name: PLAN[name] for name in ("realm", "heartbeat_s", "movable") if name in PLAN}
+        client = self._client = Client(urls, on_error=self._error, **options, **login)
         client.on_state(lambda state: record("joined", time.time()) if state == "connected" else record("state", state))
         client.start()
         for topic, match in PLAN["feeds"]:
@@ -50,7 +48,15 @@ class Follower:
         if "presence" in PLAN:
             client.presence(PLAN["presence"], lambda users, change: record("users", users, change.joined, change.left))
         if PLAN.get("registers"):
-            client.register(f"test.{name}", lambda call: name)
+            client.register(f"test.{name}", self._answer, cancelable=True)
+
+    async def _answer(self, call: Any) -> str:
+        if call.args == ["hang"]:
+            try:
+                await txaio.create_future()
+            finally:
+                self._record("interrupted")
+        return self._name
 
     async def _token(self) -> str:
         self._record("token")
@@ -78,6 +84,12 @@ class Follower:
     def call(self, procedure: str, repeatable: bool, timeout_s: float | None = None) -> None:
         answer = self._client.call(procedure, self._name, repeatable=repeatable, timeout_s=timeout_s)
         txaio.add_callbacks(answer, lambda result: self._record("result", result), self._failed)
+
+    def close(self) -> None:
+        self._client.close()
+
+    def show_session(self) -> None:
+        self._record("session", self._client.session.id, self._client.session.url)
 
     def _failed(self, failure: Any) -> None:
         self._error(failure.value)

@@ -12,11 +12,13 @@ from typing import Any, Final, Literal, Self
 
 from wampha_client._attachment import Attachment, EventSubscription, Presence, Registration
 from wampha_client._commands import Command, Replies
+from wampha_client._connection import Connection, Lost
 from wampha_client._feed import Feed
 from wampha_client._host import LOG, Host, log_error
 from wampha_client._json import encode_payload
-from wampha_client._link import Link, Lost
+from wampha_client._link import Link
 from wampha_client._login import EXPIRED, VIOLATION, Credentials, TokenFunction
+from wampha_client._move import Move
 from wampha_client._presence import Roster
 from wampha_client._procedure import Procedure
 from wampha_client._requests import Request, Requests, delay_option, receiver_lists
@@ -72,6 +74,7 @@ class BaseClient:
         proxy: str | Literal[False] | None = None,
         hooks: Sequence[Hooks] = (),
         encoder: Encoder | None = None,
+        movable: bool = True,
     ) -> None:
         """Create a client, which connects after `start` or in `async with`.
 
@@ -85,7 +88,8 @@ class BaseClient:
         `proxy` is the URL of an HTTP proxy. The default is the environment's, if no direct connection works.
 
         `hooks` run around each request and handler; the first is the outermost. `encoder` gets each value that JSON
-        cannot carry, and returns one that it can.
+        cannot carry, and returns one that it can. With `movable=False`, the client logs in again when its node stops,
+        even if the session could move.
         """
         if isinstance(urls, str) or not urls:
             raise TypeError("`urls` must be a list with at least one URL.")
@@ -104,6 +108,7 @@ class BaseClient:
         self._urls: Final = [websocket_url(url) for url in urls]
         self._realm: Final = realm
         self._tls: Final = tls
+        self._is_movable: Final = movable
         self._route: Final = Route(proxy, len(self._urls))
         self._loop: Final = self._create_loop()
         self._host: Final = Host(
@@ -462,6 +467,8 @@ class BaseClient:
                 self._host.report(error)
             else:
                 await self._serve(link)
+                if link.url != self._urls[attempts % len(self._urls)]:  # the session has moved
+                    attempts = self._urls.index(link.url)
                 if (
                     link.reason.uri == EXPIRED
                     or self._outlasts_crash(link)
@@ -480,9 +487,10 @@ class BaseClient:
         if self._scope.error:
             raise self._scope.error
         method.hello["x_former"] = self._former
-        link = self._link = Link(self._loop, url, self._host.heartbeat_s, self._realm, method)
+        connection = Connection(self._loop, url, self._host.heartbeat_s)
+        link = self._link = Link(connection, self._realm, method, is_movable=self._is_movable)
         link.joined.when_done(lambda: None if link.error or self._scope.error else self._joined(link))
-        link.open(self._tls, self._route.next(url))
+        connection.open(self._tls, self._route.next(url))
         return link
 
     async def _serve(self, link: Link) -> None:
@@ -555,10 +563,8 @@ class BaseClient:
             for url in self._refusals:
                 self._report_refusal(url)
         self._refusals.clear()
-        self._route.worked(link.tunnel)
-        self._session = link.joined.value
-        self._host.url = link.url
-        self._host.authid = link.joined.value.authid
+        self._route.worked(link.connection.tunnel)
+        self._set_session(link.joined.value)
         self._host.problem = None
         self._is_attached = True
         _attach_all(list(self._attachments), link)
@@ -566,9 +572,25 @@ class BaseClient:
         run(self._credentials.keep_alive(link)).when_failed(self._host.report)
         link.on_heartbeat = lambda: run(self._ask_position(link))
         link.on_gap = self._on_gap
+        link.on_offer = lambda offer_s: self._move(link, offer_s)
+        link.on_moved = self._set_session
         if not self._scope.error:
             self._set_state("connected")
             self._connected.settle(self._session)
+
+    def _set_session(self, session: Session) -> None:
+        self._session = session
+        self._host.url = session.url
+        self._host.authid = session.authid
+
+    def _move(self, link: Link, offer_s: float) -> None:
+        def connect(url: str) -> Connection:
+            connection = Connection(self._loop, url, self._host.heartbeat_s)
+            connection.open(self._tls, self._route.next(url))
+            self._route.worked(link.connection.tunnel)  # so the next attempt takes the same way
+            return connection
+
+        run(Move(link, offer_s, connect).run(self._urls)).when_failed(self._host.report)
 
     def _feeds(self) -> list[Feed]:
         return [each for each in self._attachments if isinstance(each, Feed)]

@@ -10,9 +10,10 @@ from typing import Any, Final
 
 from wampha_client._attachment import Attachment
 from wampha_client._backlog import Backlog, persist
+from wampha_client._connection import Lost
 from wampha_client._host import Host
 from wampha_client._json import encode_payload
-from wampha_client._link import Link, Lost, RawEvent
+from wampha_client._link import Link, RawEvent
 from wampha_client._meta import meta_of
 from wampha_client._scope import Outcome, run
 from wampha_client._values import Cursor, Event, WampError, failure

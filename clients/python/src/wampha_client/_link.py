@@ -1,66 +1,63 @@
-"""A WAMP session at one node, and its requests."""
+"""A WAMP session, and its requests."""
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, Final, NamedTuple
 
+from wampha_client._connection import Connection
 from wampha_client._json import decode, encode, encode_payload
+from wampha_client._message_types import (
+    ABORT,
+    AUTHENTICATE,
+    CALL,
+    CANCEL,
+    CHALLENGE,
+    ERROR,
+    EVENT,
+    GOODBYE,
+    HELLO,
+    INTERRUPT,
+    INVOCATION,
+    PUBLISH,
+    PUBLISHED,
+    REGISTER,
+    REGISTERED,
+    RESULT,
+    SUBSCRIBE,
+    SUBSCRIBED,
+    UNREGISTER,
+    UNREGISTERED,
+    UNSUBSCRIBE,
+    UNSUBSCRIBED,
+    WELCOME,
+    YIELD,
+)
 from wampha_client._meta import meta_of
 from wampha_client._methods import Method
-from wampha_client._route import Tunnel
-from wampha_client._scope import Loop, Outcome, Scope, Undo
+from wampha_client._scope import Outcome, Scope, Undo
 from wampha_client._socket import Socket
-from wampha_client._values import UNAVAILABLE, Call, Session, WampError, failure, value_of, without_secrets
+from wampha_client._tail import FLUSH, Tail
+from wampha_client._values import UNAVAILABLE, Call, Session, WampError, failure, unknown_outcome, value_of
 
-_HELLO = 1
-_WELCOME = 2
-_ABORT = 3
-_CHALLENGE = 4
-_AUTHENTICATE = 5
-_GOODBYE = 6
-_ERROR = 8
-_PUBLISH = 16
-_PUBLISHED = 17
-_SUBSCRIBE = 32
-_SUBSCRIBED = 33
-_UNSUBSCRIBE = 34
-_UNSUBSCRIBED = 35
-_EVENT = 36
-_CALL = 48
-_CANCEL = 49
-_RESULT = 50
-_REGISTER = 64
-_REGISTERED = 65
-_UNREGISTER = 66
-_UNREGISTERED = 67
-_INVOCATION = 68
-_INTERRUPT = 69
-_YIELD = 70
 _FEATURES: Final = {
-    "caller": "call_canceling progressive_call_results",
+    "caller": "call_canceling progressive_call_results x_close_notice",
     "callee": "call_canceling progressive_call_results caller_identification pattern_based_registration "
     "shared_registration registration_revocation x_job_run",
     "publisher": "publisher_exclusion subscriber_blackwhite_listing",
     "subscriber": "publisher_identification pattern_based_subscription subscription_revocation x_gap_notices "
     "x_resubscribes",
 }
-_ROLES: Final = {role: {"features": dict.fromkeys(names.split(), True)} for role, names in _FEATURES.items()}
 _DENIALS: Final = ("wamp.error.not_authorized", "wamp.error.authorization_failed")
 _DRAIN: Final = "wampha.session.drain"
-_TOO_LARGE: Final = 1009  # a WebSocket close code
-_SILENT_BEATS_MAX: Final = 3
 _GOODBYE_S: Final = 1.0
+_LAST_MESSAGES_S: Final = 2.0  # before the GOODBYE of a session that moves
 
 RawEvent = dict[str, Any]  # in the format of `wampha.history.resume`
 OnEvent = Callable[[RawEvent], None]
-
-
-class Lost(Exception):
-    """The error of requests whose connection has ended."""
 
 
 class Undelivered(WampError):
@@ -73,6 +70,17 @@ class Sent(NamedTuple):
     size: int = 0  # bytes
     uri: str = ""
     request: int = 0  # 0 for an answer to a call
+
+
+@dataclass(slots=True)
+class _Message:
+    """A message for the router."""
+
+    head: list[Any]
+    payload: str = ""
+    uri: str = ""
+    request: int = 0  # 0 unless it awaits an answer
+    connection: Connection | None = None  # that it must use, or has used
 
 
 @dataclass
@@ -106,6 +114,7 @@ class Invocation:
     """A call that this client must answer. The link sends nothing for it after the connection's end."""
 
     link: Link
+    connection: Connection
     id: int
     call: Call
     takes_parts: bool
@@ -121,23 +130,27 @@ class Invocation:
     def flush(self) -> Outcome[None]:
         """Wait until the node has all earlier parts, or the connection ends."""
         flushed = Outcome[None]()
-        self.link.ping().when_done(flushed.settle)
+        self.link.flush(self.connection).when_done(flushed.settle)
         return flushed
 
     def send_part(self, payload: str) -> None:
-        self.link.send([_YIELD, self.id, {"progress": True}], payload, self.call.procedure)
+        self._send([YIELD, self.id, {"progress": True}], payload)
 
     def finish(self, payload: str, error: str | None = None) -> None:
         self.link.invocations.pop(self.id, None)
-        head = [_YIELD, self.id, {}] if error is None else [_ERROR, _INVOCATION, self.id, {}, error]
-        self.link.send(head, payload, self.call.procedure)
+        head = [YIELD, self.id, {}] if error is None else [ERROR, INVOCATION, self.id, {}, error]
+        self._send(head, payload)
+
+    def _send(self, head: list[Any], payload: str) -> None:
+        self.link.send(_Message(head, payload, self.call.procedure, connection=self.connection))
 
 
 class Link(Scope):
-    """A connection to one node. Its end fails all its requests with `Lost`."""
+    """A session. It lasts as long as its connection, unless it moves. Its end fails all its requests with `Lost`."""
 
-    def __init__(self, loop: Loop, url: str, heartbeat_s: float, realm: str, method: Method) -> None:
-        super().__init__(loop)
+    def __init__(self, connection: Connection, realm: str, method: Method, *, is_movable: bool) -> None:
+        super().__init__(connection.loop)
+        self._requests: Final[dict[int, _Message]] = {}  # the unanswered ones, by id
         self._asked: Final[dict[int, Outcome[Any]]] = {}  # request id -> its answer
         self._streams: Final[dict[int, Callable[[Any, int], None]]] = {}  # request id -> handler of its parts
         self._topics: Final[dict[tuple[str, str], _Topic]] = {}  # (match, topic) -> handlers
@@ -146,20 +159,23 @@ class Link(Scope):
         self._removals: Final[dict[str, Outcome[Any]]] = {}  # procedure -> its unfinished UNREGISTER
         self.invocations: Final[dict[int, Invocation]] = {}  # the unanswered ones, by id
         self.claimed_runs: Final[dict[str, Outcome[None]]] = {}  # name of a run without a call -> its `interrupted`
-        self.url: Final = url
-        self._heartbeat_s: Final = heartbeat_s
+        self.connection = connection
+        self.tail: Tail | None = None  # after a move, until the old connection has ended
+        self._held: list[_Message] | None = None  # during a move
+        self._taken: list[int] | None = None  # from a planned close: the only unanswered requests that may take effect
+        self.untaken: set[int] = set()  # after the end: the requests that have certainly had no effect
+        self._is_movable: Final = is_movable
         self._realm: Final = realm
         self._method: Final = method
-        self._socket: Final = Socket(url, self)
         self.last_request = 0
         self._size = 0  # of the current message
-        self._silent_beats = 1
+        self._is_draining = False
         self._is_leaving = False
         self._farewell: WampError | None = None
         self._handle = ""  # from WELCOME; older routers send none
         self._is_callee = False  # it has sent a REGISTER
         self.largest = Sent()
-        self.tunnel: Tunnel | None = None
+        self.was_too_large = False  # the node has closed the connection for that message
         self.may_retry = False  # the node has refused the login because its authenticator crashed
         self.can_delay = False  # the node knows delayed jobs
         self.register_bytes_max: int | None = None  # a node before 0.12.0 does not announce it
@@ -170,7 +186,18 @@ class Link(Scope):
         self.expires_in_s: float | None = None
         self.on_heartbeat: Callable[[], object] = lambda: None
         self.on_gap: Callable[[], object] = lambda: None
-        self._stop_timer = loop.later(heartbeat_s, self._beat)
+        self.on_offer: Callable[[float], object] = lambda _seconds: None
+        self.on_moved: Callable[[Session], object] = lambda _session: None
+        connection.listen(self)
+        connection.opened.when_done(lambda: self._say_hello(connection, method.hello))
+
+    @property
+    def url(self) -> str:
+        return self.connection.url
+
+    @property
+    def _socket(self) -> Socket:
+        return self.connection.socket
 
     @cached_property
     def reason(self) -> WampError:
@@ -185,83 +212,181 @@ class Link(Scope):
     @property
     def is_open(self) -> bool:
         """True while a message can still reach the session."""
-        return self._socket.is_open and not self._is_leaving
-
-    @property
-    def was_too_large(self) -> bool:
-        return self._socket.close_code == _TOO_LARGE
+        return (self._socket.is_open or self._held is not None) and not self._is_leaving
 
     # ---- the connection
 
-    def open(self, tls: Any, tunnel: Tunnel | None) -> None:
-        """Start to connect. Raises an error if that is impossible, as with wrong TLS options."""
-        self.tunnel = tunnel
-        try:
-            attempt = self.loop.connect(self._socket, tls, tunnel)
-        except Exception:
-            self.drop("Cannot connect.")
-            raise
-        connecting = self.loop.attempt(lambda: attempt)
-        connecting.when_failed(lambda error: self.drop(str(error) or repr(error)))
-        self.ended.when_done(lambda: connecting.is_done or connecting.cancel())
+    def _say_hello(self, connection: Connection, details: dict[str, Any]) -> None:
+        roles = {role: {"features": dict.fromkeys(names.split(), True)} for role, names in _FEATURES.items()}
+        if self._is_movable:
+            roles["caller"]["features"]["x_handover"] = True
+        hello = [HELLO, self._realm, {"agent": "wampha-client (Python)", "roles": roles, **details}]
+        self._write(_Message(hello, connection=connection))
 
-    def on_open(self) -> None:
-        self.send([_HELLO, self._realm, {"agent": "wampha-client (Python)", "roles": _ROLES, **self._method.hello}])
+    def on_beat(self) -> None:
+        self.on_heartbeat()
 
-    def on_bytes(self) -> None:
-        """Count any bytes as a sign of life, so that a message may take longer than the heartbeat allows."""
-        self._silent_beats = 0
-
-    def _beat(self) -> None:
-        """Count intervals instead of reading a clock, so that a blocked program does not blame its node."""
-        self._silent_beats += 1
-        if self._silent_beats > _SILENT_BEATS_MAX:
-            self.drop("The node does not answer.")
-        else:
-            self._stop_timer = self.loop.later(self._heartbeat_s, self._beat)
-            self.on_heartbeat()
-
-    def send(self, message: list[Any], payload: str = "", uri: str = "", request: int = 0) -> None:
+    def send(self, message: _Message) -> None:
         if not self._is_leaving:
-            data = encode(message, payload)
-            if len(data) > self.largest.size:
-                self.largest = Sent(len(data), uri, request)
-            self._socket.send(data)
+            self._send_in_turn(message)
+
+    def _send_in_turn(self, message: _Message) -> None:
+        if self._held is not None:
+            self._held.append(message)
+        elif self.tail is not None and message.connection is self.tail.connection:
+            self.tail.add(partial(self._write, message))
+        else:
+            self._write(message)
+
+    def _write(self, message: _Message) -> None:
+        data = encode(message.head, message.payload)
+        if len(data) > self.largest.size:
+            self.largest = Sent(len(data), message.uri, message.request)
+        message.connection = message.connection or self.connection
+        message.connection.socket.send(data)
 
     def drop(self, reason: str) -> None:
-        """End the connection at once."""
-        if not self.error:
-            self._stop_timer()
-            self._socket.abort()
-            way = f" through the proxy {self.tunnel.host}" if self.tunnel else ""
-            self.end(Lost(f"{without_secrets(self.url)}{way}: {reason}"))
-            for answer in list(self._asked.values()):
-                answer.settle(error=self.error)
-            for invocation in list(self.invocations.values()):
-                invocation.interrupted.settle()
+        """End the session at once."""
+        self.connection.drop(reason)
+        self.on_lost()  # a paused connection does not call it
 
-    def leave(self, reason: str = "wamp.close.normal") -> None:
-        """Say GOODBYE, and wait briefly for the connection's end."""
-        if self.joined.value:
-            self.send([_GOODBYE, {}, reason])
-            self._is_leaving = True
-            self.sleep(_GOODBYE_S).when_done(lambda: self.drop("The client has left."))
-        else:
+    def on_lost(self) -> None:
+        self._held = None
+        if self.tail is not None:
+            self.tail.abort()
+        if self.error:
+            return
+        assert self.connection.error is not None
+        self.was_too_large |= self.connection.was_too_large
+        self.untaken = {request for request, message in self._requests.items() if self._is_untaken(message)}
+        self.end(self.connection.error)
+        for answer in list(self._asked.values()):
+            answer.settle(error=self.error)
+        for invocation in list(self.invocations.values()):
+            invocation.interrupted.settle()
+
+    def _is_untaken(self, message: _Message) -> bool:
+        if message.connection is self.connection and self._taken is not None:
+            return message.request not in self._taken
+        return message.connection is None
+
+    def leave(self) -> None:
+        """Say GOODBYE behind all earlier messages, and wait briefly for the connection's end."""
+        if not self.joined.value:
             self.drop("The client has left.")
+        elif self._old_connection is None:
+            self._say_goodbye()
+        else:
+            self.guard(self.flush(self._old_connection), _LAST_MESSAGES_S).when_done(self._say_goodbye)
+        self._is_leaving = True
+
+    def _say_goodbye(self, reason: str = "wamp.close.normal") -> None:
+        self._send_in_turn(_Message([GOODBYE, {}, reason]))
+        self._is_leaving = True
+        self.sleep(_GOODBYE_S).when_done(lambda: self.drop("The client has left."))
+
+    # ---- the steps of a move; `_move.py` has their order
+
+    @property
+    def may_move(self) -> bool:
+        return self.is_open and not self._is_draining
+
+    @property
+    def _old_connection(self) -> Connection | None:
+        """The connection that the session is leaving, or has left with running calls."""
+        if self.tail is not None:
+            return self.tail.connection
+        return None if self._held is None else self.connection
+
+    def hold(self) -> None:
+        """Keep all further messages until `release`."""
+        self._held = []
+
+    def release(self) -> None:
+        held = self._held or []
+        self._held = None
+        for message in held:
+            self._send_in_turn(message)
+
+    def ask_to_resume(self, new: Connection, token: str) -> None:
+        self._say_hello(new, {"resume-session": self.joined.value.id, "resume-token": token})
+
+    def resume_on(self, new: Connection) -> bool:
+        """Continue on a connection that has answered `ask_to_resume`. Return False if it has refused."""
+        kind, session, details, *_ = decode(new.unread.popleft())
+        if kind != WELCOME or session != self.joined.value.id:
+            return False
+        outcome = details["x_handover"]
+        old = self.connection
+        self.connection = new
+        self.tail = Tail(self, old)
+        self.tail.finished.when_done(lambda: self._end_calls_on(old))
+        for request in outcome["repeat"]:  # they have only waited at the old node
+            if message := self._requests.get(request):
+                message.connection = new
+                self._write(message)
+        self.release()
+        old.listen(self.tail)
+        self.on_moved(self._read_welcome(session, details))
+        if outcome["dropped"]:
+            self.on_gap()
+        new.listen(self)
+        return True
+
+    def _end_calls_on(self, old: Connection) -> None:
+        """Fail the calls of an old connection that has ended. Any other loss there needs a new session."""
+        self.tail = None
+        unanswered = [each for each in self._requests.values() if each.connection is old]
+        self.was_too_large = old.was_too_large
+        if self.was_too_large or not all(map(_can_fail_alone, unanswered)):
+            self.drop("The session's previous connection has ended too early.")
+            return
+        for answer in [self._asked[each.request] for each in unanswered]:
+            answer.settle(error=unknown_outcome("The call may have run"))
+        for invocation in list(self.invocations.values()):
+            if invocation.connection is old:
+                invocation.interrupted.settle()
 
     # ---- requests
 
     def _ask(self, kind: int, *fields: Any, payload: str = "") -> Outcome[Any]:
-        """Send a request, and return its answer. The only errors are WampError and Lost."""
-        answer: Outcome[Any] = Outcome()
+        message = self._new_request(kind, *fields, payload=payload)
+        self.send(message)
+        return self._answer_to(message)
+
+    def _new_request(self, kind: int, *fields: Any, payload: str = "", on: Connection | None = None) -> _Message:
         self.last_request += 1
-        request = self.last_request
-        self.send([kind, request, *fields], payload, fields[-1], request)
+        return _Message([kind, self.last_request, *fields], payload, fields[-1], self.last_request, on)
+
+    def _answer_to(self, message: _Message) -> Outcome[Any]:
+        """Return a request's answer. The only errors are WampError and Lost."""
+        answer: Outcome[Any] = Outcome()
+        request = message.request
+
+        def forget() -> None:
+            del self._asked[request]
+            del self._requests[request]
+
         self._asked[request] = answer
-        answer.when_done(lambda: self._asked.pop(request))
+        self._requests[request] = message
+        answer.when_done(forget)
         if self.error:
             answer.settle(error=self.error)
         return answer
+
+    def call_now(self, procedure: str, connection: Connection | None = None) -> Outcome[Any]:
+        """Send a call ahead of all waiting messages."""
+        message = self._new_request(CALL, {}, procedure, on=connection)
+        self._write(message)
+        return self._answer_to(message)
+
+    def flush(self, connection: Connection) -> Outcome[Any]:
+        """Make a round trip behind the earlier messages for this connection."""
+        if connection is not self._old_connection:
+            return self.ping()
+        message = self._new_request(CALL, {}, FLUSH, on=connection)
+        self.send(message)
+        return self._answer_to(message)
 
     def start_call(
         self,
@@ -274,14 +399,15 @@ class Link(Scope):
         options: dict[str, Any] = {"receive_progress": True} if on_part else {}
         if meta:
             options.update(meta)
-        answer = self._ask(_CALL, options, uri, payload=payload)
+        answer = self._ask(CALL, options, uri, payload=payload)
         request = self.last_request
         if on_part:
             self._streams[request] = on_part
             answer.when_done(lambda: self._streams.pop(request))
 
         def cancel(**options: str) -> None:
-            self.send([_CANCEL, request, {"mode": "killnowait", **options}])
+            if call := self._requests.get(request):
+                self.send(_Message([CANCEL, request, {"mode": "killnowait", **options}], connection=call.connection))
             answer.settle()
 
         answer.cancel = cancel
@@ -309,7 +435,7 @@ class Link(Scope):
         return self.position("wampha.heartbeat")
 
     def publish(self, topic: str, payload: str, options: dict[str, Any]) -> Outcome[int]:
-        return self._ask(_PUBLISH, {"acknowledge": True, **options}, topic, payload=payload)
+        return self._ask(PUBLISH, {"acknowledge": True, **options}, topic, payload=payload)
 
     def subscribe(
         self, topic: str, options: dict[str, Any], handler: OnEvent, on_revoked: Undo
@@ -318,7 +444,7 @@ class Link(Scope):
         key = options["match"], topic
         shared = self._topics.setdefault(key, _Topic())
         shared.users += 1
-        subscribed = self._ask(_SUBSCRIBE, options, topic)
+        subscribed = self._ask(SUBSCRIBE, options, topic)
 
         def add() -> None:
             if subscribed.error is None:
@@ -333,7 +459,7 @@ class Link(Scope):
             if not shared.users:
                 del self._topics[key]
                 if self._subscriptions.pop(shared.id or 0, None):
-                    self._ask(_UNSUBSCRIBE, shared.id)
+                    self._ask(UNSUBSCRIBE, shared.id)
 
         subscribed.when_done(add)
         return subscribed, lambda: subscribed.when_done(remove)
@@ -346,7 +472,7 @@ class Link(Scope):
 
         def send() -> None:
             self._is_callee = True
-            answer = self._ask(_REGISTER, options, procedure)
+            answer = self._ask(REGISTER, options, procedure)
             answer.when_done(lambda: answered(answer))
 
         def answered(answer: Outcome[int]) -> None:
@@ -356,7 +482,7 @@ class Link(Scope):
 
         def unregister(removal: Outcome[None]) -> None:
             removal.when_done(lambda: self._removals.get(procedure) is removal and self._removals.pop(procedure))
-            answer = registered if registered.error else self._ask(_UNREGISTER, registered.value)
+            answer = registered if registered.error else self._ask(UNREGISTER, registered.value)
             answer.when_done(lambda: self._registrations.pop(registered.value, None))
             answer.when_done(removal.settle)
 
@@ -377,6 +503,7 @@ class Link(Scope):
         """
         if not self._is_callee:
             return
+        self._is_draining = True
         is_busy = not handlers.is_done
         finite_s = float(min(timeout_s, sys.maxsize))  # JSON has no infinity
         drained = self.start_call(_DRAIN, encode_payload((), {"timeout_s": finite_s, "busy": is_busy}))
@@ -393,12 +520,18 @@ class Link(Scope):
     # ---- the router's messages
 
     def on_message(self, data: bytes) -> None:
+        self.handle(data, self.connection)
+
+    def handle(self, data: bytes, source: Connection) -> None:
         if self.error:
             return
         self._size = len(data)
         try:
             kind, *fields = decode(data)
-            _HANDLERS[kind](self, *fields)
+            if source is not self.connection and kind in (GOODBYE, ABORT):
+                source.drop("The node has ended the connection.")
+            else:
+                _HANDLERS[kind](self, *fields)
         except Exception as error:
             if not self.joined.is_done and isinstance(error, ValueError | ImportError):
                 self._farewell = failure("wamp.error.authentication_failed", str(error))
@@ -407,10 +540,13 @@ class Link(Scope):
     def _on_challenge(self, name: str, challenge: dict[str, Any]) -> None:
         if name != self._method.name:
             raise ValueError(f"The router asks for the login method {name}, which the client has not offered.")
-        self.send([_AUTHENTICATE, self._method.answer(challenge), {}])
+        self.send(_Message([AUTHENTICATE, self._method.answer(challenge), {}]))
 
     def _on_welcome(self, session: int, details: dict[str, Any]) -> None:
         self._method.check(details)
+        self.joined.settle(self._read_welcome(session, details))
+
+    def _read_welcome(self, session: int, details: dict[str, Any]) -> Session:
         authid = details["authid"]
         role = details["authrole"]
         extra = details.get("authextra") or {}
@@ -422,7 +558,7 @@ class Link(Scope):
             self.identity = authid, role, details["authmethod"]
         if isinstance(extra.get("expires_in_s"), int | float):
             self.expires_in_s = extra["expires_in_s"]
-        self.joined.settle(Session(session, authid, role, self.url, extra.get("x_cb_node")))
+        return Session(session, authid, role, self.url, extra.get("x_cb_node"))
 
     def _on_abort(self, details: dict[str, Any], reason: str, *_: Any) -> None:
         self._farewell = failure(reason, details.get("message", ""))
@@ -430,7 +566,8 @@ class Link(Scope):
         self._socket.close()
 
     def _on_goodbye(self, details: dict[str, Any], reason: str) -> None:
-        self.leave("wamp.close.goodbye_and_out")
+        if not self._is_leaving:
+            self._say_goodbye("wamp.close.goodbye_and_out")
         self._on_abort(details, reason)
 
     def _on_answer(self, request: int, value: Any = None) -> None:
@@ -459,10 +596,18 @@ class Link(Scope):
 
     def _on_result(self, request: int, details: dict[str, Any], *payload: Any) -> None:
         value = value_of(*_unpack(*payload))
-        if not details.get("progress"):
+        if not request:
+            self._on_notice(details)
+        elif not details.get("progress"):
             self._on_answer(request, value)
         elif on_part := self._streams.get(request):
             on_part(value, self._size)
+
+    def _on_notice(self, details: dict[str, Any]) -> None:
+        if "x_taken" in details:
+            self._taken = list(details["x_taken"])
+        elif "x_handover" in details:
+            self.on_offer(details["x_handover"])
 
     def _on_event(self, subscription: int, publication: int, details: dict[str, Any], *payload: Any) -> None:
         if details.get("x_gap") and not subscription:
@@ -479,7 +624,8 @@ class Link(Scope):
         caller = details.get("caller_authid"), details.get("caller_authrole")
         call = Call(details.get("procedure", procedure), *_unpack(*payload), *caller, meta_of(details))
         job = JobName(*details["x_job"]) if "x_job" in details else None
-        self.invocations[request] = Invocation(self, request, call, bool(details.get("receive_progress")), job)
+        takes_parts = bool(details.get("receive_progress"))
+        self.invocations[request] = Invocation(self, self.connection, request, call, takes_parts, job)
         handler(self.invocations[request])
 
     def _on_interrupt(self, request: int, options: dict[str, Any]) -> None:
@@ -491,23 +637,28 @@ class Link(Scope):
 
 
 _HANDLERS: Final[dict[int, Callable[..., None]]] = {
-    _WELCOME: Link._on_welcome,
-    _ABORT: Link._on_abort,
-    _CHALLENGE: Link._on_challenge,
-    _GOODBYE: Link._on_goodbye,
-    _ERROR: Link._on_error,
-    **dict.fromkeys((_PUBLISHED, _SUBSCRIBED, _REGISTERED), Link._on_answer),
-    _UNSUBSCRIBED: Link._on_unsubscribed,
-    _UNREGISTERED: Link._on_unregistered,
-    _EVENT: Link._on_event,
-    _RESULT: Link._on_result,
-    _INVOCATION: Link._on_invocation,
-    _INTERRUPT: Link._on_interrupt,
+    WELCOME: Link._on_welcome,
+    ABORT: Link._on_abort,
+    CHALLENGE: Link._on_challenge,
+    GOODBYE: Link._on_goodbye,
+    ERROR: Link._on_error,
+    **dict.fromkeys((PUBLISHED, SUBSCRIBED, REGISTERED), Link._on_answer),
+    UNSUBSCRIBED: Link._on_unsubscribed,
+    UNREGISTERED: Link._on_unregistered,
+    EVENT: Link._on_event,
+    RESULT: Link._on_result,
+    INVOCATION: Link._on_invocation,
+    INTERRUPT: Link._on_interrupt,
 }
 
 
 def _unpack(args: list[Any] | None = None, kwargs: dict[str, Any] | None = None) -> tuple[list[Any], dict[str, Any]]:
     return args or [], kwargs or {}
+
+
+def _can_fail_alone(request: _Message) -> bool:
+    """Return True if the session's state does not depend on the request's outcome."""
+    return request.head[0] == CALL and (request.uri == FLUSH or not request.uri.startswith("wampha."))
 
 
 def _decline(invocation: Invocation) -> None:

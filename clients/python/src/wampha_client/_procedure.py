@@ -9,10 +9,11 @@ from typing import Any, Final
 
 from wampha_client._attachment import Attachment
 from wampha_client._authenticators import is_unknown_user
+from wampha_client._connection import Lost
 from wampha_client._host import Host
 from wampha_client._jobs import Jobs, Run
 from wampha_client._json import encode, encode_payload
-from wampha_client._link import Invocation, Link, Lost
+from wampha_client._link import Invocation, Link
 from wampha_client._login import VIOLATION
 from wampha_client._scope import Interrupted, Outcome, Undo
 from wampha_client._unstarted import UnstartedWork, check_started

@@ -16,7 +16,7 @@ from wampha_client._host import Host
 from wampha_client._link import Link, Sent, Undelivered
 from wampha_client._meta import options_of
 from wampha_client._scope import Outcome, Undo, run
-from wampha_client._values import CANCELED, LEFT, UNAVAILABLE, Outgoing, WampError, failure
+from wampha_client._values import CANCELED, LEFT, UNAVAILABLE, Outgoing, WampError, failure, unknown_outcome
 
 _REQUESTS_MAX: Final = 10_000
 _BYTES_MAX: Final = 64 << 20
@@ -26,6 +26,7 @@ _REPEAT_PAUSE_S: Final = 0.5
 _DELAY_MAX_S: Final = 366 * 86_400
 _UNCONFIRMED: Final = " The router has not confirmed the command, so it may still arrive."
 _NO_DELAYS: Final = "This node would ignore the job's delay. Upgrade it, or publish without a delay."
+_OTHER_LOGIN: Final = "The session ended before its node took the request, which was not meant for the next login."
 # With these errors, the router or the callee declines a call.
 _DECLINED: Final = (
     "wamp.error.no_such_procedure",
@@ -55,7 +56,8 @@ class Request:
     stop_timer: Undo = lambda: None
     refusal: WampError | None = None  # the reason for the latest repeat
     may_have_run: bool = False  # in an earlier attempt
-    publisher: object = None  # the identity of that attempt
+    was_untaken: bool = False  # its last session has ended before the node took it
+    sender: object = None  # the identity of that attempt or session
     timeout_s: float = math.inf
     has_random_key: bool = False
     key_known_until: float = math.inf  # by the wall clock, which also runs while the machine sleeps
@@ -79,6 +81,10 @@ class Request:
     def is_in_doubt(self) -> bool:
         """True for a publication that was sent on an earlier connection, and may need a repeat."""
         return bool(self.publish_options) and self.may_have_run and not (self.command and self.command.is_held)
+
+    def suits(self, link: Link) -> bool:
+        """Return True if the next session may send an untaken request. Programs add their testaments at each login."""
+        return self.repeatable or (self.sender == link.identity and self.uri != "wamp.session.add_testament")
 
     def options(self, link: Link) -> dict[str, Any]:
         """Return the options for a PUBLISH that is sent now."""
@@ -116,8 +122,7 @@ class Request:
             self.command.is_held = True
             return
         doubt = "The event may have been published" if self.publish_options else "The call may have run"
-        error = WampError(CANCELED, f"The connection was lost. {doubt}.", kwargs={"outcome": "unknown"})
-        self.fail(error, may_have_run=True)
+        self.fail(unknown_outcome(doubt), may_have_run=True)
 
 
 def receiver_lists(**lists: Iterable[int | str] | None) -> dict[str, list[int | str]]:
@@ -297,7 +302,7 @@ class Requests:
             for request in doubtful:
                 answer = answers[request.uri].value or {}
                 is_known_job = answer.get("keys") and time.time() < request.key_known_until
-                if not (answer.get("ordered") or is_known_job) or request.publisher != link.identity:
+                if not (answer.get("ordered") or is_known_job) or request.sender != link.identity:
                     request.give_up()
             self._link = link
             for request in list(self._pending):
@@ -308,7 +313,7 @@ class Requests:
         proceed()
 
     def lost(self, link: Link) -> None:
-        """Fail the requests that were sent on this connection and cannot be repeated."""
+        """Fail the requests that may have taken effect in this session, and cannot be repeated."""
         self._link = None
         self._paused = set()
         sent = [request for request in self._pending if request.sent_on is link]
@@ -316,8 +321,11 @@ class Requests:
             self._report_too_large(link.largest, sent)
         for request in sent:
             request.sent_on = None
+            request.sender = link.identity
+            request.was_untaken = request.id in link.untaken
+            if request.was_untaken:
+                continue
             request.may_have_run = True
-            request.publisher = link.identity
             if not (link.identity if request.publish_options else request.repeatable):
                 request.give_up()
 
@@ -345,6 +353,9 @@ class Requests:
         if not link.is_open or self._closed or request.outcome.is_done or request.sent_on:
             return
         if request.command and request.command.is_held:
+            return
+        if request.was_untaken and not request.suits(link):
+            request.fail(failure(CANCELED, _OTHER_LOGIN), may_have_run=False)
             return
         if request.publish_options:
             if request.publish_options.get("_delay_s") and not link.can_delay:

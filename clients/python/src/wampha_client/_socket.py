@@ -43,7 +43,7 @@ class Transport(NamedTuple):
 
 
 class Owner(Protocol):
-    """The `Link` methods that a socket calls."""
+    """The `Connection` methods that a socket calls."""
 
     def on_open(self) -> None: ...
     def on_bytes(self) -> None: ...

@@ -72,6 +72,11 @@ def failure(uri: str, message: str) -> WampError:
     return WampError(uri, message, may_have_run=False)
 
 
+def unknown_outcome(doubt: str) -> WampError:
+    """Build the error for a request whose answer was lost."""
+    return WampError(CANCELED, f"The connection was lost. {doubt}.", kwargs={"outcome": "unknown"})
+
+
 @dataclass(frozen=True)
 class Result:
     """The result of a call that has several values, or keyword values."""

@@ -1,0 +1,136 @@
+import { ignore, Scope } from "./scope.js";
+import type { ClientOptions } from "./types.js";
+import { withoutSecrets } from "./urls.js";
+
+const OPEN = 1; // a WebSocket's state
+const TOO_LARGE = 1009; // a WebSocket close code
+const SILENT_BEATS_MAX = 3;
+const PATIENCE_KEPT = 0.98; // at each heartbeat that the node has answered
+const UPLOADED_MIN = 2048; // bytes of a long message that leave in one heartbeat, and so count as a sign of life
+
+export type ConnectionOptions = Required<Pick<ClientOptions, "heartbeatS" | "WebSocket">> & { patience: Patience };
+
+/** The error of requests whose connection has ended. */
+export class Lost extends Error {}
+
+/**
+ * The heartbeats for which a session may be silent. A browser shows nothing of a message until it is complete, so a
+ * long one looks like a dead node. Each such end doubles the patience, until the message fits.
+ */
+export class Patience {
+  beats = SILENT_BEATS_MAX;
+
+  /** Stay at twice the silences that end, and return to the default within minutes if there are none. */
+  adapt(silentBeats: number): void {
+    if (this.beats > SILENT_BEATS_MAX) this.beats = Math.max(this.beats * PATIENCE_KEPT, 2 * silentBeats, SILENT_BEATS_MAX);
+  }
+}
+
+/** The user of a connection. */
+export interface Listener {
+  onMessage(text: string): void;
+  /** Make the node show a sign of life. */
+  onBeat(): void;
+  /** Handle the connection's end. This may be called more than once. */
+  onLost(): void;
+}
+
+/** A WebSocket that ends if its node falls silent. Without a listener, it keeps its messages and its end for the next one. */
+export class Connection extends Scope {
+  readonly url: string;
+  readonly unread: string[] = [];
+  hasSession = false;
+  wasTooLarge = false;
+  onOpen: () => void = ignore;
+  onUnread: () => void = ignore;
+
+  readonly #socket: WebSocket & { terminate?(): void; onprogress?: unknown };
+  readonly #patience: Patience;
+  readonly #timer: ReturnType<typeof setInterval>;
+  #listener?: Listener;
+  #silentBeats = 1;
+  #buffered = 0; // unsent bytes after the last heartbeat
+
+  constructor(url: string, options: ConnectionOptions) {
+    super();
+    this.url = url;
+    this.#patience = options.patience;
+    const socket = (this.#socket = new options.WebSocket(url, ["wamp.2.json"]) as WebSocket);
+    socket.addEventListener("open", () => {
+      this.#heard();
+      this.onOpen();
+    });
+    socket.addEventListener("message", ({ data }) => this.#receive(data));
+    socket.addEventListener("error", (event) => {
+      const { message, error } = event as ErrorEvent;
+      this.drop(message || error?.code || "The connection failed."); // Node.js has no message if several addresses fail
+    });
+    socket.addEventListener("close", ({ code, reason }) => {
+      this.wasTooLarge = code === TOO_LARGE;
+      this.drop(reason || "The connection was closed.");
+    });
+    if ("onprogress" in socket) socket.onprogress = this.#heard; // see node.js
+    this.#timer = setInterval(() => this.#beat(), options.heartbeatS * 1000);
+  }
+
+  get isOpen(): boolean {
+    return this.#socket.readyState === OPEN && !this.error;
+  }
+
+  listen(listener: Listener): void {
+    this.#listener = listener;
+    while (this.unread.length) listener.onMessage(this.unread.shift()!);
+    if (this.error) listener.onLost();
+  }
+
+  /** Remove the listener. The node may be silent until the next one. */
+  pause(): void {
+    this.#listener = undefined;
+  }
+
+  send(text: string): void {
+    if (this.isOpen) this.#socket.send(text);
+  }
+
+  close(): void {
+    this.#socket.close(1000);
+  }
+
+  /** End the connection at once. */
+  drop(reason: string): void {
+    if (this.error) return;
+    clearInterval(this.#timer);
+    this.end(new Lost(withoutSecrets(`${this.url}: ${reason}`)));
+    this.#listener?.onLost();
+    if (this.#socket.terminate) this.#socket.terminate();
+    else this.#socket.close();
+  }
+
+  #receive(text: string): void {
+    if (this.error) return;
+    this.#heard();
+    if (this.#listener) return this.#listener.onMessage(text);
+    this.unread.push(text);
+    this.onUnread();
+  }
+
+  readonly #heard = () => {
+    if (this.#silentBeats) this.#patience.adapt(this.#silentBeats);
+    this.#silentBeats = 0;
+  };
+
+  /** Count intervals instead of reading a clock, so that a blocked or throttled program does not blame its node. */
+  #beat(): void {
+    if (!this.#listener) return;
+    const { bufferedAmount, onprogress } = this.#socket;
+    const isBlind = this.hasSession && !onprogress;
+    if (isBlind && bufferedAmount && bufferedAmount + UPLOADED_MIN < this.#buffered) this.#silentBeats = 0;
+    if (++this.#silentBeats <= (isBlind ? this.#patience.beats : SILENT_BEATS_MAX)) {
+      this.#listener.onBeat();
+      this.#buffered = this.#socket.bufferedAmount;
+    } else {
+      if (isBlind) this.#patience.beats *= 2;
+      this.drop("The node does not answer.");
+    }
+  }
+}

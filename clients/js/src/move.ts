@@ -1,0 +1,122 @@
+// Move a session away from a node that stops.
+//
+// 1. Open a second connection, and keep working on the first.
+// 2. Ask the old node for a token, and hold all further messages.
+// 3. Resume the session on the second connection, and send the held messages.
+//
+// If that fails, the session stays, and its node drains it like any other.
+import { Connection, type ConnectionOptions, type Listener, Lost } from "./connection.js";
+import { ERROR, GOODBYE, type Link, RESULT } from "./link.js";
+import { ignore } from "./scope.js";
+import { WampError } from "./values.js";
+
+const MOVE = "wampha.session.move";
+const STAY = "wampha.session.stay";
+const TRIES = 3; // a load balancer may choose another node each time
+
+const nowS = () => performance.now() / 1000;
+
+/** The answer to one offer of a node. */
+export class Move {
+  readonly #link: Link;
+  readonly #offerS: number;
+  readonly #options: ConnectionOptions;
+  readonly #old: Connection;
+  #expiresAt: number;
+  #token = "";
+  #refusals = 0;
+
+  /** The node waits `offerS` for the request for a token, and then as long for its use. */
+  constructor(link: Link, offerS: number, options: ConnectionOptions) {
+    this.#link = link;
+    this.#offerS = offerS;
+    this.#options = options;
+    this.#old = link.connection;
+    this.#expiresAt = nowS() + offerS;
+  }
+
+  async run(urls: string[]): Promise<void> {
+    try {
+      await this.#tryAll(urls);
+    } catch (error) {
+      if (!(error instanceof Lost || error instanceof WampError)) throw error;
+    } finally {
+      if (this.#link.connection === this.#old) this.#stay();
+    }
+  }
+
+  async #tryAll(urls: string[]): Promise<void> {
+    const link = this.#link;
+    if (link.tail) await link.guard(link.tail.isFinished.wait());
+    const first = urls.indexOf(link.url) + 1;
+    for (let attempt = 0; attempt < Math.max(urls.length, TRIES); attempt++) {
+      if (nowS() > this.#expiresAt || this.#refusals === TRIES || !link.mayMove) return;
+      const next = new Connection(urls[(first + attempt) % urls.length], this.#options);
+      try {
+        if (await this.#try(next)) return;
+      } finally {
+        if (link.connection !== next) next.drop("The session has not moved.");
+      }
+    }
+  }
+
+  /** Return true if the session has moved. Rejects if no other connection may be tried. */
+  async #try(next: Connection): Promise<boolean> {
+    const link = this.#link;
+    await this.#waitFor(next, "onOpen", this.#offerS / 2); // a dead address leaves time for another
+    if (!next.isOpen || !link.mayMove) return false;
+    if (!this.#token) {
+      link.hold();
+      await link.callNow(MOVE, { convert: (token) => this.#onToken(token) });
+    }
+    link.askToResume(next, this.#token);
+    await this.#waitFor(next, "onUnread", 2 * this.#offerS);
+    if (!next.unread.length) throw new Lost();
+    if (link.resumeOn(next)) return true;
+    this.#refusals++;
+    return false;
+  }
+
+  /** Wait for an event of a new connection, for its end, or for that of the session. */
+  #waitFor(next: Connection, event: "onOpen" | "onUnread", seconds: number): Promise<void> {
+    const happened = new Promise<void>((resolve) => (next[event] = resolve));
+    return this.#link.guard(next.guard(happened), seconds, ignore).catch(ignore);
+  }
+
+  #onToken(token: string): void {
+    this.#token = token;
+    this.#old.pause();
+    this.#expiresAt = nowS() + this.#offerS;
+  }
+
+  /** Let the drain begin. If the token was used, only the old node knows if it still has the session. */
+  #stay(): void {
+    const link = this.#link;
+    link.callNow(STAY).catch(ignore);
+    if (this.#token) this.#old.listen(inDoubt(link, link.lastRequest));
+    else link.release();
+  }
+}
+
+/**
+ * Return the listener of the old connection, until its node answers the request `stay`.
+ * If the session has left, its results must not count, because earlier parts of them may have gone to the other node.
+ */
+function inDoubt(link: Link, stay: number): Listener {
+  const messages: string[] = [];
+  const onMessage = (text: string) => {
+    const [kind, ...fields] = JSON.parse(text);
+    const hasStayed = kind === RESULT && [stay, 0].includes(fields[0]); // only a node that has the session sends notices
+    messages.push(text);
+    if (kind === GOODBYE) {
+      link.onMessage(text);
+    } else if (kind === ERROR && fields[1] === stay) {
+      link.drop("The session was lost on its way to another node.");
+    } else if (hasStayed) {
+      link.release();
+      for (const message of messages) link.onMessage(message);
+      link.connection.listen(link);
+    }
+  };
+  return { onMessage, onBeat: ignore, onLost: () => link.onLost() };
+}

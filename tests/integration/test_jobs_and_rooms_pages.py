@@ -18,7 +18,7 @@ import yaml
 from tests.integration.programs import running, says
 from tests.support.commands import LIMIT_S, Commands, commands
 from tests.support.manual import blocks, commands_of, files_of
-from tests.support.nodes import REALM, NodeProcess, client_settings, eventually, free_ports
+from tests.support.nodes import NodeProcess, eventually, free_ports
 from tests.support.releases import ROOT
 
 JOBS: Final = "docs/build/jobs.md"
@@ -55,44 +55,6 @@ await bob.say("room.1", "still here");
 await until(() => shown.includes("still here"));
 console.log(JSON.stringify({ first, shown, closed, before, after }));
 process.exit();
-"""
-STREAMS: Final = "docs/reference/jobs.md"
-# The first run fails after one piece. The second one waits in the middle until the page has been reloaded.
-WORKER: Final = """
-import asyncio, sys
-from uuid import uuid4
-from wampha_client.asyncio import Client
-
-client, runs, reloaded = Client([sys.argv[1]], realm=sys.argv[2]), [], asyncio.Event()
-
-async def generate(question):
-    runs.append(question)
-    yield f"{question} {len(runs)}"
-    if len(runs) == 1:
-        raise RuntimeError("the model has failed")
-    await reloaded.wait()
-    yield " done"
-
-async def main():
-    client.register("reloaded", lambda call: reloaded.set())
-    async with client:
-        await client.closed()
-
-RECIPE
-asyncio.run(main())
-"""
-PAGE: Final = """
-const { Client } = await import(process.argv[1]);
-const open = () => new Client({ urls: [process.argv[2]], realm: process.argv[3] });
-const load = (client, id, show) => { RECIPE };
-const first = open(), id = await first.publish("ask", ["why"]);
-await new Promise((shown) => load(first, id, (text) => text === "why 2" && shown()));
-await first.close();
-const second = open();
-load(second, id, (text) => {
-  if (text === "why 2") second.call("reloaded");
-  if (text.endsWith("done")) process.stdout.write(text, () => process.exit());
-});
 """
 
 
@@ -172,18 +134,3 @@ def test_a_member_scrolls_back_and_gets_nothing_after_the_removal(tmp_path: Path
         "before": "wamp.error.not_authorized",
         "after": "wamp.error.not_authorized",
     }
-
-
-@pytest.mark.javascript
-def test_a_reloaded_page_shows_only_the_last_run_of_an_answer(tmp_path: Path) -> None:
-    (port,) = free_ports(1)
-    settings = client_settings(port)
-    settings["realms"][0] |= yaml.safe_load(*blocks(STREAMS, "yaml"))
-    settings["realms"][0]["queues"][0]["retry_s"] = 0.1
-    (tmp_path / "worker.py").write_text(WORKER.replace("RECIPE", *blocks(STREAMS, "python")))
-    (tmp_path / "wampha_client").symlink_to(ROOT / "clients/python/src/wampha_client")
-    node, page = NodeProcess(tmp_path, "node", port, settings), PAGE.replace("RECIPE", *blocks(STREAMS, "javascript"))
-    with node.serving(), running([sys.executable, "worker.py", node.url, REALM], tmp_path):
-        arguments = [(ROOT / "clients/js/dist/node.js").as_uri(), node.url, REALM]
-        shown = subprocess.check_output(["node", "--input-type=module", "-e", page, *arguments], timeout=LIMIT_S)
-    assert shown == b"why 2 done"

@@ -42,6 +42,7 @@ RUN_BY: Final = {
     "build/state": "integration/test_main_path_examples.py",
     "build/jobs": "integration/test_jobs_and_rooms_pages.py",
     "build/rooms": "integration/test_jobs_and_rooms_pages.py",
+    "build/streams": "integration/test_streams_page.py",
     "build/tracing": "integration/packages/test_tracing.py",
     "operate/load-balancers": "integration/proxies.py",
     "migrate/high-availability": "endurance/watches/buildbot.py",

@@ -1,12 +1,12 @@
-// A program of 0.10.0 for test_pairings.py: `node peer.mjs BUNDLE URL NAME`.
+// A program of 0.10.0 for test_pairings.py: `node peer.mjs BUNDLE URLS NAME`.
 import { EventEmitter, once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 
-const [bundle, url, name] = process.argv.slice(2);
+const [bundle, urls, name] = process.argv.slice(2);
 const { Client, WampError } = await import(`data:text/javascript;base64,${readFileSync(bundle, "base64")}`);
 const WebSocket = createRequire(new URL("../../../clients/js/", import.meta.url))("ws");
-const client = new Client({ urls: [url], realm: "realm1", heartbeatS: 30, WebSocket, onError: (error) => console.error(String(error)) });
+const client = new Client({ urls: urls.split(" "), realm: "realm1", heartbeatS: 30, WebSocket, onError: (error) => console.error(String(error)) });
 const tried = new Set(); // the ids of jobs
 const done = new EventEmitter();
 

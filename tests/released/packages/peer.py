@@ -1,4 +1,4 @@
-"""A program of 0.10.0 for test_pairings.py: `peer.py URL NAME`. PYTHONPATH names the package."""
+"""A program of 0.10.0 for test_pairings.py: `peer.py URLS NAME`. PYTHONPATH names the package."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from collections import defaultdict
 from wampha_client import WampError
 from wampha_client.asyncio import Client
 
-URL, NAME = sys.argv[1:]
-client = Client([URL], realm="realm1", heartbeat_s=30)
+URLS, NAME = sys.argv[1:]
+client = Client(URLS.split(), realm="realm1", heartbeat_s=30)
 tried = set()  # the ids of jobs
 done = defaultdict(asyncio.Event)  # (worker, word) -> set when that job has run
 

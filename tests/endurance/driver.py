@@ -18,6 +18,7 @@ from tests.chaos.results import Report
 from tests.endurance import faults, figures
 from tests.endurance.cluster import FeatureCluster
 from tests.endurance.copies import COUNT, Copies
+from tests.endurance.distance import far_away
 from tests.endurance.features.backends import Backends, unused
 from tests.endurance.features.every import check, unseen_effects
 from tests.endurance.inspection import Inspection
@@ -29,6 +30,7 @@ from tests.endurance.verdict import Verdict, Violation
 from tests.support.journals import write_histories
 from tests.support.nodes import REALM, START_S, eventually
 
+_ROUND_TRIP_S: Final = 0.05  # of distant clients
 _HEAL_S: Final = 60.0
 _CALM_S: Final = 2.0  # between two faults of a full cluster
 _ANSWER_S: Final = 45.0  # a request is answered within this time, so the checks of a running load lag by it
@@ -78,6 +80,8 @@ class Driver:
             try:
                 with self.cluster, contextlib.ExitStack() as stack:
                     self._start_nodes()
+                    if self._is_full or self._row.setup.distant:
+                        stack.enter_context(far_away(self.cluster.network, self.cluster.clients, _ROUND_TRIP_S))
                     if self._is_full:
                         stack.enter_context(self._load())
                     for workload in self._row.workloads:

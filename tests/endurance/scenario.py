@@ -32,6 +32,7 @@ class Setup:
     # Faults then hit all processes of a host, and the status and the logs may show no problem without a cause.
     full: bool = False
     defaults: str = ""  # with `full`: the value of that key
+    distant: bool = False  # the clients' host has a round trip of 50 ms, as it always has in a full cluster
 
 
 @dataclass(frozen=True)

@@ -8,6 +8,7 @@ from typing import Final
 from tests.endurance.connections import Way
 from tests.endurance.scenario import Row, Rows, Setup, Size, Step
 from tests.endurance.sharing.careless import CARELESS
+from tests.endurance.unnoticed.watch import PackageUsers
 from tests.endurance.watches import bursts as work
 from tests.endurance.watches.buildbot import OBSERVERS, Buildbot
 from tests.endurance.watches.careless import GROWTH_MB_MAX, CarelessClients, wait_s_max
@@ -64,6 +65,13 @@ def rolling_restart(size: Size) -> Rows:
     yield Row(Setup(), [Roaming(size(10, 60))], steps, goals, "rolling restart")
 
 
+def unnoticed_restarts(size: Size) -> Rows:
+    """The users of the client packages may notice nothing but a short pause."""
+    setup = Setup(workers={"b": 2}, election_timeout_s=size(2, None), run_dir=True, distant=True)
+    steps = [Step("restart", at) for at in "abc" * size(1, 10)]
+    yield Row(setup, [PackageUsers()], steps, {"longest wait": 1.0})
+
+
 def slow_clients(size: Size) -> Rows:
     """Each time slice is long enough to fill the slow clients' queues."""
     count, goals = size(10, 100), {"memory": BOUND_MIB, "p99": 1.5}
@@ -115,6 +123,7 @@ ALL: Final = (
     rude,
     plugins,
     rolling_restart,
+    unnoticed_restarts,
     slow_clients,
     bursts,
     large_messages,

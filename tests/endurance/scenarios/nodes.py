@@ -215,7 +215,7 @@ def detours(size: Size) -> Rows:
 
 def recovery(size: Size) -> Rows:
     """In the rows `faults` and `voters`, no client may miss an event. In the others, they must be told of it."""
-    setup, returned = Setup(run_dir=True, proxied=True), {"reconnects": AtLeast(1)}
+    setup, returned = Setup(run_dir=True, proxied=True, distant=True), {"reconnects": AtLeast(1)}
     kinds = ("kill", "kill", "kill", "kill-beside-lag", "pause", "isolate", "unplug", "cut")
     each = [*(Step(kind, at) for at in ROLES for kind in kinds), *(Step("restart", at) for at in ("leader", *"abc"))]
     steps = size([Step("kill", "leader"), Step("unplug", "follower")], each * 5)
@@ -224,7 +224,7 @@ def recovery(size: Size) -> Rows:
     yield Row(setup, [Feeds(told="")], [Step("restore", "all")], title="restore")
     yield Row(setup, [Feeds(told=f"asyncio-1@{BUSY}", limit=500)], [Step("kill", "b", 8)], title="overflow")
     steps = [Step("replace-voter", "leader"), Step("kill", "observer"), Step("kill", "leader")]
-    yield Row(Setup(run_dir=True), [Feeds()], steps, title="voters")  # a proxy gives each node other voters
+    yield Row(replace(setup, proxied=False), [Feeds()], steps, title="voters")  # a proxy gives each node other voters
 
 
 def backend_failover(size: Size) -> Rows:
@@ -232,7 +232,7 @@ def backend_failover(size: Size) -> Rows:
     goals, kinds = {"longest delay.*worst": 10.0}, {"kill": "kill", "stop": "restart", "pause": "pause"}
     steps = [Step(kind, "", 0, case, goals) for case, kind in kinds.items()]
     workload = size(Failover(100, call_wait_s=60), Failover(200))  # the small size is for a busy machine
-    yield Row(Setup(), [workload], size(steps, steps[:1] * 24 + steps * 6))
+    yield Row(Setup(distant=True), [workload], size(steps, steps[:1] * 24 + steps * 6))
     yield Row(Setup(), [Failover(0, flood=size(20_000, 1_000_000))], [Step("kill", "", 0)], {"memory": 100}, "flood")
     workloads = (sessions.Sessions(), calls.PackageCalls(), backends.Backends(), long_calls.LongCalls())
     steps = [Step("deploy-copy"), *(Step("restart", at) for at in "abc")] * size(1, 20)
@@ -245,7 +245,7 @@ def backend_drains(size: Size) -> Rows:
     steps = [Step("restart", at) for at in "abc" * size(1, 10)]
     goals = {"longest short call": 5.0, "longest login": 5.0, "a node stops.*worst": 25.0}
     for copies, title in ((1, "one-copy"), (3, "three-copies")):
-        yield Row(Setup(election_timeout_s=2), [Application(copies)], steps, goals, title)
+        yield Row(Setup(election_timeout_s=2, distant=True), [Application(copies)], steps, goals, title)
 
 
 def mqtt_durable(size: Size) -> Rows:

@@ -79,7 +79,7 @@ def job_queue(size: Size) -> Rows:
 
 def long_jobs(size: Size) -> Rows:
     """Each batch of long jobs meets one rolling restart, or one kill. In the small size, it meets three kills."""
-    setup, job_s = Setup(election_timeout_s=2), size(20, 60)
+    setup, job_s = Setup(election_timeout_s=2, distant=True), size(20, 60)
     drain = size({"spread_s": 1, "deadline_s": 8}, {})
     restarts = [Step("restart", at) for at in "abc" * size(1, 10)]
     kills = [_kill(at) for at in size("abc", "abcab")]

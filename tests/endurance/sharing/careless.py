@@ -176,9 +176,9 @@ async def unread_results(visit: Visit) -> None:
 
 async def wrong_password(visit: Visit) -> None:
     """Log in under the name of a user with a hashed password. That user must still get in."""
-    await visit.steadily(lambda: visit.doors.join("ann", password="wrong"), per_s=15)
+    await visit.steadily(lambda: visit.doors.join("backend", password="wrong"), per_s=15)
     try:
-        await visit.join("ann")
+        await visit.join("backend")
     except Failed as error:
         visit.harms.append(f"the user with that name cannot log in: {error}")
 

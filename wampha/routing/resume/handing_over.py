@@ -13,7 +13,7 @@ from __future__ import annotations
 import enum
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 import attrs
 import msgspec
@@ -52,6 +52,11 @@ Nodes = tuple[Incarnation, ...]
 Flushed = Callable[[Nodes], None]
 
 
+class _FlushWait(NamedTuple):
+    wanted: Callable[[], bool]
+    done: Flushed
+
+
 class LinkFlush:
     """Waits until the messages that other nodes have already sent to this one have arrived."""
 
@@ -59,15 +64,34 @@ class LinkFlush:
         self._ledger: Final = ledger
         self._cluster_queries: Final = cluster_queries
         self._clock: Final = clock
+        self._batch: list[_FlushWait] = []  # the shared waits of this event-loop iteration
 
-    def wait(self, wanted: Callable[[], bool], done: Flushed) -> None:
+    def wait(self, wanted: Callable[[], bool], done: Flushed, *, is_shared: bool = False) -> None:
         """Call `done` once every message that other nodes have sent to this node so far has arrived or is lost.
 
         `done` gets the members whose link was given up, so that their messages are lost (rule 201). This node has then
         also delivered the stored events that any other node had applied.
         Give up without calling `done` if `wanted()` returns False meanwhile.
+
+        The waits with `is_shared` begin together in the next event-loop iteration, which saves questions in a crowd.
         """
-        self._ask(tuple(self._ledger.tables.up), (), wanted, done)
+        if not is_shared:
+            self._ask(tuple(self._ledger.tables.up), (), wanted, done)
+            return
+        if not self._batch:
+            self._clock.call_later(0, self._begin_batch)
+        self._batch.append(_FlushWait(wanted, done))
+
+    def _begin_batch(self) -> None:
+        batch = self._batch
+        self._batch = []
+
+        def done(skipped: Nodes) -> None:
+            for wait in batch:
+                if wait.wanted():
+                    wait.done(skipped)
+
+        self.wait(lambda: any(wait.wanted() for wait in batch), done)
 
     def _ask(self, nodes: Nodes, skipped: Nodes, wanted: Callable[[], bool], done: Flushed) -> None:
         if not wanted():
@@ -146,6 +170,7 @@ class HandOffs:
         self._coordinator: Final = coordinator
         self._session_updates: Final = services.session_updates
         self._hand_offs: Final[dict[int, _HandOff]] = {}  # by session id
+        self._loss_checks: Final[dict[int, Cancellable]] = {}  # session id -> the timer of `_end_if_lost`
         # session id -> its new node and when, oldest first
         self._moved: Final[dict[int, tuple[Incarnation, float]]] = {}
         services.cluster_queries.answer(TakeSession, self._take, answers=TakeSessionAnswer)
@@ -178,6 +203,8 @@ class HandOffs:
         """Forget all unfinished migrations from this node, because it stops or was declared dead."""
         for hand_off in list(self._hand_offs.values()):
             self._forget(hand_off)
+        while self._loss_checks:
+            self._loss_checks.popitem()[1].cancel()
 
     # ---- requests from the new node
 
@@ -298,7 +325,9 @@ class HandOffs:
             broker.when_stored(session, partial(self._wait_for_all, hand_off))
         else:
             passed = partial(self._passed, hand_off, moving_calls.forwarded_numbers(session))
-            self._link_flush.wait(lambda: self._find(session.id) is hand_off, passed)
+            self._link_flush.wait(
+                lambda: self._find(session.id) is hand_off, passed, is_shared=hand_off.resumption.is_planned
+            )
 
     def _could_be_overtaken(self, caller: Session, flushed: set[int]) -> bool:
         """Return True if one of the session's calls is on its way, or waits for a callee that moves too (rule 404).
@@ -359,7 +388,9 @@ class HandOffs:
         self._forget(hand_off)
         session = resumption.session
         if stage is _Stage.CUT:  # the new node needs time to report the session, or to be declared dead
-            self._clock.call_later(LINK_DECIDED_S, self._end_if_lost, session.id, self._ledger.incarnation)
+            if session.id in self._loss_checks:
+                self._loss_checks[session.id].cancel()
+            self._loss_checks[session.id] = self._clock.call_later(LINK_DECIDED_S, self._end_if_lost, session.id)
             return
         if not session.open:
             return
@@ -368,11 +399,13 @@ class HandOffs:
         else:
             self._coordinator.end(session, LOST_IN_MIGRATION)
 
-    def _end_if_lost(self, session: int, home: Incarnation) -> None:
+    def _end_if_lost(self, session: int) -> None:
         """End a session in the cluster's table if it left this node, but its new node never reported its arrival."""
+        del self._loss_checks[session]
+        home = self._ledger.incarnation
         table = self._ledger.tables.session_table
         listed = session in table.owned(home) or session in table.killed(home)
-        if listed and home == self._ledger.incarnation and session not in self._sessions:
+        if listed and session not in self._sessions:
             self._session_updates.report(End(session))
 
     def _forget(self, hand_off: _HandOff) -> None:

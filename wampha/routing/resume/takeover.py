@@ -49,6 +49,7 @@ _ARRIVALS_MAX: Final = 50  # concurrent takeovers; each may hold twice a session
 _HOPS_MAX: Final = 3  # nodes that are asked in sequence for one session
 _POLL_S: Final = 0.01  # delay before asking the old node again
 _CUT_MAX_S: Final = 30.0  # time for the old node to release the session, and for each piece of its queue
+_RETIRE_S: Final = 2.0  # for removing the registrations of a failed move, as in a step of a drain
 _UNKNOWN_AGAIN_S: Final = 60.0  # after this time, a linked node that is no member may be joining anew
 _TRY_AGAIN: Final = "The session could not be moved here from its node; try again."
 
@@ -73,6 +74,7 @@ class Takeover:
     # Only in a planned move:
     old_slots: dict[int, list[int]] = attrs.Factory(dict)  # registration id -> INVOCATIONs on the old connection
     remainder: Remainder | None = None
+    has_failed: bool = False  # it only waits for the removal of its registrations
 
 
 def _take_old_slots(takeover: Takeover, registration: int) -> None:
@@ -179,7 +181,9 @@ class Takeovers:
             # Messages that the client already got at its old node may be in flight to here; let them pass first.
             takeover.timer = StallTolerantTimer(self._clock, self._decide_timeout_s, self._fail, takeover)
             wanted = partial(self._wanted, takeover)
-            self._link_flush.wait(wanted, partial(self._adopt, takeover, answer.session_state))
+            self._link_flush.wait(
+                wanted, partial(self._adopt, takeover, answer.session_state), is_shared=takeover.is_planned
+            )
         else:
             self._follow(takeover, answer.elsewhere)
 
@@ -307,12 +311,12 @@ class Takeovers:
         if piece.last:
             # Copies of the events that the old node queued may still be in flight to this node.
             wanted = partial(self._wanted, takeover)
-            self._link_flush.wait(wanted, lambda _: self._complete(takeover, piece))
+            self._link_flush.wait(wanted, lambda _: self._complete(takeover, piece), is_shared=takeover.is_planned)
         else:
             self._fetch_next(takeover)
 
     def _wanted(self, takeover: Takeover) -> bool:
-        return self._takeovers.get(takeover.hello.resume_session) is takeover
+        return self._takeovers.get(takeover.hello.resume_session) is takeover and not takeover.has_failed
 
     def _complete(self, takeover: Takeover, piece: WaitingPiece) -> None:
         used = takeover.resumption.former
@@ -321,7 +325,9 @@ class Takeovers:
         if takeover.messages and isinstance(takeover.messages[-1], Remainder):
             takeover.remainder = takeover.messages.pop()
         session_outbox.prepend(takeover.messages)
-        if session_outbox.ended or (takeover.is_planned and takeover.remainder is None):  # a queue has overflowed
+        has_overflowed = session_outbox.ended or (takeover.is_planned and takeover.remainder is None)
+        has_died = takeover.is_planned and self._ledger.tables.is_dead(takeover.owner)  # its testaments are published
+        if has_overflowed or has_died:
             self._fail(takeover)
             return
         takeover.resumption.session.unfinished = dict.fromkeys(piece.unfinished)
@@ -340,6 +346,25 @@ class Takeovers:
 
         The old node keeps the session, unless it has already given up the session or one of its registrations.
         """
+        if takeover.is_planned and hasattr(takeover, "resumption"):
+            takeover.has_failed = True
+            self._retire(takeover, self._clock.now() + _RETIRE_S)
+        else:
+            self._drop(takeover)
+            self._ask_no_more(takeover)
+
+    def _retire(self, takeover: Takeover, deadline: float) -> None:
+        """Remove a failed move's registrations as a drain does, so that calls wait for the reconnect (rule 409)."""
+        assert takeover.timer is not None, "`_found` started the timer"
+        takeover.timer.cancel()
+        session = takeover.resumption.session
+        takeover.realm.retire(session, _RETIRE_S / 2, kept=())
+        is_listed = session.registrations or session.pending_requests or session.removals
+        if is_listed and self._clock.now() < deadline:
+            takeover.timer = self._clock.call_later(_POLL_S, self._retire, takeover, deadline)
+            return
+        unsent = takeover.resumption.session_outbox.unsent_invocations()
+        takeover.realm.dealer.callees.reroute_unsent(session, sorted(unsent))
         self._drop(takeover)
         self._ask_no_more(takeover)
 

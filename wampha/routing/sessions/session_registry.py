@@ -17,7 +17,7 @@ from wampha.auth.digests import with_expiry
 from wampha.names.peer import ClientAddress
 from wampha.routing.ports import Ports
 from wampha.routing.runtime.parts import Part
-from wampha.routing.sessions.end_reasons import ID_TAKEN, Ending, EndReason
+from wampha.routing.sessions.end_reasons import ID_TAKEN, LOST_IN_MIGRATION, Ending, EndReason
 from wampha.routing.sessions.kill import SessionKiller
 from wampha.routing.sessions.session import Session
 from wampha.routing.sessions.session_updates import SessionUpdates
@@ -73,6 +73,7 @@ class SessionRegistry(Part):
         self._session_killer: Final = session_killer
         self.session_updates: Final = SessionUpdates(ports)
         self._sessions: Final[dict[int, Session]] = {}  # this incarnation's open sessions by id
+        self._moving_in: Final[set[int]] = set()  # those among them whose planned move is not in the log yet
         # The last sessions that were killed, on any node. One that was migrating or lost may still try to join.
         self._kills: Final[OrderedDict[int, Kill]] = OrderedDict()
 
@@ -98,6 +99,15 @@ class SessionRegistry(Part):
         if session.id not in self._sessions:
             self._begin(session)
         self.session_updates.report(Come(*msgspec.structs.astuple(join)))
+
+    def require_row(self, session: Session) -> None:
+        """After `came`: end the session if its old node's death enters the log first (protocol rule 409)."""
+        self._moving_in.add(session.id)
+
+        def on_reported() -> None:  # the changes of that entry may follow in this event-loop iteration
+            self._clock.call_later(0, self._moving_in.discard, session.id)
+
+        self.session_updates.after(on_reported)
 
     def killed(self, session: int) -> Ending | None:
         """Return the `Ending` of a session that was recently killed on any node, or None if it was not."""
@@ -160,6 +170,8 @@ class SessionRegistry(Part):
             if kind is SessionJoined:
                 if change.member.id in self._kills:
                     self._kill_again(change.member)
+                elif change.member.id in self._moving_in and change.member.owner == own:
+                    expelled[change.member.id] = LOST_IN_MIGRATION
             elif kind is SessionLeft and change.killed is None and change.member.owner == own:
                 expelled[change.member.id] = KILLED  # otherwise a `SessionsMatched` follows
             elif kind is SessionIdTaken and change.owner == own:
@@ -220,6 +232,7 @@ class SessionRegistry(Part):
     def reset(self) -> None:
         """Forget all sessions and unwritten updates, as the cluster has declared this node dead (rules 4, 28)."""
         self._sessions.clear()
+        self._moving_in.clear()
         self.session_updates.reset()
 
     def stop(self) -> None:

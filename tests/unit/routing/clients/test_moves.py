@@ -1,4 +1,4 @@
-"""A client package's session moves before its node stops (protocol rules 401-408)."""
+"""A client package's session moves before its node stops (protocol rules 401-409)."""
 
 from __future__ import annotations
 
@@ -111,6 +111,15 @@ def test_the_stop_waits_until_the_log_has_the_new_node(cluster: Cluster, old: Pe
         assert not ended
     run(cluster)
     assert ended
+
+
+def test_a_session_ends_if_the_death_of_its_old_node_enters_the_log_first(cluster: Cluster, old: Peer) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(cluster["b"].router.session_updates, "_report", lambda: None)
+        new = move(cluster, old)
+        cluster.die("a")
+    run(cluster)
+    assert kinds(new) == [Reconnect]
 
 
 @pytest.mark.parametrize("dies", [False, True])

@@ -213,6 +213,18 @@ def test_queued_calls_are_dropped_when_the_incarnation_ends(cluster: Cluster, ca
     assert called(callee) == []
 
 
+def test_a_paused_node_is_read_again_when_the_incarnation_ends() -> None:
+    cluster = Cluster("a", "b", limits=Limits(calls_held_bytes_max=10_000, call_wait_s=0))
+    cluster["b"].join().register("p")
+    cluster.commit()
+    cluster["b"].ledger.serve(False)
+    cluster["a"].join().call("p", Payload.of(["x" * 15_000]))
+    cluster.settle()
+    assert cluster["b"].outbox.pauses == 1
+    cluster["b"].router.fenced("this node had no contact to the cluster for too long")
+    assert cluster["b"].outbox.pauses == 0
+
+
 def test_a_call_with_another_callee_is_not_queued(cluster: Cluster) -> None:
     callees = [cluster[name].join() for name in "bc"]
     for callee in callees:

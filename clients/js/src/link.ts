@@ -109,8 +109,9 @@ export class Link extends Scope implements Listener {
   wasTooLarge = false;
   /** The largest message that was sent. `request` is 0 for an answer to a call. */
   largest = { bytes: 0, uri: "", request: 0 };
+  /** The lifetime of a finished job's expiring key, or 0 if the node lets none expire. */
+  keyLifetimeS = 0;
   /** The node knows delayed jobs. */
-  keyLifetimeS = 0; // of a finished job's expiring key; 0 if the node lets none expire
   canDelay = false;
   /** A node before 0.12.0 does not announce it. */
   registerBytesMax?: number;

@@ -128,12 +128,12 @@ class StoredDeletion:
         return Target(realm)
 
     def _is_known(self, realm: str) -> bool:
-        """Return True if the realm is configured, has stored data, or has just had it deleted."""
+        """Return True if the realm is configured, has stored data, or may still have some in the journals."""
         kept = self._ledger.tables.kept
         if self._router.rules_of(realm) is not None or kept.of(realm) is not None:
             return True
         has_data = any(self._router.erasures.amount(Target(realm)))
-        return has_data or kept.was_erased_last(realm)
+        return has_data or kept.was_erased_last(realm) or self._router.store_room.emptied.has(realm)
 
     def _history_target(self, query: _Query) -> Target | HttpResponse:
         realm = query["realm"]
@@ -154,6 +154,10 @@ class StoredDeletion:
             return target
         if publication:
             return _not_found(f"Realm {realm!r} has no such event.")
+        emptied = self._router.store_room.emptied.histories_of(realm)
+        for policy in MATCHES:
+            if (policy, uri) in emptied and given_match in (None, policy):  # the journals may still have its events
+                return target._replace(match=policy)
         return _not_found(f"Realm {realm!r} has no history with the URI {uri!r}, and no history has this topic.")
 
     def _policies_of(self, realm: str, uri: str) -> list[str]:

@@ -7,7 +7,6 @@ announces a *ceiling*: the size of the store that it can hold.
 from __future__ import annotations
 
 import math
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple
 
@@ -17,7 +16,7 @@ from wampha.routing.cluster_queries import ClusterQueries, Question
 from wampha.routing.ports import Ports
 from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.runtime.parts import Part
-from wampha.routing.storage.store_settings import Pattern
+from wampha.routing.storage.emptied_stores import EmptiedStores
 from wampha.state.apply_jobs import queue_bytes
 from wampha.state.event_table import Archive
 from wampha.state.inbox_table import InboxTable
@@ -60,7 +59,7 @@ class StoreRoom(Part):
         self._ports: Final = ports
         self._queries: Final = queries
         self._ceilings: dict[str, _Ceiling] = {}  # by process
-        self._emptied: Final[dict[str, Counter[Pattern]]] = {}  # as in `EventTable`, but a template's realms share one
+        self.emptied: Final = EmptiedStores(ports)
         self._own = math.inf
         self._workers: Final[set[str]] = set()  # of this node; one that restarts is no member while it copies the store
         self.peak = 0  # the store's largest size in this process
@@ -72,7 +71,7 @@ class StoreRoom(Part):
     def stores(self, rules_of: Callable[[str], RealmRules | None]) -> list[Store]:
         """Describe the stores for the metrics and the dashboard."""
         kept = self._ports.ledger.tables.kept
-        self._take_emptied()
+        self.emptied.update()
         found = list(self._empty_stores())
         for realm in kept.index.with_data:
             found += self._event_stores(realm, _shown_name(rules_of(realm)), kept.archives[realm])
@@ -80,19 +79,12 @@ class StoreRoom(Part):
             found += _queue_stores(_shown_name(rules_of(realm)), table)
         return sorted(_merged(found))
 
-    def _take_emptied(self) -> None:
-        emptied = self._ports.ledger.tables.kept.emptied
-        for realm, dropped in emptied.items():
-            if section := self._ports.stores.own.section_of(realm):
-                self._emptied.setdefault(section.name, Counter()).update(dropped)
-        emptied.clear()
-
     def _empty_stores(self) -> Iterator[Store]:
         """Yield the stores that have had data, so that their metrics neither vanish nor lose their counts."""
         for section in self._ports.stores.own.sections:
-            if section.name in self._emptied or self._ports.ledger.tables.kept.of(section.name):
+            if section.name in self.emptied.dropped or self._ports.ledger.tables.kept.of(section.name):
                 archive = Archive()
-                for pattern, dropped in self._emptied.get(section.name, {}).items():
+                for pattern, dropped in self.emptied.dropped.get(section.name, {}).items():
                     archive.history(*pattern).dropped = dropped
                 yield from (each for each in self._event_stores(section.name, section.name, archive) if each.bytes_max)
 
@@ -117,7 +109,7 @@ class StoreRoom(Part):
         if now < self._count_at or not ledger.serving():
             return
         if ledger.tables.kept.emptied:
-            self._take_emptied()
+            self.emptied.update()
         stored = ledger.tables.kept.total_bytes()
         self._count_at = now + _REST_S * len(ledger.tables.kept.index.with_data)
         self.peak = max(self.peak, stored)

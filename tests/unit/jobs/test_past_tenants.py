@@ -11,6 +11,8 @@ from tests.support.core import Peer
 from tests.support.jobs import QUEUE, World, finish, realm_with
 from wampha.limits import Limits
 from wampha.messages.payload import Payload
+from wampha.observe.actions.stored_deletion import StoredDeletion
+from wampha.observe.http.server import HttpRequest, HttpResponse
 from wampha.routing.storage.event_keys import KEY_LIFETIME_S
 from wampha.state import apply_histories
 from wampha.state.event_table import Archive
@@ -56,6 +58,15 @@ class Tenants(World):
         assert first == second
         return first
 
+    def delete(self, **query: str) -> int:
+        """Ask for a deletion as `wampha stored --delete` does, and return the HTTP status."""
+        node = self["a"]
+        responses = list[HttpResponse]()
+        action = StoredDeletion(node.ledger, node.router, node.clock).routes()["/stored/delete"]["POST"]
+        action(HttpRequest(query, ""), responses.append)
+        self.run(0.5)
+        return responses[0].status
+
     def resume(self, realm: str, *position: Any) -> Any:
         client = self.client("b", realm=realm)
         client.subscribe("chat.1")
@@ -82,6 +93,34 @@ def test_keys_take_no_place_among_the_realms_but_events_do(world: Tenants) -> No
     assert not presence.Tab(world["b"], "ann", realm="tenant.z").session
     (problem,) = world["b"].counters.problems.current()
     assert problem.kind == "realms_full" and "have 2 realms" in problem.message and "tenant.z" not in problem.message
+
+
+def test_new_tenants_leave_room_for_those_that_return_to_their_keys(world: Tenants) -> None:
+    assert all(world.run_job(f"tenant.{number}", _key="k") for number in range(3))
+    admitted = [name for name in "xyz012" if presence.Tab(world["b"], "ann", realm=f"tenant.{name}").session]
+    assert admitted == ["x", "y", "0", "1"]
+
+
+@pytest.mark.parametrize(
+    ("change", "query", "typo"),
+    [
+        ({"name": "other.*"}, {}, {"realm": "tenamt.1"}),
+        ({"history": []}, {"history": "log."}, {"history": "lug."}),
+        ({"history": []}, {"history": "log.", "match": "prefix"}, {"match": "wildcard"}),
+    ],
+)
+def test_expired_events_can_be_erased_from_the_journals_after_their_settings_are_gone(
+    world: Tenants, change: dict[str, Any], query: dict[str, str], typo: dict[str, str]
+) -> None:
+    world.store("tenant.1", "log.1")
+    world.skip(AGE_S)
+    for name in "ab":
+        world.reload(name, world.realm, TEMPLATE | change)
+    world.run(1)
+    assert not world.archives()
+    assert world.delete(**{"realm": "tenant.1", **query, **typo}) == 404
+    assert world.delete(realm="tenant.1", **query) == 200
+    assert world["b"].ledger.tables.kept.erased
 
 
 def test_only_marked_keys_expire_and_never_early(world: Tenants) -> None:

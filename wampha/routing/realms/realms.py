@@ -22,6 +22,7 @@ from wampha.routing.rules.permissions import Authorizer
 from wampha.routing.rules.realm_rules import RealmRules, RealmTemplate
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.work import in_steps
+from wampha.state.commands import JOB_KEYS
 
 NO_SUCH_REALM: Final = "wamp.error.no_such_realm"
 NO_SUCH_ROLE: Final = "wamp.error.no_such_role"
@@ -124,7 +125,7 @@ class Realms(Part):
         assert template is not None, "check() has just found the template"
         if role not in template.rules.roles:
             raise SessionRefused(NO_SUCH_ROLE, f"Realm {name!r} has no role {role!r}.")
-        if not self._exists_in_cluster(name) and self._cached_count() >= self._limits.dynamic_realms_max:
+        if not self._exists_in_cluster(name) and self._cached_count() >= self._realms_max(name):
             self._counters.add("dynamic_realms_refused")
             self._counters.problems.report("realms_full", _FULL.format(len(self._dynamic_names)), for_s=_PROBLEM_S)
             raise SessionUnavailable(
@@ -183,6 +184,16 @@ class Realms(Part):
             or name in tables.kept.inboxes
             or name in tables.kept.index.with_data
         )
+
+    def _realms_max(self, name: str) -> int:
+        """Return the number of dynamic realms at which the named one cannot open.
+
+        New tenants must not lock out one that has left only the keys of its jobs. So such tenants get as many places
+        again. Without any limit for them, clients could collect realms and then open them all.
+        """
+        if name in self._ledger.tables.kept.index.with_kind[JOB_KEYS]:
+            return 2 * self._limits.dynamic_realms_max
+        return self._limits.dynamic_realms_max
 
     def _cached_count(self) -> int:
         """Return the cached number of dynamic realms. It may lack those that other nodes opened in the last second."""

@@ -344,8 +344,8 @@ class Limits(BaseModel):
     )
     expire_removed_histories: Live[Added[bool]] = Field(
         False,
-        description="let the events of a history that a reload removes expire by its last `age_s`; otherwise they stay "
-        "until you delete them",
+        description="let the events of a history that a reload removes expire by its last `age_s`, and the client "
+        "packages' random keys of finished jobs after one to two hours; otherwise both stay until you delete them",
     )
     kept_event_bytes_max: Live[int] = Field(
         64 * KIB,

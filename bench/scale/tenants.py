@@ -1,6 +1,7 @@
 """Measure what a node keeps of the tenants that have come and gone.
 
 Each tenant gets a realm from a template, stores an event with `age_s`, retains and clears another one, and runs a job.
+The job's key expires, as a client package's does with the recommended defaults.
 The node runs in this process, on a clock that skips the waits: 250 tenants come in each hour.
 """
 
@@ -178,7 +179,7 @@ def run(argv: Sequence[str], report: Report) -> int:
     parser.add_argument("--short", action="store_true", help=SHORT)
     parser.add_argument("--tenants", type=int, default=MANY, help="that come and go")
     parser.add_argument("--ordered", action="store_true", help="use an ordered history")
-    parser.add_argument("--own-keys", action="store_true", help="give the jobs keys that never expire")
+    parser.add_argument("--own-keys", action="store_true", help="keep all keys, as without expire_removed_histories")
     parser.add_argument("--flood", action="store_true", help="instead, let one tenant use a million topic names")
     options = parser.parse_args(argv)
     site = Site(ordered=options.ordered)

@@ -32,7 +32,8 @@ async def main():
         await client.publish("jobs", "cut")
         asleep = client.publish("jobs", "cut asleep")
         time.time = lambda now=time.time: now() + 3600
-        print((await asyncio.gather(asleep, return_exceptions=True))[0].kwargs["outcome"])
+        (result,) = await asyncio.gather(asleep, return_exceptions=True)
+        print(result.kwargs["outcome"] if isinstance(result, Exception) else "published")
 asyncio.run(main())
 """
 JAVASCRIPT: Final = """
@@ -44,7 +45,7 @@ await client.publish("jobs", ["cut"]);
 const asleep = client.publish("jobs", ["cut asleep"]);
 const { now } = Date;
 Date.now = () => now() + 3600e3;
-await asleep.catch((error) => console.log(error.kwargs.outcome));
+await asleep.then(() => console.log("published"), (error) => console.log(error.kwargs.outcome));
 await client.close();
 """
 PUBLISHERS: Final = {
@@ -55,10 +56,20 @@ PUBLISHERS: Final = {
 
 @pytest.fixture(scope="module")
 def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    yield from serving(tmp_path_factory, {})
+
+
+@pytest.fixture(scope="module")
+def expiring_url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    yield from serving(tmp_path_factory, {"expire_removed_histories": True})
+
+
+def serving(tmp_path_factory: pytest.TempPathFactory, limits: dict[str, bool]) -> Iterator[str]:
     (port,) = free_ports(1)
     role = ALL_RIGHTS["name"]
     auth = {"anonymous": {"role": role}, "ticket": {"principals": {"web": {"ticket": "secret", "role": role}}}}
     settings = {
+        "limits": limits,
         "listeners": [{"endpoint": f"tcp:{port}:interface=127.0.0.1", "auth": auth}],
         "realms": [{"name": REALM, "roles": [ALL_RIGHTS], "queues": [{"name": "jobs", "uri": "jobs", "call": "work"}]}],
     }
@@ -79,8 +90,22 @@ def test_the_python_package_frees_payloads_at_once(url: str, library: str) -> No
 
 
 @pytest.mark.parametrize("package", PUBLISHERS)
-def test_a_key_expires_only_if_no_repeat_can_need_it(url: str, package: str) -> None:
-    seen: list[tuple[str, bool]] = []  # (job, its key expires)
+def test_by_default_a_job_is_repeated_after_a_long_sleep(url: str, package: str) -> None:
+    outcome, seen = publish_jobs(url, package)
+    assert outcome == "published"
+    assert seen == [(job, False) for job in ("own", "patient", "cut", "cut", "cut asleep", "cut asleep")]
+
+
+@pytest.mark.parametrize("package", PUBLISHERS)
+def test_a_job_whose_key_may_have_expired_is_not_repeated(expiring_url: str, package: str) -> None:
+    outcome, seen = publish_jobs(expiring_url, package)
+    assert outcome == "unknown"
+    assert seen == [("own", False), ("patient", False), ("cut", True), ("cut", True), ("cut asleep", True)]
+
+
+def publish_jobs(url: str, package: str) -> tuple[str, list[tuple[str, bool]]]:
+    """Run a publisher. Return its last job's outcome, and a pair (job, its key expires) for each attempt."""
+    seen: list[tuple[str, bool]] = []
 
     def relay(client: ServerConnection) -> None:
         """Forward each request and its one answer. Drop the connection at the first attempt of a job named "cut"."""
@@ -97,5 +122,4 @@ def test_a_key_expires_only_if_no_repeat_can_need_it(url: str, package: str) -> 
 
     with serve(relay, "127.0.0.1", 0, subprotocols=["wamp.2.json"]) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
-        assert output_of(*PUBLISHERS[package], f"ws://127.0.0.1:{server.socket.getsockname()[1]}") == "unknown\n"
-    assert seen == [("own", False), ("patient", False), ("cut", True), ("cut", True), ("cut asleep", True)]
+        return output_of(*PUBLISHERS[package], f"ws://127.0.0.1:{server.socket.getsockname()[1]}").strip(), seen

@@ -161,6 +161,17 @@ MEASUREMENTS: Final = {
             Line("time to stop a node", "a node stops after, worst"),
         ),
     ),
+    "unnoticed-restarts": Measurement(
+        "Rolling restarts with the client packages",
+        "Three nodes restart ten times behind HAProxy, with TLS and tokens. "
+        "Five users, a single backend and two job workers are 50 ms away.",
+        (
+            Line("calls, and as many plain events", "calls"),
+            Line("streams of 4 s, and as many jobs", "streams"),
+            Line("faults that a client noticed", "faults"),
+            Line("longest wait", "longest wait"),
+        ),
+    ),
     "slow-clients": Measurement(
         "Slow clients",
         "100 subscribers stop reading, under each policy.",

@@ -13,7 +13,7 @@ from tests.released.packages.peers import PEERS, check_all_pairs, settings_for, 
 from tests.support.nodes import Cluster, NodeProcess
 from tests.support.releases import COMMITS, unpacked
 
-pytestmark = pytest.mark.long(".venv/bin/pytest -s tests/released/packages/test_stops.py")
+pytestmark = pytest.mark.long(".venv/bin/pytest tests/released/packages/test_stops.py")
 
 NOISE_S: Final = 1.5  # half the time for which an unanswered offer would delay the stop
 

@@ -518,6 +518,17 @@ def test_a_run_is_interrupted_although_its_replacement_has_finished():
     assert interrupt.options["x_job_run"] == call.details["x_job"][1]
 
 
+def test_a_finished_jobs_lost_run_is_forgotten_after_a_minute():
+    world = World("a", "b")
+    worker, (call,) = start(world, "a", 1, _job_runs=[])
+    worker.client_leaves()
+    other = world.worker("a")
+    assert finish(world, other, seconds=15) == [0]
+    world.run(60, 0.2)
+    other.client_leaves()
+    assert return_late(world, call, "x_job_run") == []
+
+
 def test_a_run_continues_if_the_cluster_has_lost_its_job():
     _, (call,) = start(World("a"), "a", 1, _job_runs=[])
     assert return_late(World("a", "b"), call, "x_job_run") == []

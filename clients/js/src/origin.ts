@@ -1,3 +1,4 @@
+const COMMENTS = /\/\*.*?\*\/|\/\/[^\n]*/gs;
 // The source text from the second parameter on. No "=" precedes it, because the first parameter has no default.
 const SECOND_PARAMETER = /^[^(]*\((?:\s*\{[^}]*\})?[^,=)]*,\s*(.*)/s;
 const REST_OR_DESTRUCTURED = /^(\.\.\.|\{)/;
@@ -11,6 +12,7 @@ const EMPTY_DEFAULT = /^[\w$]+\s*=\s*(\{\s*\}|null\b|undefined\b|void 0)/;
  */
 export function takesOrigin(onError: (error: unknown) => unknown): boolean {
   if (onError.length !== 1) return true;
-  const second = SECOND_PARAMETER.exec(String(onError))?.[1] ?? "";
+  const source = String(onError).replace(COMMENTS, "");
+  const second = SECOND_PARAMETER.exec(source)?.[1] ?? "";
   return REST_OR_DESTRUCTURED.test(second) || EMPTY_DEFAULT.test(second);
 }

@@ -91,6 +91,12 @@ const checks = {
     async function log({ name, message }, origin = {}) {
       seen = name && message && origin.realm;
     }
+    function commented(
+      _, // an Error, or any value (as thrown)
+      /** @type {{ realm?: string }} */ origin = {},
+    ) {
+      seen = origin.realm;
+    }
     const cases = [
       [(_, origin) => (seen = origin.realm), "realm1"],
       [(_, origin = {}) => (seen = origin.realm), "realm1"],
@@ -99,6 +105,7 @@ const checks = {
       [(_, ...rest) => (seen = rest[0]?.realm), "realm1"],
       [(...all) => (seen = all[1]?.realm), "realm1"],
       [log, "realm1"],
+      [commented, "realm1"],
       [report, false],
       [report.bind(null), false],
       [(_, label = "app", _extra = {}) => (seen = label), "app"],

@@ -205,7 +205,7 @@ export class Client<A extends types.Api = types.Untyped> {
     if ([...this.#attachments].some((each) => each instanceof Procedure && each.uri === procedure && !each.error)) {
       throw new TypeError(`This client has already registered ${procedure}. Unregister it first.`);
     }
-    const registered = new Procedure(this.#hostFor(procedure, options?.invoke), procedure, checked(handler), options);
+    const registered = new Procedure(this.#hostFor(procedure), procedure, checked(handler), options);
     return { ready: () => registered.ready(), unregister: this.#add(registered) };
   }
 
@@ -297,12 +297,12 @@ export class Client<A extends types.Api = types.Untyped> {
   }
 
   /** Return the services for the handler of this URI. */
-  #hostFor(pattern: string, invoke?: string): Host {
-    return { ...this.#host, aroundHandler: placed(this.#host.aroundHandler, () => this.#place(pattern, invoke)) };
+  #hostFor(pattern: string): Host {
+    return { ...this.#host, aroundHandler: placed(this.#host.aroundHandler, () => this.#place(pattern)) };
   }
 
-  #place(pattern?: string, invoke?: string): Place {
-    return { url: this.#session?.url ?? this.#urls[0], authid: this.#session?.authid, pattern, invoke };
+  #place(pattern?: string): Place {
+    return { url: this.#session?.url ?? this.#urls[0], authid: this.#session?.authid, pattern };
   }
 
   /** Keep the attachment in every session. Return a function that removes it. */

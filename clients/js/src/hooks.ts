@@ -8,7 +8,6 @@ export interface Place {
   readonly url?: string; // of the latest connection
   readonly authid?: string;
   readonly pattern?: string; // the URI with which the handler was registered or subscribed
-  readonly invoke?: string; // the policy of that registration
 }
 
 /** The key of a subject's `Place`. It is global, because the module for OpenTelemetry is a bundle of its own. */

@@ -97,24 +97,18 @@ function handling(message: IncomingCall | Event, place: Place): Operation {
     const isExact = place.pattern === message.topic; // pages subscribe to the topics of single users and rooms
     return messaging("process", message.topic, SpanKind.CONSUMER, isExact ? "" : templateOf(place));
   }
-  const isService = message.isJob || place.invoke === "roundrobin" || place.invoke === "random";
-  const template = templateOf(place, isService);
-  if (!message.isJob) return { ...rpc(message.procedure, SpanKind.SERVER, template), signal: message.signal };
+  if (!message.isJob) return { ...rpc(message.procedure, SpanKind.SERVER, templateOf(place)), signal: message.signal };
   const operation = messaging("process", message.args[0].topic, SpanKind.CONSUMER);
   operation.attributes["messaging.message.id"] = `${message.args[0].id}`;
-  return { ...operation, name: `process ${template}`.trimEnd() };
+  return { ...operation, name: `process ${templateOf(place)}`.trimEnd() };
 }
 
-/**
- * Return the handler's URI with `*` for each id, and for the open components of a pattern.
- * Any inner component may name a device, as in `lamp.kitchen.on`. Only a service with interchangeable copies is none.
- */
-function templateOf({ pattern, authid }: Place, isService = false): string {
+/** Return the handler's URI with `*` for each id, and for the open components of a pattern. */
+function templateOf({ pattern, authid }: Place): string {
   if (!pattern) return "";
-  const masked = (component: string, index: number, all: string[]) => {
+  const masked = (component: string, index: number) => {
     const isOwnName = index > 0 && component === authid; // a service's URIs often start with its name
-    const mayBeDevice = !isService && index > 0 && index < all.length - 1;
-    return !component || isOwnName || mayBeDevice || ID.test(component) ? "*" : component;
+    return !component || isOwnName || ID.test(component) ? "*" : component;
   };
   return pattern.split(".").map(masked).join(".");
 }

@@ -34,14 +34,10 @@ async function names() {
     await client.call(`lamp.${name}.on`);
   }
   for (const procedure of ["v2.device.d1.reboot", "v2.device.aa:bb.reboot", "user.ann.ring", "ann.status"]) {
-    await client.register(procedure, ignore, { invoke: "roundrobin" }).ready();
-    await client.call(procedure);
-  }
-  for (const procedure of ["lamp.kitchen.on", "lamp.hall.on"]) {
     await client.register(procedure, ignore).ready();
     await client.call(procedure);
   }
-  return take(22);
+  return take(18);
 }
 
 async function renamed() {

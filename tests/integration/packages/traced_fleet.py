@@ -58,12 +58,9 @@ async def names():
         await client.publish(f"user.{name}.inbox")
         await client.call(f"lamp.{name}.on")
     for procedure in ("v2.device.d1.reboot", "v2.device.aa:bb.reboot", "user.ann.ring", "ann.status"):
-        await client.register(procedure, ignore, invoke="roundrobin").ready()
-        await client.call(procedure)
-    for procedure in ("lamp.kitchen.on", "lamp.hall.on"):
         await client.register(procedure, ignore).ready()
         await client.call(procedure)
-    return await take(22)
+    return await take(18)
 
 
 async def renamed():

@@ -24,7 +24,6 @@ class Place(NamedTuple):
     url: str = ""  # of the latest connection
     authid: str = ""
     pattern: str = ""  # the URI with which the handler was registered or subscribed
-    invoke: str = ""  # the policy of that registration
 
 
 PLACE: Final[ContextVar[Place]] = ContextVar("wampha_client.place")  # set while hooks run
@@ -78,11 +77,9 @@ class Host:
         """Run a function of the application with its own context variables."""
         return self.context.copy().run(self.loop.attempt, function, *args)
 
-    def enter(
-        self, hooks: Sequence[Hook[T]], subject: T, pattern: str = "", invoke: str = ""
-    ) -> ExitStack[bool | None]:
+    def enter(self, hooks: Sequence[Hook[T]], subject: T, pattern: str = "") -> ExitStack[bool | None]:
         """Enter the hooks. Call it only in the subject's own copy of the context variables."""
-        PLACE.set(Place(self.url, self.authid, pattern, invoke))
+        PLACE.set(Place(self.url, self.authid, pattern))
         return _entered(hooks, subject)
 
     def report(self, error: BaseException) -> None:

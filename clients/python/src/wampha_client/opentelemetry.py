@@ -116,23 +116,18 @@ def _handling(message: Call | Event, place: Place) -> _Operation:
     if message.is_job:
         operation = _messaging("process", message.args[0]["topic"], SpanKind.CONSUMER)
         operation.attributes["messaging.message.id"] = str(message.args[0]["id"])
-        return operation._replace(name=f"process {_template(place, is_service=True)}".rstrip())
-    is_service = place.invoke in ("roundrobin", "random")
-    return _rpc(message.procedure, SpanKind.SERVER, _template(place, is_service=is_service))
+        return operation._replace(name=f"process {_template(place)}".rstrip())
+    return _rpc(message.procedure, SpanKind.SERVER, _template(place))
 
 
-def _template(place: Place, *, is_service: bool = False) -> str:
-    """Return the handler's URI with `*` for each id, and for the open components of a pattern.
-
-    Any inner component may name a device, as in `lamp.kitchen.on`. Only a service with interchangeable copies is none.
-    """
+def _template(place: Place) -> str:
+    """Return the handler's URI with `*` for each id, and for the open components of a pattern."""
     if not place.pattern:
         return ""
     components = place.pattern.split(".")
     for index, component in enumerate(components):
         is_own_name = index > 0 and component == place.authid  # a service's URIs often start with its name
-        may_be_device = not is_service and 0 < index < len(components) - 1
-        if not component or is_own_name or may_be_device or _ID.match(component):
+        if not component or is_own_name or _ID.match(component):
             components[index] = "*"
     return ".".join(components)
 

@@ -27,6 +27,8 @@ from tests.support.wampclient import ERROR, INVOCATION, WAIT_S, YIELD, Connectio
 
 SECRET: Final = "only-for-this-test-" + 45 * "1"
 _ACTIONS: Final = ("call", "register", "publish", "subscribe", "presence")
+# glibc counts each thread's cached free blocks as used, so they would look like a leak of up to 240 kB.
+_NO_THREAD_CACHES: Final = "GLIBC_TUNABLES=glibc.malloc.tcache_count=0"
 _SETTLE_S: Final = 3.0
 _RESPONSE_FREED_S: Final = 0.3
 _IDLE_S: Final = 3600.0
@@ -122,7 +124,7 @@ class Service:
         (folder / "files/page.html").write_text(5000 * "x")
         for node in self.voters:
             self.configure(node)
-            node.prefix += [sys.executable, str(Path(__file__).with_name(script))]
+            node.prefix += ["env", _NO_THREAD_CACHES, sys.executable, str(Path(__file__).with_name(script))]
             node.settings["node"]["data_dir"] = f"{node.name}.data"
         if voters == 1:
             del self.node.settings["cluster"]

@@ -39,6 +39,7 @@ class CallHistory:
     """The facts that a call keeps across its states: the callees that did not take it, and where it has waited."""
 
     __slots__ = (
+        "_absent",
         "_reasons",
         "_waited_at",
         "has_progressed",
@@ -55,6 +56,7 @@ class CallHistory:
 
     def __init__(self) -> None:
         self._reasons: Final[dict[int, NotTaken]] = {}  # callee's index -> reason
+        self._absent: Callee | None = None  # the last callee with the reason ABSENT
         self.has_progressed = False  # the caller has received a progressive result
         self.retries = 0  # attempts after its first attempt or wait; `limits.call_attempts_max` limits them
         self.may_wait = False  # some callee was allowed to queue the call for a slot
@@ -113,8 +115,16 @@ class CallHistory:
 
     def add(self, callee: Callee, reason: NotTaken) -> None:
         self._reasons[callee.index] = reason
+        if reason is NotTaken.ABSENT:
+            self._absent = callee
         if reason is not NotTaken.OVERTAKEN:
             self.stop_waiting()
+
+    def has_moved(self, callee: Callee) -> bool:
+        """Return True if this callee's former node has returned the call."""
+        return (
+            self._absent is not None and self._absent.session == callee.session and self._absent.owner != callee.owner
+        )
 
     def reason(self, callee: Callee) -> NotTaken | None:
         return self._reasons.get(callee.index)

@@ -88,7 +88,8 @@ def is_overtaken(pending: PendingCall, row: Registration, callees: Iterable[Call
         return False
     for callee in callees:
         is_late = caller.sent_calls.get((callee.session, row.procedure), (0,))[-1] > pending.order
-        if history.queued_at is None or not callee.concurrency:
+        was_queued = history.queued_at is not None or history.has_moved(callee)
+        if not (was_queued and callee.concurrency):
             is_late = _overtaken(pending, callee, caller.last_calls or {})
         if is_late and not history.may_follow_later_calls(callee):
             return True

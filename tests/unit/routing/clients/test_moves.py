@@ -142,6 +142,19 @@ def test_a_call_on_the_old_connection_keeps_its_concurrency_slot(cluster: Cluste
     assert outcomes(caller.take()) == ["wamp.error.canceled" if dies else 1, 2, 3]
 
 
+def test_a_queued_call_moves_although_a_call_of_another_procedure_has_passed_it(cluster: Cluster, old: Peer) -> None:
+    registered(cluster, old, "q")
+    caller = call_to(cluster, old, concurrency=1)
+    caller.call("p", number(2))
+    caller.call("q", number(3))
+    cluster.settle()
+    running = old.take()
+    new = move(cluster, old)
+    assert serve(old, running) == [1, 3]
+    cluster.settle()
+    assert serve(new) == [2]
+
+
 def test_the_client_repeats_the_calls_that_only_waited(cluster: Cluster, old: Peer) -> None:
     callee = cluster["c"].join()
     registered(cluster, callee, "p", concurrency=1, invoke="roundrobin")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import gc
 import sys
 import time
 from pathlib import Path
@@ -10,6 +11,7 @@ from pathlib import Path
 import txaio
 
 txaio.use_twisted()
+sys.path.append(str(Path(__file__).parents[3] / "clients/python/src"))
 
 from tests.simulation.nodes.run import FoundViolationsError, Setting, run  # noqa: E402 - txaio comes first
 from tests.simulation.nodes.world import World  # noqa: E402 - likewise
@@ -33,6 +35,7 @@ def main() -> int:
     parser.add_argument("--jobs", type=int, choices=(0, 1), default=0)
     parser.add_argument("--durability", type=int, choices=(0, 1), default=0)
     parser.add_argument("--bystanders", type=int, choices=(0, 1), default=0)
+    parser.add_argument("--moves", type=int, choices=(0, 1), default=0)
     parser.add_argument("--small", type=int, choices=(0, 1), default=None)
     parser.add_argument("--trace", type=Path, help="write the trace of the last seed there, its history beside it")
     given = vars(parser.parse_args())
@@ -41,7 +44,17 @@ def main() -> int:
         given.pop("small"),
         {
             name: bool(given.pop(name))
-            for name in ("keeps", "shares", "operated", "sliced", "outdated", "jobs", "durability", "bystanders")
+            for name in (
+                "keeps",
+                "shares",
+                "operated",
+                "sliced",
+                "outdated",
+                "jobs",
+                "durability",
+                "bystanders",
+                "moves",
+            )
         },
     )
     setting = Setting(
@@ -49,6 +62,7 @@ def main() -> int:
         **flags,
         small=None if small is None else bool(small),
     )
+    gc.freeze()  # each seed ends with a collection, which need not visit the imported modules
     return max(_one(seed, setting, trace) for seed in range(first, first + count))
 
 

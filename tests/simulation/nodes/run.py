@@ -47,6 +47,7 @@ class Setting:
     jobs: bool = False  # job queues with all kinds of workers (`simulation/jobs/`)
     durability: bool = False  # long faults, and the check of G7 (`simulation/durability/`)
     bystanders: bool = False  # users and realms that must not get each other's events (`simulation/bystanders/`)
+    moves: bool = False  # a fault at one step of a session's planned move (`simulation/moves/`)
     small: bool | None = None  # use small limits for snapshots and queues; None lets the seed decide
 
     def command(self, seed: int) -> str:
@@ -75,6 +76,12 @@ def run(seed: int, setting: Setting | None = None, load: type[Load] = Load) -> W
         tenants = run_bystanders(seed, setting.voters)
         _report(tenants, setting.command(seed))
         return tenants
+    if setting.moves:
+        from tests.simulation.moves.run import run_moves  # only this kind needs the client package
+
+        moved = run_moves(seed)
+        _report(moved, setting.command(seed))
+        return moved
     if setting.durability:
         site = run_durability(seed)
         _report(site, setting.command(seed))

@@ -83,6 +83,13 @@ def test_kills_stay_in_their_realm(shops: tuple[Shop, Shop]) -> None:
     other.assert_untouched()
 
 
+def test_deleting_a_users_durable_sessions_spares_its_namesake(site: Tenants, shops: tuple[Shop, Shop]) -> None:
+    own, other = shops
+    response = site.operator("root")(f"POST /kill-durable?which=all&realm={own.realm}&user=ann")
+    assert b"Deleted 2 " in response.body
+    other.assert_untouched()
+
+
 def test_deletions_stay_in_their_realm(shops: tuple[Shop, Shop]) -> None:
     own, other = shops
     for topic, publication in zip(HISTORIES, other.publications, strict=True):
@@ -378,3 +385,19 @@ def test_a_device_that_returns_with_a_lesser_role_gets_no_message_of_the_former(
     device = site.device_of(User(realm, "ann", "user"), "v0", "device", **KEPT)
     site.settle()
     assert payloads(device) == ["for all"]
+
+
+def test_offline_devices_with_one_role_and_filter_each_get_their_users_messages(site: Tenants) -> None:
+    realm, _ = site.twins()
+    users = {"first": User(realm, "ann", "user"), "second": User(realm, "bob", "user")}  # by client id
+    for client_id, user in users.items():
+        device = site.device_of(user, "v1", client_id, **KEPT)
+        assert device.subscribe("t/plain/+", options=1) == (1,)
+        device.disconnect()
+    admin = site.member(realm, "backend", "admin")
+    for user in users.values():
+        admin.publish(f"t.plain.{user.name}", [user.name])
+    for client_id, user in users.items():
+        device = site.device_of(user, "v0", client_id, **KEPT)
+        site.settle()
+        assert payloads(device) == [user.name]

@@ -91,6 +91,13 @@ def test_a_realm_with_an_ordered_history_also_loses_its_retained_events(store: S
     assert store.kept.archives["other"].retained
 
 
+def test_an_erased_realm_takes_no_event_of_another_from_the_same_entry(store: Store) -> None:
+    store.write(entry(1, ORDERED), entry(2, ORDERED, realm="other"))
+    store.erase("r")
+    (history,) = store.kept.archives["other"].histories.values()
+    assert [each.place for each in history.events] == [1]
+
+
 def test_an_erased_realm_loses_its_inboxes(store: Store) -> None:
     store(UseInboxes(7))
     store.write(*(Open(realm, "phone", 0, 1, ANN, 9, False, LIMITS) for realm in ("r", "other")), kind=InboxStoreBatch)

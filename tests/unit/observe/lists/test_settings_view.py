@@ -11,7 +11,7 @@ import pytest
 from tests.support.core import Cluster
 from wampha.config.schema import Settings
 from wampha.node import shown_settings as shown
-from wampha.observe.http.server import HttpRequest, HttpResponse
+from wampha.observe.http.server import HttpRequest, HttpResponse, Operator
 from wampha.observe.lists.settings_view import SettingsView
 from wampha.observe.lists.shared_answers import SharedAnswers
 
@@ -80,6 +80,18 @@ def test_an_endpoints_key_file_is_not_shown() -> None:
 def test_the_admin_socket_shows_the_paths_but_a_port_without_a_login_does_not() -> None:
     assert b"hook-123" in response().body
     assert b"hook-123" not in response(private=False).body
+
+
+def test_an_operator_never_gets_the_cached_answer_of_the_admin_socket() -> None:
+    cluster = Cluster("a")
+    node = cluster["a"]
+    describe = partial(shown.shown_settings, SETTINGS)
+    view = SettingsView(describe, node.ledger, node.router.cluster_queries, SharedAnswers(node.clock))
+    responses = list[HttpResponse]()
+    for operator in (None, Operator("ann", may_act=True), None):
+        view.routes(private=True)["/settings"]["GET"](HttpRequest({}, "", operator=operator), responses.append)
+        cluster.settle()
+    assert [b"hook-123" in each.body for each in responses] == [True, False, True]
 
 
 def test_an_older_or_unknown_node_is_named() -> None:

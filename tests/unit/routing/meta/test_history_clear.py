@@ -131,14 +131,14 @@ def test_a_realm_loses_its_events_and_only_its_cookies(monkeypatch: pytest.Monke
     for module in (erasures, apply_erasures):
         monkeypatch.setattr(module, "DROPS_MAX", 2)
     place = Place()
-    for number, realm in enumerate(("realm1", BINDING + "realm1", "realm2", "", "realm1")):  # "": HELLO without one
+    for number, realm in enumerate(("realm1", BINDING + "realm1", "realm10", "", "realm1")):  # "": HELLO without one
         identity = Identity(realm, "joe", "ticket", b"")
         place.cluster.log.append(RememberCookie(place.node.incarnation, bytes([number]), identity, 9, 9))
     place.cluster.settle()
     assert place.erase_realm() == [None]
     assert place.histories() == {}
     for node in place.cluster.nodes.values():
-        assert [cookie.identity.realm for cookie in node.ledger.tables.cookies] == ["realm2", ""]
+        assert [cookie.identity.realm for cookie in node.ledger.tables.cookies] == ["realm10", ""]
         assert not node.ledger.tables.kept.archives
 
 

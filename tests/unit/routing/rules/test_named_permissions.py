@@ -377,3 +377,11 @@ def test_a_reload_notices_each_change() -> None:
     ]
     for one, other in itertools.product(variants, repeat=2):
         assert role(*one[0], **one[1]).same_as(role(*other[0], **other[1])) is (one is other)
+
+
+def test_a_cached_verdict_serves_only_its_action() -> None:
+    ann = role("u.{authid}.*").for_name("ann")
+    for allowed, refused in (("subscribe", "publish"), ("call", "register")):
+        ann.require(allowed, "u.ann.x")
+        with pytest.raises(NotAuthorized):
+            ann.require(refused, "u.ann.x")

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import enum
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
 import attrs
@@ -174,10 +174,17 @@ class Moves:
 
     def _checking(self) -> Steps:
         try:
-            yield from in_steps(list(self._moves.values()), self._check, _STEP_MOVES)
+            yield from in_steps(self._due_moves(), self._check, _STEP_MOVES)
         finally:
             self._timer = None
             self._schedule()
+
+    def _due_moves(self) -> Iterator[_Move]:
+        """Yield the moves up to the first one that still waits after its check. All later ones wait too."""
+        for move in list(self._moves.values()):
+            yield move
+            if move.stage is Stage.WAITING and move.session in self:
+                return
 
     def _check(self, move: _Move) -> None:
         session = move.session

@@ -46,6 +46,7 @@ from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.state.commands import Incarnation
 
 _ARRIVALS_MAX: Final = 50  # concurrent takeovers; each may hold twice a session's buffer limit
+_PLANNED_ARRIVALS_MAX: Final = 250  # the same for planned moves, whose queues are short; one node's offers fit
 _HOPS_MAX: Final = 3  # nodes that are asked in sequence for one session
 _POLL_S: Final = 0.01  # delay before asking the old node again
 _CUT_MAX_S: Final = 30.0  # time for the old node to release the session, and for each piece of its queue
@@ -124,7 +125,8 @@ class Takeovers:
             self._counters.add("resumptions_refused")
             raise no_such_session()
         is_planned = is_planned_move(hello)
-        if hello.resume_session in self._takeovers or len(self._takeovers) >= _ARRIVALS_MAX:
+        arrivals_max = _PLANNED_ARRIVALS_MAX if is_planned else _ARRIVALS_MAX
+        if hello.resume_session in self._takeovers or len(self._takeovers) >= arrivals_max:
             if is_planned:  # its old node limits the number of these
                 connection.resume_later(hello)
                 return

@@ -279,6 +279,17 @@ def test_offers_wait_for_earlier_moves_but_not_forever(cluster: Cluster, monkeyp
     assert (ended, cluster["a"].counters["moves_failed"]) == ([True], 3)
 
 
+@pytest.mark.limit("_PLANNED_ARRIVALS_MAX")
+def test_a_busy_node_lets_further_arrivals_wait(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("wampha.routing.resume.takeover._PLANNED_ARRIVALS_MAX", 1)
+    peers = [cluster["a"].join(features=PACKAGE) for _ in range(2)]
+    stop(cluster)
+    arrivals = [back(cluster["b"], each, accept(each), features=PACKAGE) for each in peers]
+    assert [cluster["b"].router.session_manager.resumes.is_arriving(each.session) for each in peers] == [True, False]
+    run(cluster)
+    assert [kinds(each) for each in arrivals] == [[Welcome], [Welcome]]
+
+
 # ---- no move
 
 

@@ -108,7 +108,7 @@ def router(request: pytest.FixtureRequest) -> Iterator[Router]:
         router.connections.put(connection)
         router.ended.wait()
 
-    with serve(keep, "127.0.0.1", 0, subprotocols=["wamp.2.json"], close_timeout=1) as server:
+    with serve(keep, "127.0.0.1", 0, subprotocols=["wamp.2.json"], close_timeout=1, ping_interval=None) as server:
         command = [sys.executable, HERE / "worker.py", request.param]
         if request.param == "javascript":
             command = ["node", HERE / "worker.mjs"]

@@ -55,6 +55,7 @@ def test_the_note_names_each_place_that_needs_the_line(
     assert found.count("{ping_timeout_s: 600}") == len(places)
 
 
+@pytest.mark.limit("_PING_TIMEOUT_MAX_S")
 def test_the_named_line_is_valid_in_a_converted_file_and_removes_the_note(tmp_path: Path) -> None:
     settings, _ = conversion.converted(tmp_path, conversion.node(conversion.WEB))
     listener = settings["listeners"][0]

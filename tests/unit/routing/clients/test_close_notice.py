@@ -7,6 +7,7 @@ from tests.unit.routing.drains import ANSWER_S, drain
 from tests.unit.routing.steps import run
 from wampha.messages.model import Error
 from wampha.routing.replies import notice
+from wampha.state.commands import ExtendedHistorySpec
 
 PACKAGE = {"caller": ("x_close_notice",), "publisher": ()}
 
@@ -36,6 +37,19 @@ def test_the_notice_lists_the_publications_that_the_log_has_not_decided() -> Non
     drain(node)
     node.run(2 * ANSWER_S + 3)
     assert publisher.take()[:-1] == [notice({"x_taken": requests})]
+
+
+def test_there_is_no_notice_that_would_omit_an_event_in_the_log() -> None:
+    node = Cluster("a", "b", histories=(ExtendedHistorySpec("exact", "t", 100, 10**6, ordered=True),))["a"]
+    publisher = node.join(features=PACKAGE)
+    publisher.publish("t", acknowledge=True)
+    publisher.call("p")
+    publisher.publish("t", acknowledge=True)  # it starts early, and gets no turn without a lease
+    assert publisher.client_handler.session.pipeline.has_early_events()
+    node.ledger.serve(False)
+    drain(node)
+    node.run(2 * ANSWER_S + 3)
+    assert type(publisher.one()) is Reconnect
 
 
 def test_a_standalone_node_sends_the_notice_only_to_clients_that_know_it() -> None:

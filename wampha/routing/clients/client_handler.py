@@ -355,7 +355,7 @@ class ClientHandler:
             self.lost()
             return
         try:
-            if not hello.realm:
+            if not hello.realm or hello.resume_token is None:  # Autobahn requires no token for the session id 0
                 raise no_such_session()
             self._session_manager.resume(hello, self)
         except SessionRefused as refused:

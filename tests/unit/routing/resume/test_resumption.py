@@ -82,6 +82,11 @@ def test_a_wrong_token_or_realm_is_refused_and_the_session_stays_detached(node: 
     assert back(node, peer).session == peer.session
 
 
+def test_a_hello_without_a_token_is_refused(node: Node) -> None:
+    refused(node.join(resume_session=0))
+    refused(Node().join(resume_session=0, features={"caller": ("x_handover",)}))
+
+
 def test_an_unknown_or_not_resumable_session_is_refused(node: Node) -> None:
     refused(node.join(resume_session=4711, resume_token="node1:0"))
     plain = node.join()

@@ -126,11 +126,21 @@ class PolicyReload:
                 self._asking_scans.add(_of_roles(realm.entitlements(), roles), (realm.name,))
         self._start()
 
-    def arrive(self, realm: Realm, session: Session, resume: Callable[[], None], hold: Callable[[bool], None]) -> None:
+    def arrive(
+        self,
+        realm: Realm,
+        session: Session,
+        resume: Callable[[], None],
+        hold: Callable[[bool], None],
+        *,
+        is_planned: bool,
+    ) -> None:
         """Check a session that has migrated here against this node's configuration, then call `resume`.
 
         Forbidden messages are removed from its queue first. If its realm, role or principal is not valid here, the
         session ends right after `resume`. If it may have missed a purge, `hold` keeps its queue until it is checked.
+
+        An authorizer's earlier decisions stay valid, except in a planned move: the restart may deploy a stricter one.
         """
         end = self._update_permissions(realm, session) or self._check_principal(session)
         recall(session, realm.dealer.callees, unregistered=False)
@@ -144,8 +154,11 @@ class PolicyReload:
         elif may_have_missed:
             self._asking_scans.add(realm.entitlements(session), (realm.name,))
             self.after_checks(realm.name, lambda: hold(False))
-        elif session.permissions.fixed is not None:  # an authorizer's earlier decisions stay valid
-            self._static_scans.add(realm.entitlements(session), (realm.name,))
+        else:
+            if session.permissions.fixed is not None:
+                self._static_scans.add(realm.entitlements(session), (realm.name,))
+            if is_planned and isinstance(session.permissions, Authorization):
+                self._asking_scans.add(realm.entitlements(session), (realm.name,))
             self._start()
 
     def ask_again(self, realm: Realm, sessions: Iterable[Session], authid: str | None, uri: str | None) -> None:

@@ -440,7 +440,8 @@ class ResumeCoordinator:
             resume = partial(self._resume, session, takeover.resumption, used, connection, lost=takeover.lost)
         else:
             resume = partial(self._finish_move, takeover, takeover.remainder, used)
-        self._policy_reload.arrive(takeover.realm, session, resume, takeover.resumption.session_outbox.hold)
+        hold = takeover.resumption.session_outbox.hold
+        self._policy_reload.arrive(takeover.realm, session, resume, hold, is_planned=takeover.is_planned)
 
     def on_recovered(self, recovery: Recovery, resumption: Resumption, used: Key) -> None:
         """Open a dead node's session on this node and resume it.

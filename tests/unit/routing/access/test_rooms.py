@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from tests.support.core import ALL, Cluster, Peer
-from tests.unit.routing.steps import kinds
+from tests.unit.routing.steps import kinds, run
 from wampha.errors import RetryLater
 from wampha.messages.model import (
     Error,
@@ -23,6 +23,7 @@ from wampha.messages.model import (
     Welcome,
 )
 from wampha.messages.payload import Payload
+from wampha.names.uri import SESSION_MOVE
 from wampha.routing.meta.authorizers import PURGE, Revoked
 from wampha.routing.rpc.outcomes import CRASH
 from wampha.routing.rules.permissions import Authorizer, Permission
@@ -525,6 +526,30 @@ def test_a_member_is_removed_while_it_moves_to_another_node() -> None:
     rooms.backend.publish("room.2")
     rooms.run()
     assert kinds(back) == [Event]
+
+
+def test_a_restart_applies_a_stricter_authorizer_to_a_session_that_moves() -> None:
+    rooms = Rooms(is_resumable=True)
+    cluster = rooms.cluster
+    package = {**REVOCABLE, "caller": ("x_handover",)}
+    old = rooms.member = cluster["b"].join(role="member", features=package)
+    _, kept = rooms.enter("room.1", "room.2")
+    rooms.denied.add("room.1")
+    cluster["b"].router.drain(spread_s=0, answer_s=1, moves=True, done=lambda: None)
+    run(cluster, 0.1)
+    old.call(SESSION_MOVE)
+    token = old.take()[-1].payload.args()[0]
+    new = cluster["c"].join(role="member", features=package, resume_session=old.session, resume_token=token)
+    run(cluster)
+    rooms.backend.publish("room.2")
+    rooms.run()
+    assert kinds(new) == [Welcome, Event], "the session does not wait for the authorizer"
+    rooms.answer_all()
+    rooms.backend.publish("room.1")
+    rooms.backend.publish("room.2")
+    rooms.run()
+    revocation, event = new.take()
+    assert (type(revocation), event.subscription) == (SubscriptionRevoked, kept)
 
 
 def test_a_purge_names_a_node_that_does_not_confirm_its_revocations(rooms: Rooms) -> None:

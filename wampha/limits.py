@@ -342,7 +342,7 @@ class Limits(BaseModel):
         False,
         description="acknowledge a stored event only when a majority of the voters has synced it to `node.data_dir`",
     )
-    expire_removed_histories: Live[Added[bool]] = Field(
+    expire_leftovers: Live[Added[bool]] = Field(
         False,
         description="let the events of a history that a reload removes expire by its last `age_s`, and the client "
         "packages' random keys of finished jobs after one to two hours; otherwise both stay until you delete them",

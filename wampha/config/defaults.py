@@ -55,7 +55,7 @@ TABLES: Final[Mapping[str, Mapping[str, object]]] = {
         "node.run_dir": Computed(_run_dir, "`/run/wampha`, or `NAME.run` beside the file"),
         "node.drain.move_sessions": True,
         "limits.acknowledge_on_disk": Computed(_acknowledge_on_disk, "`true`, unless `node.data_dir` is null"),
-        "limits.expire_removed_histories": True,
+        "limits.expire_leftovers": True,
         "limits.keep_reading_callees": True,
         "listeners[].mqtt.durable_sessions": True,
         "listeners[].mqtt.extended_queues": True,

@@ -17,7 +17,7 @@
 - /limits/detached_bytes_max
 - /limits/detached_sessions_max
 - /limits/dynamic_realms_max
-- /limits/expire_removed_histories
+- /limits/expire_leftovers
 - /limits/gather_answer_bytes_max
 - /limits/gather_timeout_s
 - /limits/gathers_max

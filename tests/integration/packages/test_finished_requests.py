@@ -61,7 +61,7 @@ def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 @pytest.fixture(scope="module")
 def expiring_url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    yield from serving(tmp_path_factory, {"expire_removed_histories": True})
+    yield from serving(tmp_path_factory, {"expire_leftovers": True})
 
 
 def serving(tmp_path_factory: pytest.TempPathFactory, limits: dict[str, bool]) -> Iterator[str]:

@@ -41,7 +41,7 @@ def spelled_out(*, balance: str, call_queue_max: int, is_on: bool, **node: str |
     realm = REALM | {"call_queue_max": call_queue_max, "retained_testaments": is_on, "procedures": procedures}
     return {
         "node": {**node, "drain": {"move_sessions": is_on}},
-        "limits": {"acknowledge_on_disk": is_on, "expire_removed_histories": is_on, "keep_reading_callees": is_on},
+        "limits": {"acknowledge_on_disk": is_on, "expire_leftovers": is_on, "keep_reading_callees": is_on},
         "realms": [realm],
         "realm_templates": [realm | {"name": "tenants.*"}],
         "listeners": [WAMP, MQTT | {"mqtt": {"realm": "app", "durable_sessions": is_on, "extended_queues": is_on}}],

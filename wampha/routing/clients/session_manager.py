@@ -307,7 +307,7 @@ class SessionManager(Part):
             "x_handle": self.former_sessions.handle(session),
             "x_register_bytes_max": self.register_bytes_max,
         }
-        if self._limits.expire_removed_histories and self.realm_of(session).rules.queues:
+        if self._limits.expire_leftovers and self.realm_of(session).rules.queues:
             details["x_key_lifetime_s"] = KEY_LIFETIME_S
         return details
 

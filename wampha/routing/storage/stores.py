@@ -21,7 +21,7 @@ from wampha.state.commands import JOBS, ExtendedHistorySpec, HistorySpec
 from wampha.state.stored_event import NUMBER_BYTES
 
 _SHARED_LIMITS: Final = ("cookies_max", "kept_event_bytes_max", "retained_bytes_max", "retained_topics_max")
-_EXPIRES_REMOVED: Final = "limits.expire_removed_histories"  # declared only if true, and applies once all nodes have it
+_EXPIRES_REMOVED: Final = "limits.expire_leftovers"  # declared only if true, and applies once all nodes have it
 _REMEMBERED_CHANGES: Final = 32  # of the counted files' histories and queues; a rolling reload makes two
 
 
@@ -117,7 +117,7 @@ class Stores:
         shared = {f"limits.{name}": getattr(limits, name) for name in _SHARED_LIMITS}
         declared = self.own.limits | shared
         declared.pop(_EXPIRES_REMOVED, None)
-        if limits.expire_removed_histories:
+        if limits.expire_leftovers:
             declared[_EXPIRES_REMOVED] = 0  # any other value would count as a higher limit
         self._set_own(StoreSettings(sections, declared, self.own.readers))
         self._combine_limits()
@@ -192,7 +192,7 @@ class Stores:
     def last_history(self, realm: str, pattern: Pattern) -> ExtendedHistorySpec | None:
         """Return the settings of a history that is not in effect anymore, if an absent voter still has it.
 
-        With `limits.expire_removed_histories`, it suffices that this process has seen its removal.
+        With `limits.expire_leftovers`, it suffices that this process has seen its removal.
         """
         for files in (self.files, *self._earlier):
             sections = filter(None, (file.section_of(realm) for file in files))

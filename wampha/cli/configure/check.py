@@ -85,6 +85,7 @@ def check(path: Path | None, cbdir: str | None) -> None:
         *_mqtt_advice(loaded.settings),
         *([] if loaded.defaults.are_applied else call_notes(loaded.settings)),  # no earlier release ran such a file
         *_baggage_advice(loaded.settings),
+        *([] if loaded.defaults.are_applied else _hidden_path_advice(loaded.settings)),
         *busy_client_notes(loaded.settings, is_crossbar=is_crossbar),
         *(f"note: {each.message}" for each in store_notes(loaded.settings)),
         *{_COMMON_NAMES for _, auth in auths if auth.tls and (auth.tls.role or auth.tls.type != "static")},
@@ -106,11 +107,26 @@ def _mqtt_advice(settings: Settings) -> list[str]:
     return [note]
 
 
+def _bridges(settings: Settings) -> list[BridgePath]:
+    return [path for listener in settings.listeners for path in listener.paths if isinstance(path, BridgePath)]
+
+
+def _hidden_path_advice(settings: Settings) -> list[str]:
+    """Return a note if the monitoring port of an earlier release showed the paths of this file's HTTP bridges."""
+    monitoring = settings.monitoring
+    if monitoring is None or not (monitoring.auth or monitoring.show_clients) or not _bridges(settings):
+        return []
+    note = (
+        "note: for security, the monitoring port hides the paths of HTTP bridges, which 0.11.0 showed. "
+        "A script that needs them can read /settings on the admin socket"
+    )
+    return [note]
+
+
 def _baggage_advice(settings: Settings) -> list[str]:
     """Return a note that names the paths and components that drop baggage, unless the file says that they should."""
-    bridges = [path for listener in settings.listeners for path in listener.paths if isinstance(path, BridgePath)]
     components = [each for each in settings.components if each.class_ in _TO_HTTP]
-    places = [f"path {each.path}" for each in bridges if "baggage" not in each.model_fields_set]
+    places = [f"path {each.path}" for each in _bridges(settings) if "baggage" not in each.model_fields_set]
     places += [f"component {each.name}" for each in components if not isinstance(each.extra.get("baggage"), bool)]
     if not places:
         return []

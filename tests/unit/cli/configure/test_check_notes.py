@@ -1,4 +1,4 @@
-"""The notes of `wampha check` about stored data and baggage."""
+"""The notes of `wampha check` about stored data, baggage and hidden paths."""
 
 from __future__ import annotations
 
@@ -59,3 +59,17 @@ def test_check_names_what_drops_baggage_until_the_file_decides(tmp_path: Path, g
     assert result.exit_code == 0, result.output
     assert ("baggage does not pass" in result.output) == (not given)
     assert ("path /publish, component news" in result.output) == (not given)
+
+
+@pytest.mark.parametrize(("has_bridge", "show_clients"), [(True, True), (True, False), (False, True)])
+def test_check_predicts_that_a_visible_bridge_is_hidden(tmp_path: Path, has_bridge: bool, show_clients: bool) -> None:
+    settings = client_settings(8080)
+    settings["monitoring"] = {"endpoint": "tcp:9180:interface=127.0.0.1", "show_clients": show_clients}
+    if has_bridge:
+        role = settings["realms"][0]["roles"][0]["name"]
+        settings["listeners"][0]["paths"] = [{"path": "/publish", "type": "publisher", "realm": "realm1", "role": role}]
+    file = tmp_path / "a.yaml"
+    file.write_text(json.dumps(settings))
+    result = CliRunner().invoke(check, [str(file)])
+    assert result.exit_code == 0, result.output
+    assert ("hides the paths of HTTP bridges" in result.output) == (has_bridge and show_clients)

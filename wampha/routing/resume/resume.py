@@ -320,6 +320,7 @@ class ResumeCoordinator:
         session = resumption.session
         resumption.revoke_tokens()
         remainder.restore(session)
+        takeover.finish_revocations()
         self._session_registry.require_row(session)
         if remainder.joins_runs:
             takeover.realm.registrations.named_runs.enter(session)

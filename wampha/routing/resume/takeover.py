@@ -11,6 +11,7 @@ Once the old node has removed the session, the session belongs to this node, eve
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -19,11 +20,13 @@ from typing import Any, Final, Protocol
 import attrs
 
 from wampha.errors import SessionRefused, SessionUnavailable, Unavailable
+from wampha.messages.model import Revoked
 from wampha.routing.access.resume_tokens import digest_of, home_of
 from wampha.routing.access.revalidation import readmit
 from wampha.routing.cluster_queries import LINK_DECIDED_S, QueryResult, Question
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.realms.realm import Realm
+from wampha.routing.replies import revocation
 from wampha.routing.resume.handing_over import UNKNOWN_S, LinkFlush, Nodes
 from wampha.routing.resume.resumption import ResumeServices, Resumption, is_planned_move, no_such_session
 from wampha.routing.rules.client_features import ClientFeatures
@@ -43,10 +46,11 @@ from wampha.routing.sessions.session_state import (
     WaitingReader,
 )
 from wampha.routing.stall_tolerant_timer import StallTolerantTimer
+from wampha.state.apply_registrations import FORCED
 from wampha.state.commands import Incarnation
 
 _ARRIVALS_MAX: Final = 50  # concurrent takeovers; each may hold twice a session's buffer limit
-_PLANNED_ARRIVALS_MAX: Final = 250  # the same for planned moves, whose queues are short; one node's offers fit
+_PLANNED_ARRIVALS_MAX: Final = 250  # further ones for planned moves, whose queues are short; one node's offers fit
 _HOPS_MAX: Final = 3  # nodes that are asked in sequence for one session
 _POLL_S: Final = 0.01  # delay before asking the old node again
 _CUT_MAX_S: Final = 30.0  # time for the old node to release the session, and for each piece of its queue
@@ -75,7 +79,24 @@ class Takeover:
     # Only in a planned move:
     old_slots: dict[int, list[int]] = attrs.Factory(dict)  # registration id -> INVOCATIONs on the old connection
     remainder: Remainder | None = None
+    revoked: dict[int, str] = attrs.Factory(dict)  # registration id -> the old node's reason for revoking it
     has_failed: bool = False  # it only waits for the removal of its registrations
+
+    def add_message(self, message: Any) -> None:
+        if self.is_planned and isinstance(message, Revoked):
+            self.revoked[message.details["registration"]] = message.details.get("reason", "")
+        else:
+            self.messages.append(message)
+
+    def finish_revocations(self) -> None:
+        """Report each registration that a planned move has lost, and remove it if it has arrived here (rule 403)."""
+        session = self.resumption.session
+        reasons = dict.fromkeys(self.lost, FORCED) | self.revoked
+        for registration, reason in reasons.items():
+            if registration in session.registrations:
+                self.realm.registrations.remove(registration, session.id, reason)
+            elif session.features.callee_revocable:
+                session.client.send(Revoked(0, revocation("registration", registration, reason)))
 
 
 def _take_old_slots(takeover: Takeover, registration: int) -> None:
@@ -108,6 +129,7 @@ class Takeovers:
         self._authentication: Final = services.authentication
         self._coordinator: Final = coordinator
         self._takeovers: Final[dict[int, Takeover]] = {}  # by session id
+        self._counts: Final = Counter[bool]()  # `is_planned` -> number of takeovers
         self._unknown_since: Final[dict[str, float]] = {}  # name of a linked node that was no member
 
     def __contains__(self, session: int) -> bool:
@@ -126,13 +148,14 @@ class Takeovers:
             raise no_such_session()
         is_planned = is_planned_move(hello)
         arrivals_max = _PLANNED_ARRIVALS_MAX if is_planned else _ARRIVALS_MAX
-        if hello.resume_session in self._takeovers or len(self._takeovers) >= arrivals_max:
+        if hello.resume_session in self._takeovers or self._counts[is_planned] >= arrivals_max:
             if is_planned:  # its old node limits the number of these
                 connection.resume_later(hello)
                 return
             raise SessionUnavailable(Unavailable.uri, _TRY_AGAIN)
         takeover = Takeover(connection, hello, realm, owner, moved_to, is_planned)
         self._takeovers[hello.resume_session] = takeover
+        self._counts[is_planned] += 1
         realm.resuming += 1
         try:
             self._look_for(takeover)
@@ -164,7 +187,11 @@ class Takeovers:
         kind = TakePausedSession if takeover.is_planned else TakeSession
         take = kind(hello.realm, hello.resume_session, digest_of(hello.resume_token), self._ledger.incarnation)
         self._cluster_queries.ask(
-            take, partial(self._found, takeover), nodes=(takeover.owner,), extra_s=self._decide_timeout_s
+            take,
+            partial(self._found, takeover),
+            nodes=(takeover.owner,),
+            extra_s=self._decide_timeout_s,
+            is_limited=not takeover.is_planned,
         )
 
     def _found(self, takeover: Takeover, query_result: QueryResult) -> None:
@@ -226,7 +253,9 @@ class Takeovers:
         if not self._wanted(takeover):
             return
         try:
-            self._cluster_queries.ask(question, done, nodes=(takeover.owner,), extra_s=LINK_DECIDED_S)
+            self._cluster_queries.ask(
+                question, done, nodes=(takeover.owner,), extra_s=LINK_DECIDED_S, is_limited=not takeover.is_planned
+            )
         except Unavailable:
             self._clock.call_later(_POLL_S, self._ask, takeover, question, then)
 
@@ -306,7 +335,8 @@ class Takeovers:
                 self._clock.call_later(_POLL_S, self._fetch, takeover)
             return
         try:
-            takeover.messages += takeover.reader.read(piece.data)
+            for message in takeover.reader.read(piece.data):
+                takeover.add_message(message)
         except (ValueError, RecursionError, LookupError):  # msgspec's errors are ValueErrors
             self._fail(takeover)
             return
@@ -373,7 +403,9 @@ class Takeovers:
     def _ask_no_more(self, takeover: Takeover) -> None:
         with suppress(Unavailable):  # the old node times out instead
             leave = LeaveSession(takeover.hello.resume_session)
-            self._cluster_queries.ask(leave, lambda _: None, nodes=(takeover.owner,))
+            self._cluster_queries.ask(
+                leave, lambda _: None, nodes=(takeover.owner,), is_limited=not takeover.is_planned
+            )
 
     def _drop(self, takeover: Takeover) -> None:
         self._forget(takeover)
@@ -386,6 +418,7 @@ class Takeovers:
 
     def _forget(self, takeover: Takeover) -> None:
         del self._takeovers[takeover.hello.resume_session]
+        self._counts[takeover.is_planned] -= 1
         takeover.realm.resuming -= 1
         takeover.realm.broker.arriving.pop(takeover.hello.resume_session, None)
         if takeover.timer is not None:

@@ -11,16 +11,19 @@ from tests.support.core import ALL, MEANT, Cluster, Node, Peer, Reconnect
 from tests.unit.routing.drains import outcomes, serve
 from tests.unit.routing.resuming import RULES, arrived, at_rest, back, joined, refusal, token_of
 from tests.unit.routing.steps import kinds, number, numbers, registered, run, subscribed
-from wampha.messages.model import Abort, Event, Interrupt, Result, Welcome
+from wampha.limits import Limits
+from wampha.messages.model import Abort, Event, Interrupt, Result, Revoked, Welcome
 from wampha.names.uri import SESSION_FLUSH, SESSION_MOVE, SESSION_STAY
 from wampha.routing.clients import moves
 from wampha.routing.replies import notice
 from wampha.routing.rules.realm_rules import RealmRules
+from wampha.state.apply_registrations import FORCED
 
-PACKAGE = {"caller": ("x_handover", "x_close_notice"), "callee": ("call_canceling",)}
+PACKAGE = {"caller": ("x_handover", "x_close_notice"), "callee": ("call_canceling", "registration_revocation")}
 OFFER = notice({"x_handover": moves.STEP_S})
 CLOSE_NOTICE = notice({"x_taken": []})
 NO_SUCH_SESSION = "wamp.error.no_such_session"
+DENIED = "wamp.error.not_authorized"
 CALLS_S = 4.0
 
 
@@ -208,6 +211,32 @@ def test_a_flush_gives_up_on_a_silent_node(cluster: Cluster, old: Peer) -> None:
     assert (kinds(new), cluster["b"].counters["order_waits_expired"]) == ([Result], 1)
 
 
+@pytest.mark.parametrize("reason", [DENIED, FORCED])
+@pytest.mark.parametrize("is_move_logged", [False, True])
+def test_a_revocation_during_the_migration_holds_and_is_reported_once(
+    cluster: Cluster, old: Peer, reason: str, is_move_logged: bool
+) -> None:
+    revoked = registered(cluster, old, "p")
+    kept = registered(cluster, old, "q")
+    rival = cluster["c"].join()
+    stop(cluster)
+    new = back(cluster["b"], old, accept(old), features=PACKAGE)
+    while not cluster["b"].ledger.queue:
+        cluster["b"].tick(0.01)
+        cluster.hear("b")
+    if is_move_logged:
+        cluster["b"].ledger.commit()
+    if reason == FORCED:
+        rival.register("p", force_reregister=True)
+        cluster["c"].ledger.commit()
+    else:
+        realm = cluster["a"].router.session_manager.realm_of(old.client_handler.session)
+        assert realm.registrations.remove(revoked, old.session, reason)
+    assert arrived(cluster, new).opening[1:] == [Revoked(0, {"registration": revoked, "reason": reason})]
+    assert list(new.client_handler.session.registrations) == [kept]
+    assert cluster["c"].ledger.tables.registered("realm1", revoked) is None
+
+
 def kill(node: Node, peer: Peer) -> None:
     node.join().ask("wamp.session.kill", peer.session)
 
@@ -288,6 +317,23 @@ def test_a_busy_node_lets_further_arrivals_wait(cluster: Cluster, monkeypatch: p
     assert [cluster["b"].router.session_manager.resumes.is_arriving(each.session) for each in peers] == [True, False]
     run(cluster)
     assert [kinds(each) for each in arrivals] == [[Welcome], [Welcome]]
+
+
+@pytest.mark.parametrize("is_made_up", [False, True])
+def test_planned_arrivals_leave_room_for_a_resumable_session(is_made_up: bool) -> None:
+    cluster = Cluster("a", "b", "c", reports_sessions=True, resumption=RULES, limits=Limits(gathers_max=10))
+    resumable = joined(cluster["c"])
+    crowd = [cluster["a"].join(features=PACKAGE) for _ in range(60)]
+    if is_made_up:
+        tokens = [token_of(joined(cluster["a"]))] * len(crowd)
+    else:
+        stop(cluster)
+        tokens = [accept(each) for each in crowd]
+    for peer, token in zip(crowd, tokens, strict=True):
+        back(cluster["b"], peer, token, features=PACKAGE)
+        assert cluster["b"].router.session_manager.resumes.is_arriving(peer.session)
+    new = back(cluster["b"], resumable)
+    assert arrived(cluster, new).session == resumable.session
 
 
 # ---- no move

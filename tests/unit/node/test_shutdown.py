@@ -81,13 +81,13 @@ class Router(Part):
     @property
     def session_manager(self) -> SimpleNamespace:
         """One callee, whose call never ends."""
-        callee = SimpleNamespace(invoked=1, invocations={1: SimpleNamespace(invocation=1)})
+        callee = SimpleNamespace(invoked=1, invocations={1: SimpleNamespace(request=1)})
         return SimpleNamespace(sessions={1: callee})
 
     def sessions(self) -> int:
         return 3
 
-    def drain(self, *, spread_s: float, answer_s: float, calls_s: float, done: Callable[[], None]) -> None:
+    def drain(self, *, spread_s: float, answer_s: float, calls_s: float, moves: bool, done: Callable[[], None]) -> None:
         self.world.calls.append("drain sessions")
         self.world.drain_times = (spread_s, calls_s)
         self.world.waiting["drain sessions"] = done
@@ -177,7 +177,9 @@ def test_any_single_step_may_hang(stuck: str) -> None:
         world.clock.advance(0.1)
         if step != stuck and step in world.waiting:
             world.finish(step)
+    began = world.clock.now()
     while not world.stopped:
+        assert world.clock.now() - began < 100
         world.clock.advance(0.1)
         for step in list(world.waiting):
             if step != stuck:

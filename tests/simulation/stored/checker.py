@@ -55,7 +55,8 @@ class Stream:
     cursors: dict[str, Cursor] = field(default_factory=dict)  # by prefix
     numbers: dict[int, int] = field(default_factory=dict)  # publisher -> the number of its last event
     place: int = -1  # of the last stored event
-    retained: int = -1  # the place of the newest retained event
+    # The id of a log -> the place of its newest retained event. A new cluster may have kept those of an earlier log.
+    retained: dict[int, int] = field(default_factory=dict)
 
 
 class Checker:
@@ -114,7 +115,7 @@ class Checker:
         stream.place = place
         prefix = who.prefix if sent.topic.startswith(ORDERED) else sent.topic
         cursor = stream.cursors.setdefault(prefix, Cursor(prefix, log, place, who.sessions))
-        if place <= stream.retained and prefix == who.prefix:
+        if place <= stream.retained.get(id(log), -1) and prefix == who.prefix:
             self._world.violated("order", f"{who.name} got {sent}, which is not newer than its retained event")
         if (skipped := cursor.skipped(place)) and complete:
             self._world.violated("lost", f"{who.name} at {who.node} got {sent}, but not {skipped[0]}")
@@ -123,8 +124,8 @@ class Checker:
     def retained(self, stream: Stream, sent: Sent) -> None:
         """Note a retained event. The subscription's live events must be newer."""
         if sent[:2] in self._places:
-            place = self._places[sent[:2]][1]
-            stream.retained = max(stream.retained, place)
+            log, place = self._places[sent[:2]]
+            stream.retained[id(log)] = max(stream.retained.get(id(log), -1), place)
 
     def skips(self, node: str) -> int:
         """Return how often this node has announced a gap after a snapshot."""

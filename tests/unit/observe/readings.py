@@ -55,6 +55,7 @@ def status(**changes: Any) -> dict[str, Any]:
         "connections": 7,
         "sessions": 6,
         "call_bytes": 5000,
+        "moves": {"moved": 1},
         "detached": {"sessions": 1, "bytes": 20},
         "slow": {"clients": 1, "bytes": 100, "largest_bytes": [100]},
         "routes": 3,

@@ -307,7 +307,7 @@ async def _(ann: Any, bob: Any) -> None:
     assert "1 unfinished" in str(errors.pop())
 
 
-@feature("serving while the only copy drains")
+@feature("serving while the only instance drains")
 async def _(ann: Any, bob: Any) -> None:
     short, poll = f"{NAME}.short", f"{NAME}.poll"
     polls: list[Any] = []

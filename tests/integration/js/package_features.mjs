@@ -231,7 +231,7 @@ const checks = {
     assert.match(errors.pop().message, /1 unfinished/);
   },
 
-  async "serving while the only copy drains"(ann, bob) {
+  async "serving while the only instance drains"(ann, bob) {
     const polls = [];
     const wait = () => new Promise((resolve) => polls.push(resolve));
     await bob.register("js.short", () => "old").ready();

@@ -221,14 +221,14 @@ class Limits(BaseModel):
         None,
         ge=1 * MIB,
         description="the budget for calls, in bytes: this node buffers that much for pending calls, and for callees "
-        "that read slowly. Then it holds the largest senders back. Without a value: 256 MiB in each process, but in "
-        "total at most an eighth of the memory",
+        "that read slowly. Beyond that, it stops reading from the largest senders. Without a value: 256 MiB in each "
+        "process, but in total at most an eighth of the memory",
     )
     keep_reading_callees: Live[Added[bool]] = Field(
         False,
-        description="never hold back a session that owes answers: refuse its calls at a stated `calls_bytes_max` or "
-        "`session_calls_bytes_max`, as at the default budget. Otherwise it waits at twice those limits, and its "
-        "answers wait too",
+        description="keep reading from a backend that has calls to answer, and refuse its own calls beyond the "
+        "`calls_bytes_max` or `session_calls_bytes_max` that you set. If false, the node stops reading from it at "
+        "twice those limits, which also delays its answers",
     )
     session_messages_per_s: Live[float] = Field(
         0.0,
@@ -344,8 +344,9 @@ class Limits(BaseModel):
     )
     expire_leftovers: Live[Added[bool]] = Field(
         False,
-        description="let the events of a history that a reload removes expire by its last `age_s`, and the client "
-        "packages' random keys of finished jobs after one to two hours; otherwise both stay until you delete them",
+        description="if a reload removes a history, let its events still expire by its last `age_s`. Also forget the "
+        "random key that a client package gave to a job, one to two hours after the job has finished. If false, both "
+        "stay until you delete them",
     )
     kept_event_bytes_max: Live[int] = Field(
         64 * KIB,
@@ -360,7 +361,7 @@ class Limits(BaseModel):
         ge=0,
         le=4 * MIB,  # well within a journal frame
         description="size up to which a standalone node with one worker also stores events above "
-        "`kept_event_bytes_max`, in bytes. The default is 0 if the file sets that limit",
+        "`kept_event_bytes_max`, in bytes. The default is 0 if the configuration sets that limit",
     )
     retained_topics_max: Live[int] = Field(
         10_000,

@@ -174,7 +174,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot use its changed configuration and keeps the previous one"
-          action: Fix the error that its log shows, with line and column. The node could not restart with this file.
+          action: Fix the error that its log shows, with line and column. The node could not restart with this configuration.
       - alert: WamphaFilesShort
         expr: process_open_fds{job="wampha"} / process_max_fds{job="wampha"} > 0.8
         for: 5m
@@ -228,7 +228,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} refuses logins or messages that cannot be checked in time"
-          action: Run wampha status, or open the dashboard. Both name the procedure or the password check. Make it faster, or run more copies.
+          action: Run wampha status, or open the dashboard. Both name the procedure or the password check. Make it faster, or run more instances.
       - alert: WamphaJobQueueStalled
         expr: wampha_problems{job="wampha", kind="job_queue_stalled"} > 0
         for: 2m

@@ -155,7 +155,7 @@ def test_a_voter_that_never_returns_delays_lower_settings_for_a_limited_time(tri
     world.run(ABSENT_S - 2)
     write_at(trial, "v0")
     assert not_grown(trial, before) == {"jobs"}  # only the absent voter has that queue
-    assert "start v2 with the current file, or wait" in waits(trial, "v0")
+    assert "start v2 with the current configuration, or wait" in waits(trial, "v0")
 
     del world.tenures["v2"]
     trial.wait("v2 to stop counting", lambda: not waits(trial, "v0"), 10.0)
@@ -181,7 +181,7 @@ def test_a_leader_with_the_file_of_another_application_deletes_nothing(trial: Tr
     write_at(trial, world.followers[0])
     assert not not_grown(trial, before)
     assert all(host.serves() for host in world.hosts.values())
-    assert "give all nodes the same file" in waits(trial, stranger)
+    assert "give all nodes the same configuration" in waits(trial, stranger)
 
     trial.agree(LARGE)
     trial.check_followed(LARGE)
@@ -208,7 +208,7 @@ def test_the_outdated_node_starts_first_after_a_stop_of_all(trial: Trial, second
     write_at(trial, "v0")
     world.run(2.0)
     assert all(size >= before[name] for name, size in sizes(trial).items())
-    assert "start v2 with the current file, or wait" in waits(trial, "v0")
+    assert "start v2 with the current configuration, or wait" in waits(trial, "v0")
 
     world.start("v2", certified=True)
     trial.settle()

@@ -94,8 +94,8 @@ class Role(Section):
     )
     authorizer_parallel: Added[bool] = Field(
         False,
-        description="ask the authorizer about a session's waiting calls and publications at once, as a gateway needs. "
-        "A request may then be approved before an earlier call of its session has withdrawn that permission",
+        description="send the authorization requests for a session's calls and publications in parallel, as a gateway "
+        "needs. One may then be approved although an earlier call of that session withdraws the permission",
     )
     limits: RoleLimits | None = Field(
         None, description="limits and rate limits for this role's sessions; they override the node's limits"

@@ -140,15 +140,15 @@ class Readers:
         """Show in the status why a client loses its connection, and return the reason. The client will retry."""
         message = (
             f"{cause}, but the settings of {self._names(nodes)} may let it continue. "
-            "The session keeps its messages. Run all nodes with the same file"
+            "The session keeps its messages. Give all nodes the same configuration"
         )
         self._report(session, "disconnects", message)
         return Refused(message, Reason.SERVER_UNAVAILABLE)
 
     def report_withheld(self, session: Session, nodes: Collection[str]) -> None:
         message = (
-            f"this node's file does not let them read these, but the settings of {self._names(nodes)} may. "
-            "The clients get their other messages. Run all nodes with the same file"
+            f"this node's configuration forbids those topics, but the settings of {self._names(nodes)} may allow them. "
+            "The clients get their other messages. Give all nodes the same configuration"
         )
         self._report(session, "withholds filters or queued messages from", message)
 

@@ -131,7 +131,7 @@ def _baggage_advice(settings: Settings) -> list[str]:
     if not places:
         return []
     note = (
-        f"note: for security, a trace's baggage does not pass {', '.join(dict.fromkeys(places))}, as it did in 0.11.0. "
+        f"note: for security, a trace's baggage does not pass {', '.join(dict.fromkeys(places))}. In 0.11.0, it did. "
         "If all receivers may read it, set `baggage: true` on the path or in the component's `extra`; "
         "`baggage: false` removes this note"
     )

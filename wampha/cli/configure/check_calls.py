@@ -32,12 +32,12 @@ def _realm_notes(realm: Realm) -> Iterator[str]:
         )
     if realm.call_queue_max and "rest_after_errors" not in realm.model_fields_set:
         yield (
-            "only crashes make a callee rest, and only briefly; to count all errors, as in 0.11.0, set "
-            'rest_after_errors: ["*"]'
+            "the router pauses between a callee's calls only after repeated uncaught exceptions, and only briefly; "
+            'to count all errors, as in 0.11.0, set rest_after_errors: ["*"]'
         )
     for role in realm.roles:
         if role.authorizer and "authorizer_parallel" not in role.model_fields_set:
             yield (
                 f'the calls and publications of a session with the role "{role.name}" are authorized one by one; to '
-                "ask about several at once, as in 0.10.0, set authorizer_parallel: true"
+                "authorize them in parallel, as in 0.10.0, set authorizer_parallel: true"
             )

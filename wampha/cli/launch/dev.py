@@ -221,7 +221,7 @@ class Console:
             f"  {name}  {'  '.join(node['urls'])}  dashboard {node['dashboard']}  pid {pids[name]}"
             for name, node in self._files.nodes.items()
         ]
-        ending = f"The nodes' files and all logs are in {self._directory}\n{_USAGE}.\nCtrl-C stops everything."
+        ending = f"The configurations and logs are in {self._directory}\n{_USAGE}.\nCtrl-C stops everything."
         return "\n".join(("wampha: the cluster is ready\n", *lines, "", ending))
 
     def _answer(self, text: str, **more: str) -> None:

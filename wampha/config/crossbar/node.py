@@ -46,7 +46,7 @@ _DATA: Final = "wampha-data"  # in the node directory, where Crossbar keeps its 
 _TRUSTED: Final = "trusted"  # Crossbar's built-in role in every realm, which may do everything
 _MOVES: Final = (
     "can move to another node. Its files stay behind, and its clients stay connected, so the new instance does not see "
-    "them join. To keep it on one machine, list it under `components` only in that node's file"
+    "them join. To keep it on one machine, list it under `components` only in that node's configuration"
 )
 # Keys that restrict access -> path length of the listener or web path that must be removed if the key is invalid.
 _GUARDS: Final = {"tls": 2, "networks": 4, "github_secret": 4}

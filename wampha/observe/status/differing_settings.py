@@ -45,7 +45,7 @@ def _note(groups: _Groups, keys: Sequence[str]) -> Problem:
     verb = "differs" if len(smallest) == 1 else "differ"
     rest = _listed([_listed(group) for group in others], " and from ")
     named = _listed([f"`{key}`" for key in keys])
-    remedy = "give the nodes the same files, and reload or restart them"
+    remedy = "give the nodes the same configuration, and reload or restart them"
     return Problem("settings_differ", f"{_listed(smallest)} {verb} from {rest} in {named}; {remedy}", keys[0])
 
 

@@ -377,7 +377,7 @@ class AuthCalls(Part):
 
     def _report_overload(self, ask: CallProcedure) -> None:
         name = ask.procedure if ask is HASH else f"{ask.procedure} in realm {self._stores.public_name(ask.realm)}"
-        remedy = "add nodes or processors" if ask is HASH else "make it faster or run more copies"
+        remedy = "add nodes or processors" if ask is HASH else "make it faster or run more instances"
         message = f"{name} is overloaded, so some requests are refused; if this lasts, {remedy}"
         self._counters.problems.report("authenticator_overloaded", message, name, for_s=MEMORY_S)
 

@@ -190,7 +190,8 @@ class SettingsExchange:
         for settings, nodes in nodes_by_file.items():
             if keys := self._keys_of(settings):
                 shown = ", ".join(keys[:_SHOWN_KEYS]) + (" and more" if len(keys) > _SHOWN_KEYS else "")
-                message = f"keeps more than its file says, because {nodes_have(nodes)} other values for {shown}"
+                cause = f"{nodes_have(nodes)} other values for {shown}"
+                message = f"keeps more data than its configuration allows, because {cause}"
                 yield Problem("setting_waits", f"{message}; {self._remedy(*nodes)}", nodes[0])
 
     def _keys_of(self, settings: StoreSettings) -> list[str]:
@@ -205,9 +206,10 @@ class SettingsExchange:
     def _remedy(self, *nodes: str) -> str:
         absent = {node_of(voter): until for voter, until in self._counts_until.items()}
         if not absent.keys() >= set(nodes):
-            return "give all nodes the same file, and reload them"
+            return "give all nodes the same configuration, and reload them"
         minutes = math.ceil((max(absent[node] for node in nodes) - self._clock.now()) / 60)
-        return f"start {', '.join(nodes)} with the current file, or wait {minutes} min until that no longer counts"
+        names = ", ".join(nodes)
+        return f"start {names} with the current configuration, or wait {minutes} min until the old one is ignored"
 
 
 def nodes_have(names: Sequence[str]) -> str:

@@ -97,7 +97,7 @@ def test_a_dry_run_is_formatted_as_a_prediction() -> None:
     assert format_reload(json.dumps(response)).splitlines() == [
         "would change: log.level",
         "sessions that would end on this node: 3",
-        "events that would be deleted: 1 now, 7 once all nodes have this file",
+        "events that would be deleted: 1 now, 7 once all nodes have this configuration",
         "not counted: disconnected subscribers; queued MQTT messages; stranded jobs",  # by a node of 0.11.0
         "would need a restart: node.name",
     ]

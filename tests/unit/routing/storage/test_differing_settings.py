@@ -233,7 +233,7 @@ def test_an_absent_voter_counts_for_a_while_also_after_restarts_of_the_others():
     site.run(1, ABSENT_S - 90)
     site.send("a", 5)
     assert site.stored() == 5
-    assert "start c with the current file, or wait 2 min" in site.notes("a")
+    assert "start c with the current configuration, or wait 2 min" in site.notes("a")
     site.run(1, 90)
     site.stop("a")
     site.start("a", SHORT)  # the wait does not begin again

@@ -56,7 +56,11 @@ def run(argv: Sequence[str], report: Report) -> int:
     add("--starts", action="store_true", help=f"time commands and a node's start, by default beside {starts.RELEASE}")
     add("--jobs", action="store_true", help=f"measure a job on three nodes, by default beside {starts.RELEASE}")
     add("--stored", choices=stored.CASES, help=f"measure stored events, by default beside {starts.RELEASE}")
+    add("--stored-speed", type=Path, nargs="+", metavar="CHECKOUT", help="time stored events beside these checkouts")
     options = parser.parse_args(argv)
+    if options.stored_speed:
+        stored.compare_speed(options.stored_speed, options.pairs, options.seconds, report)
+        return 0
     if options.stored:
         stored.CASES[options.stored](options.other or starts.release_checkout(), options.pairs, options.seconds, report)
         return 0

@@ -1,4 +1,4 @@
-"""The cases `--stored` of `pair.py`: stored events on three distant nodes, and a voter's restart with a full store."""
+"""The cases `--stored` and `--stored-speed` of `pair.py`: stored events on three nodes, and a voter's restart."""
 
 import os
 import shutil
@@ -11,11 +11,12 @@ from pathlib import Path
 from threading import Event
 from typing import Any, Final
 
-from bench.peers.stored_load import WAIT_S, WampClient
+from bench.peers.nats import FIGURES, HISTORY, wampha_group
+from bench.peers.stored_load import STORED, STORED_MAX, WAIT_S, Figures, Group, Load, WampClient
 from bench.rig.command import Report
 from bench.rig.errors import BenchError
 from bench.rig.process import READY_TIMEOUT_S, Server, new_directory, start
-from bench.rig.routers import Wampha, leader_last
+from bench.rig.routers import REPOSITORY, Wampha, leader_last
 from tests.chaos.proxy import Proxy, Weather
 from tests.support.journals import write_histories
 from tests.support.nodes import REALM, eventually
@@ -29,6 +30,7 @@ _LAST_WAITS: Final = 3  # of the unrelated client, for the figure
 _IN_FLIGHT: Final = 1000  # events that the single publisher sends ahead
 _KILOBYTE: Final = "x" * 1000
 _MEGABYTES_PER_MILLION: Final = 411  # of events with 100 bytes, as `bytes_max` counts
+_LOADS_OF_A_SECOND: Final = (Load("1,000 a second", STORED, 1000, 1000), Load("burst", STORED, 20_000, None))
 
 
 def _cluster(checkout: Path | None, **realm: Any) -> list[Server]:
@@ -54,6 +56,37 @@ def _distant_cluster(checkout: Path | None) -> Iterator[list[Server]]:
         for node in nodes:
             node.configure(cluster={"voters": voters})
         yield leader_last(start(stack, nodes))
+
+
+# ---- nodes without a distance
+
+
+def _take_turns(groups: Sequence[Group], load: Load, rounds: int) -> list[list[Figures]]:
+    """Return the figures of each group in each round. The order alternates."""
+    figures: list[list[Figures]] = [[] for _ in groups]
+    turns = list(zip(groups, figures, strict=True))
+    for _ in range(rounds):
+        for group, measured in turns:
+            measured.append(group.measure(load))
+        turns.reverse()
+    return figures
+
+
+def compare_speed(checkouts: Sequence[Path], rounds: int, seconds: float, report: Report) -> None:
+    """Measure the stored events of `bench.peers.nats` in this version and in each checkout, with full histories."""
+    versions = [Wampha(checkout, monitored=True, log="text") for checkout in (REPOSITORY, *checkouts)]
+    with ExitStack() as stack:
+        groups = [wampha_group(stack, each.cluster(history=[HISTORY]), jobs=False) for each in versions]
+        for group in groups:
+            group.measure(Load("filling", STORED, STORED_MAX, None))
+        for load in _LOADS_OF_A_SECOND:
+            sized = load._replace(events=max(1, int(load.events * seconds)))
+            sides = _take_turns(groups, sized, rounds)
+            for field, label in FIGURES.items():
+                ours, *others = ([getattr(each, field) for each in side] for side in sides)
+                for checkout, theirs in zip(checkouts, others, strict=True):
+                    peer = checkout.resolve().name
+                    report.add(f"{load.name}: {label}", ours, peer, theirs, case=f"beside {peer}")
 
 
 # ---- mixed publishers

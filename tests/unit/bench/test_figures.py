@@ -146,7 +146,7 @@ def test_an_ordinary_faulty_or_interrupted_run_only_prints(file: Path, capsys: p
 
 def test_only_the_full_size_without_arguments_records(monkeypatch: pytest.MonkeyPatch) -> None:
     commands: list[Sequence[str]] = []
-    monkeypatch.setattr(programs, "_call", lambda words: commands.append(words) or 0)
+    monkeypatch.setattr(programs, "_call", lambda words, *_: commands.append(words) or 0)
     for words in (["idle"], ["idle", "--size", "small"], ["idle", "--", "--seconds", "1"], ["bytecodes"]):
         assert programs.main([str(TABLE), *words]) == 0
     assert ["--record" in each for each in commands] == [True, False, False, False]

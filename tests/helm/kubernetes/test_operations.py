@@ -64,9 +64,10 @@ def out_of_service(release: Release, machine: str) -> Iterator[None]:
 def test_upgrade_from_the_last_release_and_rollback(release: Release) -> None:
     release.apply({**traffic.values(), **image("-earlier")}, earlier_chart(release.directory))
     release.settle("the last release is installed")
-    with traffic.running(release):
-        release.apply(traffic.values())
-        release.settle("upgraded")
+    with traffic.running(release) as clients:
+        with clients.repeating_calls():  # a stopping node before 0.12.0 does not say which calls it has taken
+            release.apply(traffic.values())
+            release.settle("upgraded")
         assert [node["machine"] for node in release.status()["nodes"]] == release.machines()
         release.apply(traffic.values())
         release.output("helm", "test", RELEASE)
@@ -107,11 +108,14 @@ def test_a_wrong_configuration_reaches_no_pod(release: Release) -> None:
 
 @own_cluster_only
 def test_drains_and_a_power_failure_leave_the_voters_apart(release: Release) -> None:
-    release.apply({**traffic.values(durable_sessions=True), **APART})
+    values = {**traffic.values(durable_sessions=True), **APART}
+    values["config"]["node"] = {"drain": {"move_sessions": True}}
+    release.apply(values)
     release.settle("installed")
     machines = release.machines()
     assert len(set(machines)) == len(VOTERS)
-    with traffic.running(release):
+    with traffic.running(release) as clients:
+        sessions = clients.session_ids()
         for machine in machines:
             try:
                 release.documented("drain", MACHINE=machine)
@@ -124,14 +128,16 @@ def test_drains_and_a_power_failure_leave_the_voters_apart(release: Release) -> 
             release.documented("rollout status")
             release.settle(f"{machine} is back")
             assert release.machines() == machines
+        assert sessions and clients.session_ids() == sessions
         failed = machines[VOTERS.index(release.status()["leader"])]
-        with out_of_service(release, failed):
-            release.until(lambda: failed not in release.machines(), f"the leader's {failed} is off, and has no pod")
-        release.documented("rollout status")
-        release.settle(f"{failed} is repaired")
-        with powered_off(machines[1]):
-            release.until(lambda: "node_absent" in str(release.status().get("problems")), f"{machines[1]} is off")
-        release.settle("its voter has rejoined by itself")
+        with clients.repeating_calls():
+            with out_of_service(release, failed):
+                release.until(lambda: failed not in release.machines(), f"the leader's {failed} is off, and has no pod")
+            release.documented("rollout status")
+            release.settle(f"{failed} is repaired")
+            with powered_off(machines[1]):
+                release.until(lambda: "node_absent" in str(release.status().get("problems")), f"{machines[1]} is off")
+            release.settle("its voter has rejoined by itself")
     assert release.machines() == machines
 
 
@@ -159,8 +165,6 @@ def test_the_service_leaves_a_client_without_pings_on_a_dead_machine(release: Re
     release.apply({**APART, "config": {"realms": [realm("*", session_details="crossbar")]}})
     machine = release.machines()[1]
     with idle_subscriber(release, VOTERS[1]) as subscriber:
-        # Otherwise the kernel could still close the connections of the killed processes.
-        subprocess.run([SCRIPTS / "node.sh", "unplug", machine.removeprefix("node")], check=True)
         with powered_off(machine):
             release.report(f"{machine} is off")
             release.until(lambda: not is_in_service(), "the Service has dropped its pod")
@@ -236,7 +240,7 @@ def test_a_leader_that_hangs_is_restarted(release: Release) -> None:
     release.apply(traffic.values(durable_sessions=True))
     release.settle("installed")
     leader = release.status()["leader"]
-    with traffic.running(release):
+    with traffic.running(release) as clients, clients.repeating_calls():
         os.kill(process_of(release, leader), signal.SIGSTOP)
         release.until(lambda: release.pods()[leader]["status"]["containerStatuses"][0]["restartCount"], "restarted")
         release.settle("all is well")

@@ -9,6 +9,7 @@ import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -47,6 +48,22 @@ class Traffic:
         self.failures: Final[list[str]] = []
         self.received: Final[dict[str, list[str]]] = {}  # subscriber -> numbers; it is listed once it has subscribed
         self._mqtt: Final = release.addresses("mqtt")
+        self._clients: list[Client] = []
+        self._repeats_calls = False
+
+    @contextmanager
+    def repeating_calls(self) -> Iterator[None]:
+        """Let the caller pass `repeatable` during the block. It needs that if it can lose its own node (G8c)."""
+        self._repeats_calls = True
+        count = len(self.answered)
+        eventually(lambda: len(self.answered) > count, PATIENCE_S, "the last plain call ends")
+        yield
+        self._repeats_calls = False
+
+    def session_ids(self) -> list[int]:
+        """Return the session ids of the connected Python clients."""
+        sessions = [client.session for client in self._clients]
+        return [session.id for session in sessions if session]
 
     def run_device(self, number: int) -> None:
         """Subscribe once with a kept session, and reconnect until `closing` is set."""
@@ -62,6 +79,8 @@ class Traffic:
             if name not in self.received:
                 device.subscribe(TOPIC.replace(".", "/"), options=1)
                 self.received[name] = []
+            elif not device.connack.present:
+                self.failures.append(f"{name} lost its session after {len(self.received[name])} events")
             while not self.closing.is_set():
                 self.received[name].append(device.message().payload.decode())
 
@@ -75,16 +94,20 @@ class Traffic:
         async with AsyncExitStack() as stack:
             options: dict[str, Any] = {"realm": "realm1", "authid": "shop", "ticket": TICKET, "timeout_s": PATIENCE_S}
             orders = [[*self.urls[turn:], *self.urls[:turn]] for turn in range(3)]
-            shop, backend, subscriber = [await stack.enter_async_context(Client(urls, **options)) for urls in orders]
+            self._clients = [await stack.enter_async_context(Client(urls, **options)) for urls in orders]
+            shop, backend, subscriber = self._clients
             numbers: list[str] = []
             await backend.register(PROCEDURE, lambda call: call.args[0]).ready()
             await subscriber.subscribe(
                 TOPIC, lambda event: numbers.append(event.args[0]), on_missed=lambda: numbers.append("missed")
             ).ready()
             self.received["Python"] = numbers
-            await asyncio.gather(self._repeat(shop.publish, TOPIC), self._repeat(shop.call, PROCEDURE))
+            await asyncio.gather(self._repeat(shop.publish, TOPIC), self._repeat(partial(self._call, shop), PROCEDURE))
             self.received["publisher"] = self.published
             await asyncio.to_thread(self.closing.wait)
+
+    async def _call(self, caller: Client, uri: str, number: str) -> None:
+        await caller.call(uri, number, repeatable=self._repeats_calls)
 
     async def _repeat(self, request: Any, uri: str) -> None:
         done = self.published if uri == TOPIC else self.answered
@@ -103,14 +126,17 @@ class Traffic:
         eventually(lambda: "publisher" in self.received, PATIENCE_S, "the last requests end")
         with suppress(AssertionError):
             eventually(lambda: all(self.published[-1] in each for each in self.received.values()), 60, "the last event")
-        assert self.answered and not self.failures, self.failures
         for name, numbers in self.received.items():
             once = list(dict.fromkeys(numbers)) if name.startswith("device") else numbers
-            assert once == self.published, f"{name} lacks {sorted(set(self.published) - set(once), key=int)}"
+            if lacking := set(self.published) - set(once):
+                self.failures.append(f"{name} lacks {sorted(lacking, key=int)}")
+            elif once != self.published:
+                self.failures.append(f"{name} has further events, or another order: {once}")
+        assert self.answered and not self.failures, "\n".join(self.failures)
 
 
 @contextmanager
-def running(release: Release) -> Iterator[None]:
+def running(release: Release) -> Iterator[Traffic]:
     """Run the clients during the block, and then check that they lost nothing."""
     traffic = Traffic(release)
     command = ["node", str(Path(__file__).with_name("subscriber.mjs")), *traffic.urls]
@@ -124,7 +150,7 @@ def running(release: Release) -> Iterator[None]:
         eventually(lambda: len(traffic.received) == 4, PATIENCE_S, "the devices and Node.js have subscribed")
         python = pool.submit(asyncio.run, traffic.run_python())
         eventually(lambda: traffic.published or (python.done() and python.result()), PATIENCE_S, "the first event")
-        yield
+        yield traffic
         traffic.stopping.set()
         traffic.check()
     release.report(

@@ -17,6 +17,7 @@ from wampha.cluster.last_addresses import Connector, LastAddresses, is_ip_addres
 from wampha.cluster.link import Link
 from wampha.cluster.refusal_log import RefusalLog
 from wampha.routing.ports import Cancellable, Clock
+from wampha.system.logger import reason_of
 
 _PAUSE_MIN_S: Final = 0.1
 _PAUSE_MAX_S: Final = 1.0
@@ -297,7 +298,7 @@ class Contacts:
         if channel is Channel.CONTROL:
             self._requested_from.pop(name, None)
         is_silent = isinstance(failure.value, error.TimeoutError)  # Twisted calls that a "user timeout"
-        reason = f"no answer within {CONNECT_TIMEOUT_S:g} s" if is_silent else failure.getErrorMessage()
+        reason = f"no answer within {CONNECT_TIMEOUT_S:g} s" if is_silent else reason_of(failure)
         self._refusals.log_error(name, f"{self._addresses.get(name)} cannot be reached: {reason}")
 
     def on_closed(self, name: str, channel: Channel, connection: object, lasted: bool) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final, Self
 
+from twisted.internet.error import ConnectError
 from twisted.python.failure import Failure
 
 from twisted import logger
@@ -19,6 +20,9 @@ class Logger(logger.Logger):
 
 def reason_of(failure: Failure) -> str:
     """Return a failure's message. For an error of Twisted's web client, return that of its last nested reason."""
+    if isinstance(failure.value, ConnectError) and isinstance(failure.value.args[0], Failure):
+        # The socket failed before Twisted read its error number. The message would have a traceback and a clean close.
+        return "the connection attempt failed"
     reasons = getattr(failure.value, "reasons", None)
     return reason_of(reasons[-1]) if reasons else failure.getErrorMessage() or type(failure.value).__name__
 

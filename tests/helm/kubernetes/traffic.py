@@ -61,7 +61,7 @@ class Traffic:
         self._repeats_calls = False
 
     def session_ids(self) -> list[int]:
-        """Return the session ids of the connected Python clients."""
+        """Return the id of each Python client's latest session."""
         sessions = [client.session for client in self._clients]
         return [session.id for session in sessions if session]
 

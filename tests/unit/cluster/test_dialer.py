@@ -7,8 +7,9 @@ from types import SimpleNamespace
 
 import pytest
 from twisted.internet.defer import Deferred
-from twisted.internet.error import DNSLookupError
+from twisted.internet.error import ConnectError, ConnectionDone, DNSLookupError
 from twisted.internet.error import TimeoutError as ConnectTimeoutError
+from twisted.python.failure import Failure
 
 from tests.unit.cluster.harness import VOTERS, Peer, settle
 from wampha.cluster.dialer import Contacts
@@ -168,6 +169,12 @@ def test_a_peer_that_does_not_answer_is_described_plainly(contacts):
     made, attempts = contacts("n2")
     attempts[0][1].errback(ConnectTimeoutError())
     assert made.describe_direct("n1") == ": one:1 cannot be reached: no answer within 2 s"
+
+
+def test_a_socket_that_fails_while_it_connects_is_described_without_a_traceback(contacts):
+    made, attempts = contacts("n2")
+    attempts[0][1].errback(ConnectError(string=Failure(ConnectionDone())))  # as in `tcp.Client.connectionLost`
+    assert made.describe_direct("n1") == ": one:1 cannot be reached: the connection attempt failed"
 
 
 # ---- DNS outages

@@ -54,7 +54,7 @@ test: pure others ## run lint, type checks and the tests except the long ones, a
 quick: linux lint-python ## run Python's lint and type checks, the quick tests and one real cluster (needs only Python)
 	$(BIN)/python -m pytest --quiet --numprocesses 2 --dist worksteal -m "not slow" \
 		"tests/integration/test_client_libraries.py::test_library_across_nodes[autobahn-python-websocket-json]" \
-		tests/unit tests/simulation/test_nodes.py
+		tests/unit tests/simulation/test_nodes.py $(ARGS)
 
 lint: lint-python lint-backend lint-js ## check style and types, also of the JavaScript client and the example (needs Node.js)
 

@@ -123,8 +123,8 @@ fuzz: .venv-fuzz/.ready # run the coverage-guided fuzzer (make fuzz FUZZ=cbor RU
 sbom: $(READY) # write the bill of materials, dist/*.cdx.json
 	$(BIN)/python -m tools.release --sbom-only
 
-release-check: $(READY) .venv-release/.ready # write the bill of materials and check all locked packages for known vulnerabilities
-	$(BIN)/python -m tools.release --pip-audit .venv-release/bin/pip-audit
+release-check: $(READY) # run the long checks that this commit has not passed yet (hours, as root; make release-check ONLY='image leaks')
+	@$(RUN_PROGRAMS) --results build/release-check tools/release/checks.toml $(patsubst %,'%',$(or $(ONLY),all)) -- $(ARGS)
 
 wheel: $(ROUTER) # build dist/*.whl
 	@$(BIN)/pip wheel $(QUIETLY) --no-deps --no-index --no-build-isolation --wheel-dir dist .

@@ -1,4 +1,4 @@
-"""Run the checks before a release: `python -m tools.release` (or `make release-check`).
+"""Check the dependencies: `python -m tools.release` (or `make release-check ONLY=vulnerabilities`).
 
 Writes the bill of materials to `dist/`, and checks both lock files for known vulnerabilities with pip-audit.
 Exit status 1: a vulnerability was found. Exit status 2: the vulnerability service did not answer.

@@ -156,6 +156,10 @@ class Backlog:
         return any(heap and heap[0][0] <= self._clock.now() for heap in heaps)
 
     @property
+    def has_new_jobs(self) -> bool:
+        return bool(self._due or self._returned)
+
+    @property
     def has_undelayed_jobs(self) -> bool:
         return bool(self._due or self.started)
 
@@ -214,6 +218,11 @@ class Backlog:
     def take_paused(self, job: Job) -> None:
         del self.paused[job.order]
 
+    def move_back(self, job: Job) -> None:
+        """Put a due repetition behind the other due ones."""
+        job.next_at = self._clock.now()
+        self._add_pause(job)
+
     def take(self, stored: StoredEvent) -> Job | None:
         """Remove and return a job out of turn, because another dispatcher has started it.
 
@@ -232,6 +241,9 @@ class Backlog:
         """Keep a job until its `next_at`. It may then be a probe."""
         job.pause()
         self.paused[job.order] = job
+        self._add_pause(job)
+
+    def _add_pause(self, job: Job) -> None:
         heapq.heappush(self._suspects if job.is_suspect else self._pauses, (job.next_at, job.order))
 
     def give_back(self, job: Job) -> None:

@@ -173,12 +173,22 @@ class Dispatcher:
 
     def _repeat(self, route: _Route, jobs: History) -> bool:
         for job in self.backlog.repetitions(jobs):
-            if (worker := self._workers.for_repetition(job)) is not None:
+            if self._expects_late_result(job) and self.backlog.has_new_jobs:
+                self.backlog.move_back(job)
+            elif (worker := self._workers.for_repetition(job)) is not None:
                 self._prefers_new = True
                 self.backlog.take_paused(job)
                 self._call(route, job, worker)
                 return True
         return False
+
+    def _expects_late_result(self, job: Job) -> bool:
+        """Return True if the job's overdue attempt is at a slow worker, and so probably does not hang."""
+        worker = self._workers.by_session.get(job.worker)
+        if job.timed_out_at is None or worker is None or not worker.late_s:
+            return False
+        expected_at = job.timed_out_at + worker.late_s
+        return self._host.clock.now() < expected_at + self.queue.settings.timeout_s
 
     def _call(self, route: _Route, job: Job, worker: Worker) -> None:
         queue = self.queue
@@ -221,6 +231,7 @@ class Dispatcher:
         del self.running[job.order]
         if attempt.is_overdue:
             self.has_timed_out = True
+            job.timed_out_at = attempt.timed_out_at
         is_probe = self._workers.end(worker, attempt, ending)
         self.queue.wake()
         if job.is_done:  # an earlier attempt has given a late result
@@ -255,6 +266,7 @@ class Dispatcher:
         if self._is_closed:
             return
         self.queue.wake()
+        attempt.job.timed_out_at = None
         if not is_result:
             return
         if (worker := self._workers.by_session.get(attempt.worker)) is not None:

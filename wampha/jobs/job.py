@@ -94,6 +94,7 @@ class Job:
     joins: int = 0  # calls that have joined that run
     probes: int = 0  # calls that have failed at failing workers, and so were no attempts
     probe_at: float = 0.0  # until then, only a healthy worker may get it
+    timed_out_at: float | None = None  # of the last attempt, while its call is open
     overdue_call: PendingCall | None = None  # of the last attempt, while it may take a slot beyond its grace period
     named_run: StopRun | None = None  # a run that a worker still has; it must stop if another worker gets the job
     unclaimed_runs: tuple[str, ...] = ()  # earlier runs whose workers did not return in time
@@ -161,6 +162,7 @@ class Job:
         """Begin a run at the worker with this session id, or join the run that the job has."""
         self.state = State.RUNNING
         self.is_called = True
+        self.timed_out_at = None
         self.worker = worker
         self.run = self.run or f"{rng.getrandbits(_RUN_BITS):x}"
 

@@ -141,7 +141,28 @@ def _jobs(seed: int) -> Application:
         early=draw.randint(0, 12) if is_batch else 0,
     )
     application = replace(application, jobs=jobs)
-    return _with_provider_down(draw, application) if draw.one_in(6) else application
+    if draw.one_in(6):
+        return _with_provider_down(draw, application)
+    if trouble in ("none", "overruns") and draw.one_in(2):
+        return _with_slow_pool(draw, application)
+    return application
+
+
+def _with_slow_pool(draw: Draw, application: Application) -> Application:
+    """Let many or all jobs outlast their timeout in a thread pool, where a needless run delays other jobs."""
+    threads = draw.pick(1, 1, 2, 4)
+    worker = replace(
+        application.backends["worker"], style="pooled", slots=threads, concurrency=threads, duration_s=draw.scale(1, 3)
+    )
+    jobs = replace(
+        application.jobs,
+        count=max(15, round(worker.calls_per_s * STEADY_S * draw.uniform(0.4, 1))),
+        timeout_s=round(worker.duration_s / draw.scale(0.9, 3), 1),
+        library=draw.pick("package", "plain"),
+        trouble="none",
+        troubled=0,
+    )
+    return replace(application, backends={"worker": worker}, jobs=jobs)
 
 
 def _with_provider_down(draw: Draw, application: Application) -> Application:

@@ -93,3 +93,44 @@ def test_jobs_that_all_hang_fail_visibly_and_leave_no_call(node, monkeypatch):
     assert "handlers hang, or need more than its timeout_s of 1 s" in world.problems()["job_queue_stalled"]
     world.run(25, 0.2)
     assert (world.counts(), open_calls(world, node)) == ({"mail": (0, 20)}, 0)
+
+
+def slow_worker(world, node, jobs):
+    """Return a worker whose first job has ended 2 s late, and the call of its second one."""
+    worker, (first,) = start(world, node, jobs, concurrency=1)
+    world.run(5.5)
+    (second,) = calls(worker)
+    worker.result(first.request)
+    return worker, second
+
+
+def test_new_jobs_precede_a_repetition_while_a_slow_worker_will_probably_finish_it(node):
+    world = World("a", "b", timeout_s=4, retry_s=1)
+    worker, _ = slow_worker(world, node, 6)
+    world.run(6)
+    assert list(map(number_of, calls(worker))) == [2]
+    world.run(6.5)
+    assert list(map(number_of, calls(worker))) == [1], "one timeout later, the job counts as hung"
+
+
+def test_a_repetition_has_its_turn_again_after_a_timely_result(node):
+    world = World("a", "b", timeout_s=4, retry_s=1)
+    worker, _ = slow_worker(world, node, 6)
+    world.run(6)
+    assert finish(world, worker) == [2, 1, 3, 4, 5]
+
+
+def test_a_slow_worker_gets_a_repetition_if_no_new_job_waits(node):
+    world = World("a", "b", timeout_s=4, retry_s=1)
+    worker, _ = slow_worker(world, node, 2)
+    world.run(6)
+    assert list(map(number_of, calls(worker))) == [1]
+
+
+def test_a_repetition_keeps_its_turn_if_the_overdue_attempt_has_failed(node):
+    world = World("a", "b", timeout_s=4, retry_s=1)
+    worker, second = slow_worker(world, node, 6)
+    world.run(4.2)
+    worker.error(second.request, "wamp.error.canceled")
+    world.run(0.5)
+    assert list(map(number_of, calls(worker))) == [1]

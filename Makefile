@@ -9,6 +9,7 @@ READY := .venv/.ready
 LOCKS := packaging/requirements
 JS := tests/integration/js
 JS_CLIENT := clients/js
+TYPEDOC := tools/docs/typedoc
 INBOX := examples/inbox
 INBOX_PACKAGES := $(JS_CLIENT)/dist/node.js $(INBOX)/node_modules/.package-lock.json .venv-inbox/.ready
 DEBIAN := sh tools/debian_packages.sh
@@ -58,17 +59,19 @@ quick: linux lint-python ## run Python's lint and type checks, the quick tests a
 
 lint: lint-python lint-backend lint-js ## check style and types, also of the JavaScript client and the example (needs Node.js)
 
-reference: $(READY) chart ## generate the reference pages and schemas from the code
+reference: $(READY) chart $(if $(HAS_NODE),$(JS_CLIENT)/dist/node.js $(TYPEDOC)/node_modules/.package-lock.json) ## generate the reference pages and schemas from the code
 	@$(BIN)/python -m tests.released
 	@$(BIN)/python -m tools.docs.reference
 	@$(BIN)/python -m tools.docs.commands
 	@$(BIN)/python -m tools.docs.metrics
 	@$(BIN)/python -m tools.docs.problems
 	@$(BIN)/python -m tools.docs.features
+	@$(BIN)/python -m tools.docs.api_python
+	@$(if $(HAS_NODE),$(BIN)/python -m tools.docs.api_javascript,echo "skipped: the JavaScript API needs npm and Node.js")
 	@$(BIN)/python -m bench.figures.page
 	@$(BIN)/wampha schema > schema.new && mv schema.new wampha/config/schema.json
 
-docs: $(READY) ## build the manual, docs/_build/html/docs/index.html
+docs: $(READY) ## build the manual, docs/_build/html/index.html
 	$(BIN)/sphinx-build --quiet --fail-on-warning --keep-going -c docs . docs/_build/html
 
 format: $(READY) ## format the code
@@ -90,7 +93,7 @@ release: $(READY) ## build the wheel, source archive, image, chart, clients, not
 clean: ## remove everything that was built
 	rm -rf .venv .venv-buildbot .venv-frameworks .venv-fuzz .venv-inbox .venv-lowest .venv-newest .venv-release .venv-websocket .fuzz build dist docs/_build *.egg-info .mypy_cache .pytest_cache \
 		.ruff_cache .hypothesis $(JS)/node_modules $(JS_CLIENT)/node_modules $(JS_CLIENT)/dist $(INBOX)/node_modules $(INBOX)/dist \
-		$(NODE_RED)/node_modules $(PAGES)/node_modules
+		$(NODE_RED)/node_modules $(PAGES)/node_modules $(TYPEDOC)/node_modules
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 	rm -f twisted/plugins/dropin.cache
 

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
+from pathlib import Path
 
 import click
+import pytest
 
 from tools.chart import generate
-from tools.docs import commands, metrics, problems, reference
+from tools.docs import api_javascript, api_python, commands, metrics, problems, reference
 from wampha.cli.client.target import NAMES
 from wampha.config.schema import Settings
 
@@ -34,6 +36,23 @@ def test_the_manual_has_every_option_of_every_command() -> None:
             rows += re.findall(r"^\| `(.*?)`", shared, flags=re.MULTILINE)
         options = [each.opts[-1] for each in command.params if isinstance(each, click.Option) and not each.hidden]
         assert [option for option in options if not any(option in row.split() for row in rows)] == [], path
+
+
+def test_the_reference_of_the_python_client_is_current() -> None:
+    assert api_python.PAGE.read_text() == api_python.page(), "run: make reference"
+
+
+def test_the_reference_of_the_javascript_client_is_current() -> None:
+    assert api_javascript.stamp() in api_javascript.PAGE.read_text(), "run: make reference"
+
+
+@pytest.mark.parametrize("page", [api_javascript.PAGE, api_python.PAGE], ids=["javascript", "python"])
+def test_each_link_in_a_clients_docstrings_has_a_target(page: Path) -> None:
+    text = re.sub(r"(?s)```.*?```|`.*?`", "", page.read_text().lower())
+    used = set(re.findall(r"\[(\w[\w\s]*)\](?![(:])", text))
+    defined = set(re.findall(r"(?m)^\[(.*)\]: ", text))
+    assert used
+    assert used - defined == set(), "edit tools/docs/api_links.py"
 
 
 def test_the_tables_of_metrics_are_current() -> None:

@@ -72,6 +72,7 @@ export class Client<A extends types.Api = types.Untyped> {
   #draining?: Promise<void>;
   #triesSinceRefusal = 0;
 
+  /** Create a client with these {@link types.ClientOptions | options}. */
   constructor(given: types.ClientOptions) {
     const warnings: string[] = [];
     const options = readOptions(given, OPTIONS, { warn: (message) => warnings.push(message) });
@@ -97,11 +98,15 @@ export class Client<A extends types.Api = types.Untyped> {
     return (this.#finished ??= this.#run(this.#linkOptions));
   }
 
-  /** Keep Vue from wrapping the client in a Proxy, through which its private fields cannot be reached. */
+  /**
+   * Keep Vue from wrapping the client in a Proxy, through which its private fields cannot be reached.
+   * @hidden
+   */
   get [Symbol.toStringTag](): string {
     return "WamphaClient";
   }
 
+  /** The state of the connection: `connecting`, `connected`, `reconnecting` or `closed`. */
   get state(): types.State {
     return this.#state;
   }
@@ -133,7 +138,12 @@ export class Client<A extends types.Api = types.Untyped> {
     return this.#session!;
   }
 
-  /** Call a procedure, at most once unless it is `repeatable`. Return its value, or a `Result` if it has several. */
+  /**
+   * Call a procedure, at most once unless it is `repeatable`. Return its value, or a `Result` if it has several.
+   * Keyword values also give a `Result`.
+   *
+   * Write `call(procedure, args, options)`, with these {@link types.CallOptions | options}.
+   */
   async call<T = never, P extends types.Procedure<A> = types.Procedure<A>>(
     procedure: P,
     ...[args, options = {}]: types.Rest<types.CallArgs<A, P>, types.CallOptions>
@@ -142,7 +152,11 @@ export class Client<A extends types.Api = types.Untyped> {
     return this.#requests.call(procedure, args ?? [], options);
   }
 
-  /** Call a procedure when the iteration starts, and yield its progressive results. Leaving early cancels it. */
+  /**
+   * Call a procedure when the iteration starts, and yield its [progressive results]. Leaving early cancels it.
+   *
+   * Write `stream(procedure, args, options)` in `for await`, with these {@link types.StreamOptions | options}.
+   */
   stream<T = never, P extends types.Procedure<A> = types.Procedure<A>>(
     procedure: P,
     ...[args, options = {}]: types.Rest<types.CallArgs<A, P>, types.StreamOptions>
@@ -151,7 +165,11 @@ export class Client<A extends types.Api = types.Untyped> {
     return this.#requests.stream(procedure, args ?? [], options);
   }
 
-  /** Publish an event at most once, after this client's earlier events. Return its publication id. */
+  /**
+   * Publish an event at most once, after this client's earlier events. Return its publication id.
+   *
+   * Write `publish(topic, args, options)`, with these {@link types.PublishOptions | options}.
+   */
   async publish<T extends types.Topic<A>>(
     topic: T,
     ...[args, options = {}]: types.Rest<types.EventArgs<A, T>, types.PublishOptions>
@@ -161,8 +179,10 @@ export class Client<A extends types.Api = types.Untyped> {
   }
 
   /**
-   * Send an MQTT 5 device a command at most once, and return its reply.
+   * Send an [MQTT 5 device] a command at most once, and return its reply.
    * After the error `wamp.error.timeout`, the router no longer delivers the command.
+   *
+   * Write `request(topic, args, options)`, with these {@link types.RequestOptions | options}.
    */
   async request<R = any, T extends types.Topic<A> = types.Topic<A>>(
     topic: T,
@@ -172,7 +192,10 @@ export class Client<A extends types.Api = types.Untyped> {
     return this.#requests.request(topic, args ?? [], options);
   }
 
-  /** Call `onEvent` for each event, once and in order, or `onMissed` in place of events that may be lost. */
+  /**
+   * Call `onEvent` for each event, once and in order, or `onMissed` in place of events that may be lost.
+   * See the {@link types.SubscribeOptions | options}, the {@link types.Event | event} and the {@link types.EventSubscription | result}.
+   */
   subscribe<T extends types.Topic<A>>(
     topic: T,
     onEvent: (event: types.Event<types.EventArgs<A, T>>) => unknown,
@@ -184,7 +207,7 @@ export class Client<A extends types.Api = types.Untyped> {
     return { ready: () => feed.ready(), earlier: (count) => feed.earlier(count) as Promise<any>, unsubscribe: this.#add(feed) };
   }
 
-  /** Call `onChange` with the users who subscribe to a topic: once at the start, and after each change. */
+  /** Call `onChange` with the sorted authids of a topic's subscribers: at the start, and after each change. */
   presence(topic: string, onChange: (users: readonly string[], change: types.PresenceChange) => unknown = ignore): types.Presence {
     const roster = new Roster(this.#host, topic, checked(onChange));
     return {
@@ -196,7 +219,11 @@ export class Client<A extends types.Api = types.Untyped> {
     };
   }
 
-  /** Answer the calls of a procedure with the handler's result, or with the items of an async generator. */
+  /**
+   * Answer the calls of a procedure with the handler's result, or with the items of an async generator.
+   * The handler gets a {@link types.IncomingCall | call}. It returns a value or a `Result`, or throws a `WampError`.
+   * See the {@link types.RegisterOptions | options}.
+   */
   register<P extends types.Procedure<A>>(
     procedure: P,
     handler: (call: types.IncomingCall<types.CallArgs<A, P>>) => Answer<types.Value<A, P>> | PromiseLike<Answer<types.Value<A, P>>>,
@@ -210,9 +237,9 @@ export class Client<A extends types.Api = types.Untyped> {
   }
 
   /**
-   * Let the running handlers finish within `timeoutS`, and then close.
+   * Let the running handlers finish within `timeoutS` (default: 20), and then close.
    * Requests and subscriptions work until then. New calls go to other callees. Without one, this client
-   * still answers short calls, and the others wait for its successor.
+   * still answers short calls, and the others wait for its successor. See [deploy without failed calls].
    */
   async drain(options: { timeoutS?: number } = {}): Promise<void> {
     const timeoutS = this.#drainTimeoutS(options);
@@ -242,7 +269,10 @@ export class Client<A extends types.Api = types.Untyped> {
     while (this.#host.running.size) await Promise.all(this.#host.running); // a job may have waited for a slot
   }
 
-  /** Leave the router for good, and fail the unanswered requests. No handler runs afterwards. */
+  /**
+   * Leave the router for good, and fail the unanswered requests. No handler runs afterwards.
+   * The promise resolves when no socket and no timer is left.
+   */
   close(): Promise<void> {
     this.#stop();
     return this.#start();

@@ -30,9 +30,14 @@ export type Part<V> = 0 extends 1 & V ? any : V extends AsyncIterable<infer P> ?
 /** The last parameters of a request. `args` is optional only if it may be empty. */
 export type Rest<A, Options> = [] extends A ? [args?: A, options?: Options] : [args: A, options?: Options];
 
+/**
+ * The options of `new Client`. Without any credentials, the client is anonymous.
+ * A page needs HTTPS or `localhost` for `secret`, `password` and `privateKey`.
+ */
 export interface ClientOptions {
-  /** The nodes' WebSocket URLs, which the client tries in this order. In a page they may be relative. */
+  /** The nodes' WebSocket URLs, which the client tries in this order. Shuffle them to spread the load. In a page they may be relative, such as `/ws`. */
   urls: readonly string[];
+  /** The realm's name. */
   realm: string;
   /** Return a current token. The client asks again before the token expires, and after a failure. */
   token?: () => string | Promise<string>;
@@ -44,31 +49,38 @@ export interface ClientOptions {
   password?: string;
   /** An Ed25519 key for cryptosign, as 64 hexadecimal digits. */
   privateKey?: string;
+  /** The name to log in with. */
   authid?: string;
-  /** Methods to offer first, for which the connection itself has the credentials. */
+  /** Methods to offer first, for which the connection itself has the credentials: the login cookie, or the client certificate. */
   authmethods?: readonly ("cookie" | "tls")[];
   /**
-   * Gets errors that belong to no request, such as a refused login or a handler's exception. Default: console.error.
+   * Gets errors that belong to no request: refusals, and exceptions of your handlers and of `token`. Default: console.error.
    * A second parameter gets the `Origin`, unless a default such as `false` shows that it has another purpose.
    */
   onError?: (error: unknown, origin?: any) => unknown;
-  /** Run around each request and handler. The first is the outermost. */
+  /** These [hooks] run around each request and handler. The first is the outermost. `tracing()` returns those for [OpenTelemetry]. */
   hooks?: readonly Hooks[];
-  /** Gets each object and BigInt that the client sends, before its `toJSON`. Returns a replacement, or undefined to keep it. */
+  /**
+   * Converts [your own types]. It gets each object and BigInt that the client sends, before its `toJSON`.
+   * It returns a replacement, or undefined to keep the value.
+   */
   encoder?: (value: any) => unknown;
   /** The time limit of each request, including its wait for a connection. Default: 30. */
   timeoutS?: number;
   /** The interval of the heartbeat. The client leaves a node that is silent for three intervals. Default: 2. */
   heartbeatS?: number;
-  /** With false, the client logs in again when its node stops, even if the session could move. Default: true. */
+  /** With false, the client logs in again when its node stops, even if the [session could move]. Default: true. */
   movable?: boolean;
   /** The type of received binary values: a Uint8Array, or WAMP's string of NUL and base64. Default: "bytes". */
   binary?: "bytes" | "string";
   /** Connect only at the first request, subscription, registration, `ready` or `onState`. For server-side rendering. */
   lazy?: boolean;
-  /** In Node.js, the URL of an HTTP proxy, or false for none. Default: the environment's, if no direct connection works; for `ws:`, only with NODE_USE_ENV_PROXY=1. */
+  /** In Node.js, the URL of an [HTTP proxy], or false for none. Default: the environment's, if no direct connection works; for `ws:`, only with NODE_USE_ENV_PROXY=1. */
   proxy?: string | false;
-  /** A class to use in place of the default WebSocket, for example with your own certificate authority. */
+  /**
+   * A class to use in place of the runtime's WebSocket or of `ws`, for example with your own certificate authority.
+   * The client then treats [slow links] as a browser does.
+   */
   WebSocket?: new (url: string, protocols: string[]) => unknown;
 }
 
@@ -122,7 +134,7 @@ export interface Event<A = Args> {
   readonly retained?: boolean;
   /** Only events of an ordered history have a cursor. */
   readonly cursor?: Cursor;
-  /** The publisher's custom options, as an object. With this type, a test can omit it. */
+  /** The publisher's [metadata], as an object. With this type, a test can omit it. */
   readonly meta?: any;
 }
 
@@ -133,9 +145,9 @@ export interface Call<A = Args> {
   /** The caller's authid, if the router discloses it. */
   readonly caller?: string;
   readonly callerRole?: string;
-  /** The caller's custom options, or a job's, as an object. With this type, a test can omit it. */
+  /** The caller's [metadata], or a job's, as an object. With this type, a test can omit it. */
   readonly meta?: any;
-  /** True if a job queue is the caller. */
+  /** True if the call is a [job] from a queue. */
   readonly isJob?: boolean;
   /** See `IncomingCall`. With this type, a test can omit it, and a handler can use it without a check. */
   readonly signal?: any;
@@ -147,6 +159,7 @@ export interface IncomingCall<A = Args> extends Call<A> {
   readonly signal: AbortSignal;
 }
 
+/** `sequential` and `remaining` suit a program that must [handle every event]. */
 export interface SubscribeOptions {
   match?: Match;
   /** Runs in place of events that may be lost. Load your state here. It runs again if it fails. Default: report to `onError`. */
@@ -179,9 +192,9 @@ export interface RegisterOptions {
 
 export interface StreamOptions {
   kwargs?: Kwargs;
-  /** Custom options for the receiver. Their names start with `_`. */
+  /** [Metadata] for the receiver. Its names start with `_`. */
   meta?: Kwargs;
-  /** Cancels the call, which then fails with `wamp.error.canceled`. */
+  /** Cancels the call, which then fails with `wamp.error.canceled`. See [canceling]. */
   signal?: AbortSignal;
   /** The time limit. For `stream`, it counts for each result. */
   timeoutS?: number;
@@ -199,13 +212,18 @@ export interface RequestOptions extends StreamOptions {
 
 export interface PublishOptions {
   kwargs?: Kwargs;
-  /** Custom options for the subscribers. Their names start with `_`. */
+  /** [Metadata] for the subscribers. Its names start with `_`. */
   meta?: Kwargs;
+  /** Keep the event as the topic's last value, for subscribers with `getRetained`. */
   retain?: boolean;
-  /** An ordered history stores only the first event of this publisher and topic with this key. Default: a random key. */
+  /**
+   * An ordered history stores only the first event of this publisher and topic with this key. Default: a random key.
+   * [Pass a key] if your own code may repeat the event.
+   */
   key?: string;
   /** Start the job after this many seconds, at most 366 days. */
   delayS?: number;
+  /** Don't send the event to this client's own subscriptions. */
   excludeMe?: boolean;
   /** A subscriber must be on each given `eligible` list, and on no `exclude` list. */
   eligible?: readonly number[];
@@ -214,6 +232,7 @@ export interface PublishOptions {
   exclude?: readonly number[];
   excludeAuthid?: readonly string[];
   excludeAuthrole?: readonly string[];
+  /** The time limit. Default: the client's. */
   timeoutS?: number;
 }
 

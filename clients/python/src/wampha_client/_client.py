@@ -78,18 +78,30 @@ class BaseClient:
     ) -> None:
         """Create a client, which connects after `start` or in `async with`.
 
-        `token` returns a current token. `ticket`, `secret` (WAMP-CRA), `password` (WAMP-SCRAM) and `private_key`
-        (cryptosign, in hex) are fixed. `authmethods=["tls"]` offers the certificate in `tls` first. Without all these,
-        the client is anonymous.
+        Without any credentials, the client is anonymous.
 
-        `on_error` gets the errors that belong to no request. `timeout_s` limits each request, including its wait for a
-        connection. The client leaves a node that is silent for three times `heartbeat_s`. `tls` replaces the default
-        for `wss` URLs: an `ssl.SSLContext` on asyncio, or a function from the host name to TLS options on Twisted.
-        `proxy` is the URL of an HTTP proxy. The default is the environment's, if no direct connection works.
-
-        `hooks` run around each request and handler; the first is the outermost. `encoder` gets each value that JSON
-        cannot carry, and returns one that it can. With `movable=False`, the client logs in again when its node stops,
-        even if the session could move.
+        Args:
+            urls: The nodes, in the order to try. Shuffle them to spread the load.
+            realm: The realm's name.
+            token: A function that returns a current token. Make it `async` if it uses the network.
+            ticket: A fixed password, in place of `token`.
+            secret: A password for WAMP-CRA.
+            password: A password for WAMP-SCRAM. It needs `wampha-client[login]`.
+            private_key: A key for cryptosign, as 64 hexadecimal digits. It needs `wampha-client[login]`.
+            authid: The name to log in with.
+            authmethods: `["tls"]` first offers the client certificate in `tls`.
+            on_error: Gets errors that belong to no request: refusals, and exceptions of your handlers and of `token`.
+                By default, they go to the logger `wampha_client`.
+            timeout_s: The time limit of each request, including its wait for a connection.
+            heartbeat_s: The client leaves a node that is silent for three such intervals.
+            tls: For `wss` URLs, an `ssl.SSLContext` on asyncio. On Twisted, a function like `optionsForClientTLS` that
+                takes the host name. By default, the client trusts the system's certificate authorities.
+            proxy: The URL of an [HTTP proxy], or `False` for none. The default is the environment's, if no direct
+                connection works.
+            hooks: These [hooks] run around each request and handler. The first is the outermost. `tracing()` returns
+                those for [OpenTelemetry].
+            encoder: Converts [your own types]. It gets each value that JSON cannot carry, and returns one that it can.
+            movable: With `False`, the client logs in again when its node stops, even if the [session could move].
         """
         if isinstance(urls, str) or not urls:
             raise TypeError("`urls` must be a list with at least one URL.")
@@ -154,6 +166,7 @@ class BaseClient:
 
     @property
     def state(self) -> State:
+        """The state of the connection: `connecting`, `connected`, `reconnecting` or `closed`."""
         return self._state
 
     @property
@@ -178,7 +191,7 @@ class BaseClient:
         return lambda: self._listeners.pop(key, None)
 
     def start(self) -> None:
-        """Start to connect. After the end of a run, start another, in any event loop."""
+        """Start to connect, as `async with` does. After its end, the client can [run again], in any event loop."""
         if self._host.is_started and self._finished.is_done:
             self._renew()
         if self._scope.error:
@@ -223,7 +236,7 @@ class BaseClient:
         await self.close()
 
     def ready(self) -> Awaitable[Session]:
-        """Wait until the client is connected. Raises WampError if it is closed, or after `timeout_s`."""
+        """Wait for a connection, and return the session. Raises WampError if it is closed, or after `timeout_s`."""
         outcome = self._scope.guard(self._connected, self._host.timeout_s, lambda: self._host.timed_out("Connecting"))
         return self._loop.future(outcome)
 
@@ -238,7 +251,8 @@ class BaseClient:
     ) -> Awaitable[Any]:
         """Call a procedure, at most once unless it is `repeatable`. Return its value, or a `Result` of several.
 
-        The handler gets `meta`, whose names start with `_`.
+        Keyword values also give a `Result`. [Canceling] the Future or Deferred cancels the call.
+        The handler gets the [metadata] in `meta`, whose names start with `_`.
         """
         payload = encode_payload(args, kwargs or {}, self._host.encoder)
         return self._requests.add(Request(procedure, payload, meta, repeatable=repeatable), timeout_s)
@@ -251,9 +265,9 @@ class BaseClient:
         meta: Mapping[str, Any] | None = None,
         timeout_s: float | None = None,
     ) -> AsyncGenerator[Any, None]:
-        """Call a procedure when the iteration starts, and yield its progressive results. Leaving early cancels it.
+        """Call a procedure when the iteration starts, and yield its [progressive results]. Leaving early cancels it.
 
-        `timeout_s` limits the wait for each result.
+        Use it in `async for`. `timeout_s` limits the wait for each result.
         """
         payload = encode_payload(args, kwargs or {}, self._host.encoder)
         return self._requests.stream(Request(procedure, payload, meta), timeout_s)
@@ -279,7 +293,9 @@ class BaseClient:
         """Publish an event at most once, after this client's earlier events. Return its publication id.
 
         An ordered history stores only this publisher's first event with a `key` on a topic. The default is random.
-        A subscriber must be on each given `eligible` list, and on no `exclude` list. `delay_s` delays a job.
+        [Pass a key] if your own code may repeat the event.
+
+        A subscriber must be on each given `eligible` list, and on no `exclude` list. `delay_s` delays a [job].
         """
         options = {
             "retain": bool(retain),
@@ -300,7 +316,7 @@ class BaseClient:
         reply_to: str | None = None,
         timeout_s: float | None = None,
     ) -> Awaitable[Any]:
-        """Send an MQTT 5 device a command at most once, and return its reply.
+        """Send an [MQTT 5 device] a command at most once, and return its reply.
 
         The device answers on `reply_to`, by default `topic` and `.reply`. After the error `wamp.error.timeout`, the
         router no longer delivers the command.
@@ -326,12 +342,18 @@ class BaseClient:
     ) -> EventSubscription:
         """Call `on_event` for each event, once and in order, or `on_missed` in place of events that may be lost.
 
-        Start after a saved `cursor`, or else now, with up to `rewind` earlier events of an ordered history, or
-        with the retained events. If `on_missed` fails, it runs again. `on_refused` runs in place of `on_error` if the
-        router refuses the subscription for good: at its start, or after a revocation.
+        `sequential` and `remaining` suit a program that must [handle every event].
 
-        With `sequential`, each handler starts after the one before it has succeeded, and runs again if it fails.
-        With `remaining`, the events that the history still has follow `on_missed`.
+        Args:
+            match: `exact`, `prefix` or `wildcard`.
+            on_missed: Load your state here. It runs again if it fails.
+            on_refused: Runs in place of `on_error` if the router refuses the subscription for good: at its start, or
+                after a revocation.
+            cursor: Start after the event with this cursor, instead of now.
+            rewind: Without `cursor`, start with up to this many of the last events in the topic's ordered history.
+            get_retained: Start with the retained event of each matching topic.
+            sequential: Start each handler after the one before it has succeeded. A handler that fails runs again.
+            remaining: After `on_missed`, continue with the events that the ordered history still has.
         """
         start: dict[str, Any] = {"cursor": cursor, "rewind": rewind, "get_retained": get_retained}
         start |= {"sequential": sequential, "remaining": remaining, "on_refused": on_refused}
@@ -345,7 +367,7 @@ class BaseClient:
     def presence(
         self, topic: str, on_change: Callable[[tuple[str, ...], PresenceChange], object] = lambda *_: None
     ) -> Presence:
-        """Call `on_change` with the users who subscribe to a topic: once at the start, and after each change."""
+        """Call `on_change` with the sorted authids of a topic's subscribers: at the start, and after each change."""
         self._add(roster := Roster(self._host, topic, on_change))
         return roster
 
@@ -363,8 +385,14 @@ class BaseClient:
     ) -> Registration:
         """Answer the calls of a procedure with the handler's result, or with the items of an asynchronous generator.
 
-        Any `invoke` but `single` shares the procedure. `replace` takes it from its current callees, after each login.
-        With `cancelable`, the handler's task is canceled when its caller no longer waits.
+        Args:
+            handler: Returns a value or a `Result`, raises a `WampError`, or is an asynchronous generator.
+            match: `exact`, `prefix` or `wildcard`.
+            invoke: `roundrobin`, `random`, `first` or `last` shares the procedure with other callees.
+            replace: Take the procedure from its current callees, after each login.
+            concurrency: The most calls that the router gives this callee at once.
+            disclose_caller: Ask the router for `caller` and `caller_role`.
+            cancelable: Cancel the handler's task when its caller no longer waits. See [canceling].
         """
         if any(isinstance(each, Procedure) and each.uri == procedure for each in self._attachments):
             raise ValueError(f"This client has already registered {procedure}. Unregister it first.")
@@ -391,7 +419,7 @@ class BaseClient:
         """Let the running handlers finish within `timeout_s`, and then close.
 
         Requests and subscriptions work until then. New calls go to other callees. Without one, this client
-        still answers short calls, and the others wait for its successor.
+        still answers short calls, and the others wait for its successor. See [deploy without failed calls].
         """
         if not timeout_s > 0:
             raise ValueError("`timeout_s` must be a positive number.")

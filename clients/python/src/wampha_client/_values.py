@@ -41,12 +41,18 @@ def without_secrets(url: str) -> str:
 
 
 class WampError(Exception):
-    """An error from the router, a callee or this client. A procedure can raise one to answer with its `uri`."""
+    """An error from the router, a callee or this client. A procedure can raise one to answer with its `uri`.
+
+    Attributes:
+        uri: The error's URI.
+        args: Its positional values.
+        kwargs: Its keyword values.
+        may_have_run: False if the call or publication certainly had no effect.
+    """
 
     def __init__(
         self, uri: str, *args: Any, kwargs: Mapping[str, Any] | None = None, may_have_run: bool = True
     ) -> None:
-        """`may_have_run` is False if the call or publication certainly had no effect."""
         super().__init__(*args)
         self.uri: Final = uri
         self.kwargs: Final = dict(kwargs or {})
@@ -94,13 +100,17 @@ def value_of(args: list[Any], kwargs: dict[str, Any]) -> Any:
 
 @dataclass(frozen=True)
 class Session:
-    """A login at one node."""
+    """A login at one node.
+
+    Attributes:
+        node: The node's name, if the realm has `session_details: crossbar`.
+    """
 
     id: int
     authid: str
     authrole: str
     url: str
-    node: str | None  # the node's name, if the realm has `session_details: crossbar`
+    node: str | None
 
     def __repr__(self) -> str:
         shown = vars(self) | {"url": without_secrets(self.url)}
@@ -116,29 +126,42 @@ class Cursor(NamedTuple):
 
 @dataclass(frozen=True)
 class Event:
-    """An event for a subscriber."""
+    """An event for a subscriber.
+
+    Attributes:
+        publisher: The publisher's authid, if the router discloses it.
+        cursor: Only events of an ordered history have a cursor.
+        retained: True if the event is older than the subscription, which has `get_retained`.
+        meta: The publisher's [metadata].
+    """
 
     topic: str
     args: list[Any]
     kwargs: dict[str, Any]
-    publisher: str | None = None  # the authid, if the router discloses it
-    cursor: Cursor | None = None  # only in an ordered history
+    publisher: str | None = None
+    cursor: Cursor | None = None
     publisher_role: str | None = None
-    retained: bool = False  # it is older than the subscription, which has `get_retained`
-    meta: dict[str, Any] = field(default_factory=dict, compare=False)  # the publisher's custom options
+    retained: bool = False
+    meta: dict[str, Any] = field(default_factory=dict, compare=False)
 
 
 @dataclass(frozen=True)
 class Call:
-    """A call for a callee."""
+    """A call for a callee.
+
+    Attributes:
+        caller: The caller's authid, if the router discloses it.
+        meta: The caller's [metadata], or a job's.
+        is_job: True if the call is a [job] from a queue.
+    """
 
     procedure: str
     args: list[Any]
     kwargs: dict[str, Any]
-    caller: str | None = None  # the authid, if the router discloses it
+    caller: str | None = None
     caller_role: str | None = None
-    meta: dict[str, Any] = field(default_factory=dict, compare=False)  # the caller's custom options, or a job's
-    is_job: bool = field(default=False, compare=False)  # a job queue is the caller
+    meta: dict[str, Any] = field(default_factory=dict, compare=False)
+    is_job: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True)

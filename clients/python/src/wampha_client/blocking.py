@@ -44,7 +44,10 @@ def _blocking(method: Callable[Concatenate[Any, _P], Awaitable[_T]]) -> Callable
 
 
 class Client:
-    """A connection to a Wampha cluster that outlasts its nodes. Threads can share it, also across `fork`."""
+    """A connection to a Wampha cluster that outlasts its nodes. Threads can share it, also across `fork`.
+
+    `call`, `publish` and `request` have the parameters of the asyncio client, and wait for the answer.
+    """
 
     def __init__(self, urls: Sequence[str], *, realm: str, token: Callable[[], str] | None = None, **options: Any):
         """Create a client with the options of the asyncio client. Each process connects at its first request.

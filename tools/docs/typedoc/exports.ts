@@ -1,0 +1,3 @@
+// Both entry points of the package, so that TypeDoc writes one page.
+export * from "../../../clients/js/src/index.js";
+export * from "../../../clients/js/src/opentelemetry.js";

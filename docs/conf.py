@@ -25,8 +25,7 @@ html_title = f"wampha {version}"
 html_show_sphinx = False
 html_static_path = ["manual.css"]
 html_css_files = ["manual.css"]
-root_doc = "docs/index"
-include_patterns = ["*.md", ".github/*.md", "docs/index.md", "docs/*/*.md"]
+include_patterns = ["*.md", ".github/*.md", "docs/index.md", "docs/*/*.md", "docs/site/groups/*.md"]
 include_patterns += ["helm/wampha/*.md", "bench/*.md", "tests/*.md", "tests/*/*.md", "wampha/*/*.md"]
 include_patterns += ["clients/*/README.md", "examples/inbox/README.md", "tests/conformance/mqtt/README.md"]
 include_patterns += ["examples/mqtt/README.md"]
@@ -39,6 +38,8 @@ def _prepare(app: Sphinx, page: str, source: list[str]) -> None:
         source[0] += "\n" + runpy.run_path(f"{app.srcdir}/tests/conformance/mqtt/table.py")["tables"]()
     if page.startswith("docs/guide/"):
         source[0] = f"---\norphan: true\n---\n{source[0]}"
+    if page == "docs/index":  # the root shows the same text
+        source[0] = f"---\norphan: true\nnosearch: true\n---\n{source[0]}"
 
 
 def setup(app: Sphinx) -> None:

@@ -52,8 +52,8 @@ class _Charge:
     waits: WaitPolicy  # of its realm
     is_nested: bool  # its session owed an answer when it made the call
 
-    def settle(self, pending: PendingCall) -> None:
-        self.account.remove(pending, self.size)
+    def settle(self, pending: PendingCall, *, is_answered: bool) -> None:
+        self.account.remove(pending, self.size, is_answered=is_answered)
 
 
 class CallBytes(Part):
@@ -61,6 +61,7 @@ class CallBytes(Part):
 
     def __init__(self, ports: Ports, queries: ClusterQueries, calls: Calls) -> None:
         self.pending_by_session: Final = Counter[Session]()  # caller -> bytes of its calls, freed or not
+        self.sessions_with_losses: Final[set[Session]] = set()  # those of them whose callee left a call unanswered
         self.kept_by_user: Final = Counter[CallingUser]()  # user -> bytes of its payloads in this node's memory
         self.kept_bytes = 0  # of all users
         self.nested_bytes = 0  # the part of `kept_bytes` that nested calls take
@@ -88,9 +89,13 @@ class CallBytes(Part):
             self.nested_bytes += charge.size
         self._schedule()
 
-    def remove(self, pending: PendingCall, size: int) -> None:
+    def remove(self, pending: PendingCall, size: int, *, is_answered: bool) -> None:
         """Stop counting a call that has ended, and let its caller retry a call that waits."""
         _subtract(self.pending_by_session, pending.caller, size)
+        if pending.caller not in self.pending_by_session:
+            self.sessions_with_losses.discard(pending.caller)
+        elif not is_answered:
+            self.sessions_with_losses.add(pending.caller)
         if pending in self._kept:
             self._forget_payload(pending)
         self._outbox.unblock(pending.caller)

@@ -39,6 +39,7 @@ class Cause(enum.Enum):
     SESSION = "the session's pending calls have too many bytes"
     NODE = "the pending calls on this node have too many bytes"
     CALLEE = "the callee gets calls faster than it reads them"
+    TIMEOUT = "a transfer has filled the callee's connection, where further calls could time out"
     CALLS = "a transfer has as many pending calls as its session may have"
     QUEUE = "a transfer has filled all slots and the queue of its procedure"
 
@@ -47,6 +48,7 @@ _SETTINGS: Final = {
     Cause.SESSION: "limits.session_calls_bytes_max",
     Cause.NODE: "limits.calls_bytes_max",
     Cause.CALLEE: "limits.calls_bytes_max",
+    Cause.TIMEOUT: "limits.client_queue_bytes_max",
     Cause.CALLS: "limits.session_calls_max",
     Cause.QUEUE: "call_queue_max",
 }
@@ -83,6 +85,8 @@ class CallerPacing(Part):
         `level` is that of the connection that may get the call.
         """
         cause = self._lack_of_bytes(caller, call, level)
+        if cause is None and timeout_s < math.inf and self._continues_transfer(caller, call, level):
+            cause = Cause.TIMEOUT
         if cause is None and self._may_wait_for_place(caller, level):
             cause = self._lack_of_places(caller, call, level, is_queue_full)
         if cause is not None:
@@ -124,7 +128,9 @@ class CallerPacing(Part):
         """Return the lowest level at which a connection has no room for the call."""
         if not _is_large(call):
             return CLOSED
-        return self._level_at_budget(caller) if self._is_large_sender(caller, call) else FLOODED
+        if self._is_large_sender(caller, call):
+            return self._level_at_budget(caller)
+        return CLOSED if caller.invocations else FLOODED
 
     def _level_at_budget(self, caller: Session) -> int:
         """Return the level at which a connection has no room for a large sender."""
@@ -146,6 +152,14 @@ class CallerPacing(Part):
     def _holds_callees(self, cause: Cause) -> bool:
         is_stated = cause is Cause.SESSION or self._limits.calls_bytes_max is not None
         return is_stated and not self._limits.keep_reading_callees
+
+    def _continues_transfer(self, caller: Session, call: Call, level: int) -> bool:
+        """Return True if a session that serves nobody adds to a full connection, and has lost no large call yet."""
+        if level < FULL or caller.invocations or not _is_large(call):
+            return False
+        if caller in self._bytes.sessions_with_losses:
+            return False
+        return self._bytes.pending_by_session[caller] >= _LARGE_SENDER_BYTES
 
     def _may_wait_for_place(self, caller: Session, level: int) -> bool:
         if not caller.invocations:
@@ -200,7 +214,7 @@ class CallerPacing(Part):
         raise RetryLater(caller)
 
     def _stall_s(self, cause: Cause) -> float:
-        if cause in (Cause.CALLEE, Cause.CALLS):
+        if cause in (Cause.CALLEE, Cause.TIMEOUT, Cause.CALLS):
             return min(STALL_S, _STALL_SHARE * self._limits.ping_timeout_s)
         return STALL_S
 

@@ -482,6 +482,51 @@ def test_a_sender_stays_held_back_when_its_unread_calls_time_out() -> None:
     assert caller.one().error == "wamp.error.timeout"
 
 
+@PLACES
+def test_a_transfer_with_timeouts_waits_at_a_full_connection(home: str) -> None:
+    cluster = Cluster("a", "b")
+    callee = serve(cluster, home)
+    fill(cluster, callee)
+    caller = cluster["a"].join()
+    assert accepted(caller, 10, timeout=5000) == 2
+    assert "limits.client_queue_bytes_max" in notes(cluster["a"])[0]
+    run(cluster)
+    callee.result(callee.take()[0].request)
+    run(cluster)
+    assert accepted(caller, 10, timeout=5000) == 1, "other senders that keep the connection full cannot starve it"
+    assert accepted(caller, 10, payload=SMALL, timeout=5000) == 10
+    assert accepted(cluster["a"].join(), 10) == 10
+    backend = busy_backend(cluster)
+    assert accepted(backend, 10, timeout=5000) == 10
+    assert backend.take() == []
+    fill(cluster, callee, 0)
+    assert accepted(caller, 10, timeout=5000) == 10
+
+
+def test_a_gateway_is_read_again_once_a_frozen_callee_has_let_a_call_time_out() -> None:
+    cluster = Cluster("a")
+    callee = serve(cluster, "a")
+    gateway = cluster["a"].join()
+    accepted(gateway, 1, timeout=1000)
+    accepted(gateway, 10, timeout=3000)
+    fill(cluster, callee)
+    assert accepted(gateway, 1, timeout=3000) == 0
+    run(cluster, 1)
+    assert accepted(gateway, 10, timeout=3000) == 10
+    run(cluster, 4)
+    assert [each.error for each in gateway.take()] == ["wamp.error.timeout"] * 21
+    assert accepted(gateway, 10, timeout=3000) == 2, "its next transfer starts without a loss"
+
+
+def test_a_handler_s_modest_call_passes_a_crowd_s_uploads() -> None:
+    cluster = Cluster("a", limits=Limits(calls_bytes_max=16 * MIB))
+    callee = serve(cluster, "a")
+    fill(cluster, callee, 48 * MIB)
+    assert accepted(cluster["a"].join(), 1) == 0
+    busy_backend(cluster).call("work", PIECE)
+    assert isinstance(callee.one(), Invocation)
+
+
 def test_all_full_connections_share_the_budget() -> None:
     cluster = Cluster("a")
     callees = [serve(cluster, "a", procedure) for procedure in ("work", "other")]

@@ -139,7 +139,7 @@ class Dealer:
             )
         pending = self._calls.open(caller, call, details)
         if is_paced:
-            self._flow.charge(pending, self.waits)
+            self._flow.charge(pending, row, self.waits)
         if options and options.get("timeout"):
             self._calls.set_timeout(pending, self.timeout_s(caller, call))
         elif self.waits.rules.has_timeouts and (timeout_s := self.waits.rules.timeout_s(procedure)):

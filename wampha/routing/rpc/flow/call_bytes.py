@@ -18,6 +18,7 @@ from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import Session
 from wampha.state.commands import Incarnation
+from wampha.state.tables import Registration
 
 LARGE_CALL_BYTES: Final = 4 * KIB  # `session_calls_max` limits the memory of smaller payloads
 _SWEEP_S: Final = 0.1  # most calls have ended by then, and cost no question
@@ -43,17 +44,29 @@ class CallingUser(NamedTuple):
         return cls(session.realm, session.authid)
 
 
+class Transfer(NamedTuple):
+    """The large pending calls of one session to one registration."""
+
+    caller: Session
+    procedure: str  # as registered, or empty without a registration
+
+    @classmethod
+    def of(cls, caller: Session, row: Registration | None) -> Transfer:
+        return cls(caller, "" if row is None else row.procedure)
+
+
 @attrs.define(eq=False)
 class _Charge:
     """The bytes that one pending call counts for."""
 
     account: CallBytes
+    transfer: Transfer
     size: int
     waits: WaitPolicy  # of its realm
     is_nested: bool  # its session owed an answer when it made the call
 
     def settle(self, pending: PendingCall, *, is_answered: bool) -> None:
-        self.account.remove(pending, self.size, is_answered=is_answered)
+        self.account.remove(pending, self, is_answered=is_answered)
 
 
 class CallBytes(Part):
@@ -61,7 +74,8 @@ class CallBytes(Part):
 
     def __init__(self, ports: Ports, queries: ClusterQueries, calls: Calls) -> None:
         self.pending_by_session: Final = Counter[Session]()  # caller -> bytes of its calls, freed or not
-        self.sessions_with_losses: Final[set[Session]] = set()  # those of them whose callee left a call unanswered
+        self.pending_by_transfer: Final = Counter[Transfer]()  # the same bytes
+        self.broken_transfers: Final[set[Transfer]] = set()  # one of their calls has ended without its callee's answer
         self.kept_by_user: Final = Counter[CallingUser]()  # user -> bytes of its payloads in this node's memory
         self.kept_bytes = 0  # of all users
         self.nested_bytes = 0  # the part of `kept_bytes` that nested calls take
@@ -77,25 +91,29 @@ class CallBytes(Part):
         self._timer: Cancellable | None = None
         queries.answer_later(CallsTaken, self._report_taken, answers=list[int])
 
-    def add(self, pending: PendingCall, waits: WaitPolicy) -> None:
+    def add(self, pending: PendingCall, row: Registration | None, waits: WaitPolicy) -> None:
         """Count a new call until it ends."""
-        charge = _Charge(self, len(pending.call.payload.data), waits, is_nested=bool(pending.caller.invocations))
+        transfer = Transfer.of(pending.caller, row)
+        size = len(pending.call.payload.data)
+        charge = _Charge(self, transfer, size, waits, is_nested=bool(pending.caller.invocations))
         pending.add_charge(charge)
         self._kept[pending] = charge
         self.pending_by_session[pending.caller] += charge.size
+        self.pending_by_transfer[transfer] += charge.size
         self.kept_by_user[CallingUser.of(pending.caller)] += charge.size
         self.kept_bytes += charge.size
         if charge.is_nested:
             self.nested_bytes += charge.size
         self._schedule()
 
-    def remove(self, pending: PendingCall, size: int, *, is_answered: bool) -> None:
+    def remove(self, pending: PendingCall, charge: _Charge, *, is_answered: bool) -> None:
         """Stop counting a call that has ended, and let its caller retry a call that waits."""
-        _subtract(self.pending_by_session, pending.caller, size)
-        if pending.caller not in self.pending_by_session:
-            self.sessions_with_losses.discard(pending.caller)
+        _subtract(self.pending_by_session, pending.caller, charge.size)
+        _subtract(self.pending_by_transfer, charge.transfer, charge.size)
+        if charge.transfer not in self.pending_by_transfer:
+            self.broken_transfers.discard(charge.transfer)
         elif not is_answered:
-            self.sessions_with_losses.add(pending.caller)
+            self.broken_transfers.add(charge.transfer)
         if pending in self._kept:
             self._forget_payload(pending)
         self._outbox.unblock(pending.caller)

@@ -15,10 +15,11 @@ from wampha.errors import RetryLater, Unavailable
 from wampha.limits import MIB
 from wampha.messages.model import NO_OPTIONS, Call, Interrupt
 from wampha.routing.ports import Cancellable, Ports
-from wampha.routing.rpc.flow.call_bytes import LARGE_CALL_BYTES, CallBytes, CallingUser
+from wampha.routing.rpc.flow.call_bytes import LARGE_CALL_BYTES, CallBytes, CallingUser, Transfer
 from wampha.routing.rpc.flow.full_connections import CLOSED, FLOODED, FULL, OVERFULL, FullConnections
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import Session, audit_fields
+from wampha.state.tables import Registration
 
 STALL_S: Final = 5.0  # without any room
 _STALL_SHARE: Final = 0.25  # of the time after which a callee counts as not reading; a blocked sender reads nothing
@@ -79,13 +80,23 @@ class CallerPacing(Part):
         self._audit: Final = ports.audit
         self._timer: Cancellable | None = None
 
-    def admit(self, caller: Session, call: Call, timeout_s: float, *, level: int, is_queue_full: bool) -> None:
+    def admit(
+        self,
+        caller: Session,
+        call: Call,
+        timeout_s: float,
+        row: Registration | None,
+        *,
+        level: int,
+        is_queue_full: bool,
+    ) -> None:
         """Raise RetryLater if a new call must wait, or Unavailable if it finds no room and cannot wait.
 
         `level` is that of the connection that may get the call.
         """
         cause = self._lack_of_bytes(caller, call, level)
-        if cause is None and timeout_s < math.inf and self._continues_transfer(caller, call, level):
+        may_expire_unread = level >= FULL and timeout_s < math.inf
+        if cause is None and may_expire_unread and self._is_intact_transfer(caller, call, row):
             cause = Cause.TIMEOUT
         if cause is None and self._may_wait_for_place(caller, level):
             cause = self._lack_of_places(caller, call, level, is_queue_full)
@@ -153,13 +164,12 @@ class CallerPacing(Part):
         is_stated = cause is Cause.SESSION or self._limits.calls_bytes_max is not None
         return is_stated and not self._limits.keep_reading_callees
 
-    def _continues_transfer(self, caller: Session, call: Call, level: int) -> bool:
-        """Return True if a session that serves nobody adds to a full connection, and has lost no large call yet."""
-        if level < FULL or caller.invocations or not _is_large(call):
+    def _is_intact_transfer(self, caller: Session, call: Call, row: Registration | None) -> bool:
+        """Return True if the call continues a transfer that has lost no call, and whose session serves nobody."""
+        transfer = Transfer.of(caller, row)
+        if caller.invocations or not _is_large(call) or transfer in self._bytes.broken_transfers:
             return False
-        if caller in self._bytes.sessions_with_losses:
-            return False
-        return self._bytes.pending_by_session[caller] >= _LARGE_SENDER_BYTES
+        return self._bytes.pending_by_transfer[transfer] >= _LARGE_SENDER_BYTES
 
     def _may_wait_for_place(self, caller: Session, level: int) -> bool:
         if not caller.invocations:

@@ -46,20 +46,20 @@ class FlowControl(Group):
         level = 0 if row is None else self.connections.level_for_call(row)
         is_queue_full = row is not None and queueing.has_no_place(row)
         try:
-            self._pacing.admit(caller, call, timeout_s, level=level, is_queue_full=is_queue_full)
+            self._pacing.admit(caller, call, timeout_s, row, level=level, is_queue_full=is_queue_full)
         except (RetryLater, Unavailable):
             fixed = caller.permissions.fixed
             if fixed is not None:  # a forbidden call gets its true refusal, at once
                 fixed.require("call", call.procedure, call.options)
             raise
 
-    def charge(self, pending: PendingCall, waits: WaitPolicy) -> None:
+    def charge(self, pending: PendingCall, row: Registration | None, waits: WaitPolicy) -> None:
         """Count the bytes of a call that `admit` has let pass."""
         call = pending.call
         if pending.caller.is_internal or is_reserved(call.procedure):
             return
         if len(call.payload.data) > LARGE_CALL_BYTES:
-            self.call_bytes.add(pending, waits)
+            self.call_bytes.add(pending, row, waits)
 
     def admit_part(self, pending: PendingCall, part: Call) -> None:
         """Raise RetryLater if a later part must wait for its callee. End the call if the part cannot wait."""

@@ -513,6 +513,8 @@ def test_a_gateway_is_read_again_once_a_frozen_callee_has_let_a_call_time_out() 
     assert accepted(gateway, 1, timeout=3000) == 0
     run(cluster, 1)
     assert accepted(gateway, 10, timeout=3000) == 10
+    fill(cluster, serve(cluster, "a", "other"))
+    assert accepted(gateway, 10, "other", timeout=60_000) == 2, "its transfer to another callee can still complete"
     run(cluster, 4)
     assert [each.error for each in gateway.take()] == ["wamp.error.timeout"] * 21
     assert accepted(gateway, 10, timeout=3000) == 2, "its next transfer starts without a loss"

@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.nodes import ALL_RIGHTS, REALM, SECRET, START_S, Cluster, NodeProcess, eventually
 from tests.support.ports import free_ports
-from tests.support.wampclient import CALL, EVENT, GOODBYE, PUBLISH, AnsweredError, Session
+from tests.support.wampclient import CALL, EVENT, GOODBYE, INVOCATION, PUBLISH, AnsweredError, Session
 
 CLAIM: Final = "wampha.session.claim"
 STATUS: Final = "dev.status"
@@ -102,12 +102,25 @@ def test_one_session_keeps_a_key_through_races_a_pause_and_a_death(fresh_cluster
     assert retained(cluster.start()["a"]) == ["offline"]
 
 
+def session_on_worker(node: NodeProcess, number: int) -> Session:
+    def attempt() -> Session | None:
+        session = node.session()
+        if session.welcome["authextra"]["x_cb_worker"] == f"worker{number:03}":
+            return session
+        session.leave()
+        return None
+
+    return eventually(attempt, START_S, f"a session on worker {number}", node.log)
+
+
 @pytest.mark.parametrize("workers", [1, 2])
 def test_a_node_that_stops_keeps_the_testaments_of_its_clients(
     fresh_node: Callable[..., NodeProcess], workers: int
 ) -> None:
     node = fresh_node()
     configure([node])
+    node.settings["node"]["drain"]["answer_s"] = 1.5
+    node.settings["realms"][0]["session_details"] = "crossbar"  # names the worker
     if workers > 1:  # with several workers, only a cluster's voter can have `data_dir`
         node.settings["node"]["workers"] = workers
         node.settings["cluster"] = sole_voter(node.name)
@@ -115,7 +128,12 @@ def test_a_node_that_stops_keeps_the_testaments_of_its_clients(
     with ExitStack() as stack:
         for number in range(8):
             testament = [f"dev.{number}", ["offline"], {}, {"retain": True}]
-            stack.enter_context(node.session()).call("wamp.session.add_testament", testament)
+            session = stack.enter_context(session_on_worker(node, workers))
+            session.call("wamp.session.add_testament", testament)
+        # A call that never ends makes the last worker drain for longer than the first.
+        session.register("hangs")
+        session.start(CALL, {}, "hangs")
+        session.next(INVOCATION)
         node.stop()
     node.launch().wait_until_serving()
     with node.session() as session:

@@ -4,6 +4,7 @@
     2. transfer leadership and drain the sessions     until DRAIN_END_S before the deadline
        then let the extensions write their last changes
     3. wait until peers confirm all sent messages     until a third of the way from step 2's limit to step 4's
+       a sole voter waits for its other workers       until two thirds of that way
     4. commit `leave` and close client connections    until LINKS_S before the deadline
     5. close the links                                until the deadline
 
@@ -27,9 +28,10 @@ from wampha.cluster.links import Links
 from wampha.config.checks.limits import DRAIN_END_S
 from wampha.config.node import Drain
 from wampha.ledger.base import NodeLedger
+from wampha.names.workers import node_of
 from wampha.node.extensions import Extensions
 from wampha.node.lifecycle import Lifecycle
-from wampha.routing.clients.drain import await_running_calls
+from wampha.routing.clients.drain import BEAT_S, await_running_calls
 from wampha.routing.ports import Clock
 from wampha.routing.router import Router
 from wampha.routing.runtime.work import ENDS, Work
@@ -43,6 +45,7 @@ _END_SHARE: Final = 0.5
 _LINKS_SHARE: Final = 0.2
 _CONFIRM_SHARE: Final = 1 / 3
 _FINISH_SHARE: Final = _CONFIRM_SHARE / 2
+_WORKERS_SHARE: Final = _CONFIRM_SHARE * 2
 
 
 @attrs.define(eq=False, repr=False, kw_only=True)
@@ -98,6 +101,7 @@ class Shutdown:
         confirmed = _as_deferred(self._links.confirm) if self._links else defer.succeed(None)
         if not (yield self._wait_until(drain_end + _CONFIRM_SHARE * (close_end - drain_end), confirmed)):
             self._warn("{name} stops before other nodes confirmed receiving its last messages, which may be lost")
+        yield self._await_other_workers(drain_end + _WORKERS_SHARE * (close_end - drain_end))
         if not (yield self._wait_until(close_end, _as_deferred(self._ledger.leave), drained)):
             self._warn("{name} timed out leaving the cluster or closing a client connection, and stops anyway")
         closed = self._after_ends(self._listeners.force_close)
@@ -119,6 +123,29 @@ class Shutdown:
             moves=drain.move_sessions,
             done=done,
         )
+
+    @defer.inlineCallbacks
+    def _await_other_workers(self, end: float) -> Any:
+        """Let a cluster's only voter stay until the other workers of its node have left, or until the time `end`.
+
+        Without its vote, they could neither finish their calls nor store the testaments of their sessions.
+        """
+        if list(self._ledger.voters) != [self._name]:
+            return
+        while self._has_other_workers():
+            if self._clock.now() >= end:
+                self._warn("{name} stops before its other workers have left, so their testaments may be lost")
+                return
+            yield self._pause(BEAT_S)
+
+    def _has_other_workers(self) -> bool:
+        others = (member.name for member in self._ledger.tables.up if member.name != self._name)
+        return self._name in map(node_of, others)
+
+    def _pause(self, duration_s: float) -> defer.Deferred[None]:
+        over: defer.Deferred[None] = defer.Deferred()
+        self._clock.call_later(duration_s, over.callback, None)
+        return over
 
     def _after_ends(self, step: Callable[[], object]) -> defer.Deferred[Any]:
         """Start a step once all sessions have ended, which is usually at once."""

@@ -28,6 +28,8 @@ class World:
         self.calls: list[str] = []
         self.waiting: dict[str, Callable[[], None]] = {}
         self.stopped = False
+        self.voters = ["node"]
+        self.members = ["node", "other", "worker-2.other"]
         self.last_changes = defer.succeed(None)  # of the extensions
         self.drain_times: tuple[float, float] | None = None  # `spread_s` and `calls_s`
         links = SimpleNamespace(confirm=self.confirm_links, stop=lambda: self.wait_for("links"))
@@ -112,6 +114,14 @@ class Listeners(Part):
 
 
 class Ledger(Part):
+    @property
+    def voters(self) -> list[str]:
+        return self.world.voters
+
+    @property
+    def tables(self) -> SimpleNamespace:
+        return SimpleNamespace(up=[SimpleNamespace(name=name) for name in self.world.members])
+
     def transfer_leadership(self, done: Callable[[], None]) -> None:
         self.world.calls.append("transfer leadership")
         self.world.waiting["transfer leadership"] = done
@@ -165,6 +175,7 @@ def test_clients_go_first_then_the_node_leaves_then_its_links_close() -> None:
 @pytest.mark.parametrize("deadline_s", [2.0, 8.0, 25.0])
 def test_the_node_stops_at_the_deadline_if_every_step_hangs(deadline_s: float) -> None:
     world = World(deadline_s=deadline_s)
+    world.members.append("worker-2.node")
     assert world.time_to_stop() == pytest.approx(deadline_s, abs=0.15)
     assert world.calls == [*ORDER, "links"]
     assert world.clock.pending() == 0
@@ -198,6 +209,19 @@ def test_the_extensions_write_their_last_changes_before_the_router_closes(hangs:
     assert ("close" in world.calls) != hangs
     assert world.time_to_stop() == pytest.approx(25, abs=0.15)
     assert world.calls == [*ORDER, "links"]
+
+
+@pytest.mark.parametrize(("voters", "waits"), [(["node"], True), (["other"], False), (["node", "other", "c"], False)])
+def test_only_a_sole_voter_waits_for_its_other_workers(voters: list[str], waits: bool) -> None:
+    world = World()
+    world.voters = voters
+    world.members.append("worker-2.node")
+    world.finish("transfer leadership", "drain sessions", "confirm")
+    world.clock.advance(10)
+    assert ("leave" not in world.calls) == waits
+    world.members.remove("worker-2.node")
+    world.clock.advance(0.1)
+    assert "leave" in world.calls
 
 
 def test_a_late_completion_is_ignored() -> None:

@@ -131,6 +131,17 @@ def test_only_a_death_may_end_a_kept_or_resumable_session(prefix: str, marker: s
     assert violations([*records, fault(DEATH)]) == set()
 
 
+@pytest.mark.parametrize(("prefix", "marker"), [("qos2.", "kept"), ("plain.", "resumable")])
+def test_a_death_excuses_the_rest_of_a_backlog_but_no_gap_in_it(prefix: str, marker: str) -> None:
+    def last_arrival(number: int) -> Record:
+        return R(28.9, RECEIVER, "got", f"{prefix}topic", "sender", number)
+
+    records = [*events(prefix, 4, 5), *reconnect(prefix), R(0, RECEIVER, marker)]
+    records += [fault(DEATH), R(33.05, RECEIVER, "forgotten")]
+    assert violations([*records, last_arrival(1)]) == set()
+    assert violations([*records, last_arrival(2)]) == {f"{prefix} lost"}
+
+
 @pytest.mark.parametrize("prefix", ["durable1.", "durable2.", "jobs."])
 def test_a_death_excuses_no_loss_of_a_durable_session_or_a_group(prefix: str) -> None:
     death = [*reconnect(prefix), R(0, RECEIVER, "durable"), fault(DEATH)]

@@ -10,7 +10,8 @@ from tests.chaos.conftest import _permitted, namespaces_are_permitted  # noqa: F
 from tests.endurance.driver import Driver
 from tests.endurance.scenarios.nodes import endurance
 
-pytestmark = [pytest.mark.chaos, pytest.mark.javascript]
+# The checks limit times, such as 10 s for a change of the node, and the run itself needs most of a core.
+pytestmark = [pytest.mark.alone, pytest.mark.chaos, pytest.mark.javascript]
 
 
 def test_all_features_keep_their_promises_through_a_restart_a_cut_a_deployment_and_a_kill(tmp_path: Path) -> None:

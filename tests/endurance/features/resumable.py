@@ -58,12 +58,23 @@ def lost_with_session(run: Run, message: Message, receiver: str, prefix: str) ->
     """Return True if a death ended the receiver's session before it got the message, or before it subscribed again."""
     for loss in run.all("forgotten", receiver):
         back = next((each.at for each in run.since("attached", receiver, loss.at) if each.uri == prefix), message.sent)
-        if message.sent <= back and (death := fatal_death(run, loss)):
-            # The queue has all that was sent since the session's last connection that delivered something.
-            delivered = (each.at for each in reversed(run.all("got", receiver)) if each.at < death.begin)
-            if message.answered >= next(delivered, death.begin) - IN_FLIGHT_S:
-                return True
+        if message.sent > back:
+            continue
+        death = fatal_death(run, loss)
+        if death and message.answered >= _queued_since(run, receiver, death) - IN_FLIGHT_S:
+            return True
     return False
+
+
+def _queued_since(run: Run, receiver: str, death: Fault) -> float:
+    """Return the time of publication of the last message that the receiver got before a death.
+
+    Later messages were still queued. The time of arrival cannot show that, because the receiver may have had a backlog.
+    """
+    for arrival in reversed(run.all("got", receiver)):
+        if arrival.at < death.begin and (message := run.message(arrival)):
+            return message.sent
+    return death.begin
 
 
 class ResumedStream(Stream):

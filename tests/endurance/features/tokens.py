@@ -63,5 +63,6 @@ async def _renew(load: Load) -> None:
     client = Python(load, Plan("renewing"), token_s=_SHORT_S, on_error=lambda _: None).client
     sessions: deque[object] = deque(maxlen=_SHORT_S + 2)
     async for _ in load.ticks(1):
+        assert client.state != "closed", f"the client has given up: {client.error!r}"
         sessions.append(client.state == "connected" and client.session)
         load.saw("token renewal", len(sessions) == sessions.maxlen and all(sessions) and len(set(sessions)) == 1)

@@ -333,6 +333,8 @@ for name in ("each", "one"):
     owner.environment = lambda name=name: dict(NAME=name)
     values = dict(setting="here", owner=owner, exclusive=name == "one")
     ChildProcess(children, name, ["sh", "-c", script], **values).start()
+# The guard learns of the children only when the reactor writes to its pipe, which happens between these two calls.
+reactor.callLater(0, reactor.callLater, 0, print, "guarded", flush=True)
 reactor.run()
 """
 
@@ -342,8 +344,11 @@ def test_children_die_with_their_node(tmp_path: Path):
     """All children die after `kill -9`. Exclusive children also die if the node is only paused."""
     names = ["each.child", "each.grandchild", "one.child", "one.grandchild"]
     files = [tmp_path / name for name in names]
-    with subprocess.Popen([sys.executable, "-c", NODE.format(tmp_path)]) as node, ExitStack() as stack:
+    command = [sys.executable, "-c", NODE.format(tmp_path)]
+    # In this test's Unix session, the node would have a low priority, and could miss its heartbeats.
+    with subprocess.Popen(command, stdout=subprocess.PIPE, start_new_session=True) as node, ExitStack() as stack:
         stack.callback(node.kill)  # if something fails
+        assert node.stdout.readline() == b"guarded\n"
         wait_until(lambda: all(file.exists() and file.read_text().strip() for file in files))
         each, its, one, ones = pids = [int(file.read_text()) for file in files]
         time.sleep(1)

@@ -70,7 +70,8 @@ MEMBERS: Final = {
 }
 PATHS: Final = [
     {"path": "/", "type": "static", "directory": "www"},
-    {"path": "/lp", "type": "longpoll", "request_timeout_s": 1.0, "session_timeout_s": 2.0},
+    {"path": "/lp", "type": "longpoll", "request_timeout_s": 1.0},
+    {"path": "/hasty", "type": "longpoll", "request_timeout_s": 1.0, "session_timeout_s": 2.0},
     {"path": "/members", "type": "longpoll", "auth": MEMBERS},
     {"path": "/public", "type": "longpoll", "origins": ["*"]},
     {"path": "/ws", "type": "websocket"},
@@ -93,7 +94,7 @@ def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
     shutil.copy(LIBRARY, folder / "www")
     with ExitStack() as stack:
         if request.param == "across-nodes":
-            cluster = Cluster(folder)
+            cluster = Cluster(folder, patient=True)
             for node in cluster:
                 node.settings["listeners"][0] |= {"paths": PATHS}
             stack.callback(cluster.end)
@@ -142,7 +143,6 @@ def test_an_abandoned_request_loses_no_message_and_a_vanished_client_is_detected
     client, other = LongPollClient(site.port).join(), site.session()
     client.send(32, 1, {}, "com.example.cut")
     client.receive()
-    gone = LongPollClient(site.port).join()
     with socket.create_connection(("127.0.0.1", site.port)) as connection:
         connection.sendall(f"POST /lp/{client.id}/receive HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n\r\n".encode())
         port = connection.getsockname()[1]
@@ -152,10 +152,12 @@ def test_an_abandoned_request_loses_no_message_and_a_vanished_client_is_detected
     assert client.receive()[4] == [1]
 
     def there() -> list[int]:
-        client.post("receive")  # keep this session alive while the other one expires
         ((sessions,),) = other.call("wamp.session.list")
         return list(sessions)
 
+    gone = LongPollClient(site.port, "/hasty").join()
+    for _ in range(4):  # its polls keep it alive beyond `session_timeout_s`
+        assert gone.post("receive") == (204, b"")
     assert {client.session, gone.session} <= set(there())
     eventually(lambda: gone.session not in there(), START_S, "a session of a client that has vanished ends")
     assert client.session in there()

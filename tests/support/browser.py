@@ -20,7 +20,7 @@ from websockets.sync.client import ClientConnection, connect
 PROGRAMS: Final = ("chromium-headless-shell", "chromium")
 HOW: Final = "on Debian, as root: apt-get install chromium-headless-shell"
 START_S: Final = 30.0
-ANSWER_S: Final = 20.0
+ANSWER_S: Final = 90.0  # one expression may make hundreds of requests, on a busy machine
 # Let the browser run as root, in a container and without a GPU.
 _OPTIONS: Final = (
     *("--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--hide-scrollbars"),

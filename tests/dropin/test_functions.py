@@ -163,7 +163,7 @@ def test_a_missing_function_does_not_block_other_logins(tmp_path: Path) -> None:
     }
     with accepting(tmp_path, project({"broken.py": BROKEN, "importing.py": "import nothing"}, auth)) as node:
         warned = "auth.ticket.create: warning: names a module gate, which is not in"
-        assert warned in node.log()
+        eventually(lambda: warned in node.log(), START_S, warned, node.log)
         with node.client() as client:
             assert client.role == "anonymous"
         for name, sentence in sentences.items():
@@ -179,7 +179,8 @@ def test_a_missing_function_does_not_block_other_logins(tmp_path: Path) -> None:
             with pytest.raises(ConnectionEndedError):
                 connection.receive(TOLD_S)
             assert told.result() == {("ticket", "joe"): "wamp.error.unavailable"}
-        assert "authenticate.gate answered wamp.error.no_such_procedure" in node.log()
+        cause = "authenticate.gate answered wamp.error.no_such_procedure"
+        eventually(lambda: cause in node.log(), START_S, cause, node.log)
         (tmp_path / "gate.py").write_text(GATE)
         let_in = {("ticket", "joe"): ["joe", "ticket"]}
         eventually(lambda: ask("autobahn-python", [joe]) == let_in, START_S, "it works again", node.log)
@@ -277,4 +278,4 @@ def test_all_workers_share_one_function_authenticator(tmp_path: Path) -> None:
     node = NodeProcess(tmp_path, "a", port, {**settings, "node": {"name": "a", "workers": 2}})
     with node.serving():
         assert [log_in(node) for _ in range(16)] == ["a"] * 16  # enough logins to reach both workers
-        assert node.log().count("gate was started") == 1
+    assert node.log().count("gate was started") == 1

@@ -17,7 +17,7 @@ from tests.dropin.projects import EVERYTHING, OPEN, Project, classname, tcp
 from tests.dropin.running import Node, Refused, running
 from tests.support import mqtt
 from tests.support.mqtt import Message
-from tests.support.nodes import START_S, error_lines
+from tests.support.nodes import START_S, error_lines, eventually
 from tests.support.wampclient import EVENT, Session
 
 pytestmark = pytest.mark.integration
@@ -159,5 +159,6 @@ def test_a_project_starts_although_another_broker_has_its_mqtt_port(tmp_path: Pa
         devices = {"type": "mqtt", "endpoint": endpoint, "options": {"realm": "realm1"}}
         wamp = {"type": "universal", "endpoint": tcp(), "rawsocket": {}, "websocket": {"ws": {"type": "websocket"}}}
         with running(tmp_path, Project(projects.node(wamp, devices))) as started, started.client():
+            eventually(lambda: f"tcp:{port}" in started.log(), START_S, "the warning", started.log)
             (line,) = (line for line in started.log().splitlines() if f"tcp:{port}" in line)
             assert "runs without this listener" in line

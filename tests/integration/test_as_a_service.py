@@ -59,8 +59,9 @@ def daemon(node: NodeProcess) -> Iterator[int]:
 
 def test_a_daemon_needs_no_standard_files(node: NodeProcess, daemon: int) -> None:
     node.session().leave()
-    assert "a serves" not in node.log()
-    assert "node serves" in node.log_path.with_name("daemon.log").read_text()
+    log = node.log_path.with_name("daemon.log").read_text
+    eventually(lambda: "node serves" in log(), STOP_S, "a line in the daemon's log", log)
+    assert "node serves" not in node.log()
 
 
 def test_no_connection_reuses_the_descriptor_of_a_closed_standard_file(node: NodeProcess) -> None:

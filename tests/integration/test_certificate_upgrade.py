@@ -72,6 +72,7 @@ def test_the_documented_steps_replace_old_certificates_without_downtime(cluster:
             roll(cluster, node)
     (folder / "nodes/both.pem").write_text((folder / "nodes/node-ca.pem").read_text())
     for node in voters:
+        node.status()  # waits for all earlier lines
         warned = node.log().count(WARNING)
         reload(node)
         assert node.status() and node.log().count(WARNING) == warned > 0

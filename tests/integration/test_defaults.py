@@ -113,7 +113,7 @@ def test_a_node_notes_its_data_in_memory_until_it_restarts_with_the_key(folder: 
         return {each["kind"] for each in fetch_status(folder / "run/admin.sock")["notes"]}
 
     with node.serving(), node.session() as session:
-        assert "set node.data_dir" in node.log()
+        node.wait_for_log("set node.data_dir")
         assert "set node.data_dir" in run("status", "--strict", "--json", "-c", file)
         assert not node.status()["problems"], "earlier releases and installed alerts would take it for a fault"
         node.settings["defaults"] = "0.12"

@@ -282,6 +282,6 @@ def test_monitoring_is_on_by_default_at_loopback(fresh_node: Callable[..., NodeP
         second = fresh_node("second")  # on the same machine, with the same default port
         del second.settings["monitoring"]
         second.launch().wait_until_serving()
-        assert "running without dashboard and metrics; monitoring.endpoint: cannot listen on" in second.log()
+        second.wait_for_log("running without dashboard and metrics; monitoring.endpoint: cannot listen on")
         os.kill(node.pid, signal.SIGTERM)
         assert node.exit_status() in (0, -signal.SIGTERM)

@@ -80,8 +80,8 @@ def test_restarted_node_serves_again(fresh_cluster: Callable[[], Cluster]) -> No
 
 def restart(node: NodeProcess) -> None:
     """Kill the node, start it, and wait until it serves and votes."""
-    votes = node.log().count("votes again")
     node.kill()
+    votes = node.log().count("votes again")
     node.launch().wait_until_serving()
     eventually(lambda: node.log().count("votes again") > votes, OPENED_S, f"{node.name} votes again", node.log)
 

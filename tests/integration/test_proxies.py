@@ -164,7 +164,7 @@ def test_behind_haproxy_each_client_has_its_own_address(place: Place) -> None:
                 )
                 assert joined["transport"]["peer"] == told
                 assert session.call("wamp.session.get", [session.id])[0][0]["transport"]["peer"] == told
-                assert any(f"{told} {transport}" in node.log() for node in place.cluster)
+                place.cluster.wait_for_log(f"{told} {transport}")
 
 
 class Page(WebSocketConnection):
@@ -198,7 +198,7 @@ def test_behind_nginx_address_scheme_and_host_are_correct_and_cannot_be_forged(p
                 peer = f"tcp4:{address}:{0 if tls else connected.getsockname()[1]}"
                 assert (seen[-1]["peer"], seen[-1]["is_secure"]) == (peer, tls)
                 assert "x-forwarded-for" not in seen[-1]["http_headers_received"]
-                assert any(f"{peer} websocket json" in node.log() for node in place.cluster)
+                place.cluster.wait_for_log(f"{peer} websocket json")
 
 
 def test_behind_nginx_a_long_poll_session_works_over_all_nodes(place: Place) -> None:

@@ -267,6 +267,7 @@ def test_a_removed_principal_is_disconnected_on_every_node_and_cannot_rejoin(nod
             assert (code, reason) == (GOODBYE, "wamp.error.no_such_principal")
             assert "the configuration has changed" in details["message"]
         for name, count in {"a": 3, "b": 1, "c": 1}.items():  # principals that remain valid stay connected
+            cluster[name].status()  # waits for all earlier lines
             assert cluster[name].log().count("expelled") == expelled[name] + count
             assert re.search(r"audit.*expelled .*authid='joe'.*no_such_principal", cluster[name].log())
             assert nodes.ticket(name, ticket)[2] == "wamp.error.authentication_failed"
@@ -292,8 +293,8 @@ def by_cookie(port: int, cookie: str | None, methods: list[str]) -> str:
 def test_configuration_warnings_are_logged_at_startup_and_reload(nodes: Nodes) -> None:
     node = nodes.cluster["c"]
     said = re.compile(r'#warn\] .*c\.yaml:\d+:\d+: realms\[0\]\.roles\[2\]: warning: role "idle" grants nothing')
+    node.wait_for_log(said.pattern)
     found = len(said.findall(node.log()))
-    assert found >= 1
     nodes.edit(lambda settings: None, "c")
     assert len(said.findall(node.log())) == found + 1
 

@@ -20,8 +20,8 @@ def test_a_node_accepts_clients_once_it_reaches_every_member(fresh_cluster: Call
     serves = f"{restarted.name} serves"
     with slow.session() as subscriber:
         subscriber.subscribe("test.restart")
-        seen = restarted.log().count(serves)
         restarted.kill()
+        seen = restarted.log().count(serves)
         slow.pause()
         restarted.launch()
         eventually(lambda: restarted.log().count(serves) > seen, START_S, serves, restarted.log)

@@ -102,7 +102,7 @@ def test_a_standalone_node_deletes_topics_histories_and_realms(tmp_path: Path, w
         assert not site.files_with("secret of") and not site.files_with("joe") and not site.files_with("realm1")
         assert log_in(door, cookie)[0] == "ticket"
         assert site.listed(node) == []
-        assert "stored/delete" in node.log()
+        node.wait_for_log("stored/delete")
         node.stop()
         use_code([node], unpacked(V0_5, tmp_path / "old"))  # the rewritten journal has no new command
         node.launch().wait_until_serving()

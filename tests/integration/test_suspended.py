@@ -106,7 +106,7 @@ def test_a_login_succeeds_while_the_leader_is_paused(fresh_cluster: Callable[[],
         for client in clients:
             assert client.read(4) == b"\x7f\xf1\0\0"
             assert client.read_json()[0] == WELCOME
-    assert f"{leader.name} is suspended" in leader.log(), "the pause was too short to show anything"
+    leader.wait_for_log(f"{leader.name} is suspended")  # otherwise the pause was too short to show anything
 
 
 def test_a_fenced_node_disconnects_its_clients_and_stops_listening_until_it_serves(
@@ -127,4 +127,5 @@ def test_a_fenced_node_disconnects_its_clients_and_stops_listening_until_it_serv
         subscriber.subscribe("test.topic")
         publisher.publish("test.topic", ["again"])
         assert subscriber.next(EVENT)[4] == ["again"]
+    node.wait_for_log("fenced")
     assert [each.name for each in cluster if "fenced" in each.log()] == ["c"], "the others only stood still"

@@ -154,7 +154,8 @@ def refused(node: NodeProcess, how: ssl.SSLContext, why: str, name: str = "local
     with pytest.raises((OSError, ConnectionEndedError)), Encrypted(node, how, name=name) as client:
         client.join()
     eventually(lambda: node.log().count("TLS handshake") > before, 5, "a line about the handshake", node.log)
-    assert why in node.log().splitlines()[-1], node.log()
+    handshakes = [line for line in node.log().splitlines() if "TLS handshake" in line]
+    assert why in handshakes[-1], node.log()
 
 
 @pytest.mark.parametrize("transport", TRANSPORTS)

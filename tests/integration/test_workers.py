@@ -41,6 +41,7 @@ def node(tmp_path: Path) -> Iterator[NodeProcess]:
 
 def pid_of(node: NodeProcess, worker: int) -> int:
     """Return the pid of this worker's newest process."""
+    node.wait_for_log(f"worker {worker} was started")
     return int(re.findall(rf"worker {worker} was started, pid (\d+)", node.log())[-1])
 
 

@@ -84,6 +84,7 @@ def test_changes_that_need_a_restart_are_logged_once(node: NodeProcess) -> None:
     os.kill(node.pid, signal.SIGHUP)
     eventually(lambda: node.log().count("reloaded the configuration") == before + 3, 10, "a reload", node.log)
     file.write_text(as_it_was)
+    node.wait_for_log("take effect only after a restart")
     told = [line for line in node.log().splitlines() if "take effect only after a restart" in line]
     assert len(told) == 1 and told[0].endswith(f": listeners[{more['endpoint']}] (added)"), told
 
@@ -97,6 +98,7 @@ def test_the_reason_for_a_refused_configuration_is_logged_once(node: NodeProcess
     eventually(lambda: node.log().count("reload failed, keeping the old configuration") == 3, 10, "a reload", node.log)
     file.write_text(as_it_was)
     assert node.log().count("reload failed, keeping the old configuration; problems: 1") == 1
+    node.wait_for_log("log.level: ")
     assert node.log().count("log.level: ") == 1
 
 

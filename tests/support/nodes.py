@@ -249,7 +249,10 @@ class NodeProcess:
         return self._process.wait(START_S)
 
     def log(self, offset: int = 0) -> str:
-        """Return the node's log from this byte on, including standard output and error."""
+        """Return the node's log from this byte on, including standard output and error.
+
+        A thread writes the log, so a line can appear after the answer that it reports. Use `wait_for_log` for it.
+        """
         if not self.log_path.exists():
             return ""
         with self.log_path.open(errors="replace") as file:
@@ -338,6 +341,14 @@ class Nodes(Generic[Kind]):
             node.wait_until_serving()
         return self
 
+    def log(self) -> str:
+        """Return the logs of all nodes."""
+        return "".join(node.log() for node in self)
+
+    def wait_for_log(self, pattern: str) -> None:
+        """Wait until any node has logged a matching line."""
+        eventually(lambda: re.search(pattern, self.log()), START_S, f"a line like {pattern!r}", self.log)
+
     def check_logs(self) -> None:
         """Fail if any node logged an unexpected error."""
         for node in self:
@@ -403,8 +414,9 @@ class Cluster(Nodes[NodeProcess]):
 
     def leader(self) -> NodeProcess:
         """Return the leader, according to the nodes' logs."""
-        lines = [re.findall(r"([\w.-]+) leads the cluster in term (\d+)", node.log()) for node in self]
-        terms = [(int(term), name) for found in lines for name, term in found]
+        election = r"([\w.-]+) leads the cluster in term (\d+)"
+        self.wait_for_log(election)
+        terms = [(int(term), name) for name, term in re.findall(election, self.log())]
         return self.nodes[max(terms)[1]]
 
 

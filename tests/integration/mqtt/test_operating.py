@@ -66,7 +66,7 @@ def listed(site, search):
 
 
 def test_the_start_names_the_protocols(site):
-    assert "a accepts websocket, rawsocket and mqtt clients at" in site.cluster["a"].log()
+    site.cluster["a"].wait_for_log("a accepts websocket, rawsocket and mqtt clients at")
 
 
 def test_a_connected_client_shows_its_id_and_version(site, wampha):

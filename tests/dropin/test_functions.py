@@ -255,6 +255,18 @@ def log_in(node: NodeProcess) -> str:
         return str(details["authid"])
 
 
+def wait_for_authenticator(node: NodeProcess) -> None:
+    """Wait for a first login. On a busy machine, the authenticator takes longer to start than one login waits."""
+
+    def attempt() -> str | None:
+        try:
+            return log_in(node)
+        except ConnectionEndedError:
+            return None
+
+    eventually(attempt, START_S, "a login", node.log)
+
+
 def test_function_authenticators_run_on_each_node_and_serve_all_nodes(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
     for node in cluster:
@@ -262,6 +274,7 @@ def test_function_authenticators_run_on_each_node_and_serve_all_nodes(tmp_path: 
     try:
         cluster.start()
         for node in cluster:
+            wait_for_authenticator(node)
             eventually(lambda node=node: {log_in(node) for _ in range(3)} == {"a", "b", "c"}, START_S, "all answer")
         with cluster["a"].session() as client, pytest.raises(AnsweredError, match="no_such_procedure"):
             client.call("authenticate.gate", ["realm1", "joe", {}])
@@ -277,5 +290,6 @@ def test_all_workers_share_one_function_authenticator(tmp_path: Path) -> None:
     settings = settings_of(tmp_path, port)
     node = NodeProcess(tmp_path, "a", port, {**settings, "node": {"name": "a", "workers": 2}})
     with node.serving():
+        wait_for_authenticator(node)
         assert [log_in(node) for _ in range(16)] == ["a"] * 16  # enough logins to reach both workers
     assert node.log().count("gate was started") == 1

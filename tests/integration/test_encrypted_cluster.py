@@ -21,7 +21,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from tests.integration.cluster_tls import folder_of, reload, tls_of
 from tests.support import warm
 from tests.support.commands import LIMIT_S
-from tests.support.nodes import SECRET, Cluster, NodeProcess
+from tests.support.nodes import SECRET, START_S, Cluster, NodeProcess, eventually
 from tests.support.ports import free_ports
 from tests.support.tlsoffers import (
     NEW_SUITES,
@@ -248,7 +248,7 @@ def test_an_observer_that_must_not_join_is_refused_and_says_why(
     try:
         observer.launch()
         observer.wait_for_log(rf"#warn\] peer a at .*{why}")
-        assert cluster["a"].status()["counters"]["links_refused"] > refused
+        eventually(lambda: cluster["a"].status()["counters"].get("links_refused", 0) > refused, START_S, "the count")
     finally:
         observer.end()
         del cluster.nodes["d"]

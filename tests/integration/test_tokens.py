@@ -99,6 +99,7 @@ def test_a_node_that_starts_during_an_outage_gets_the_keys_from_the_others(
     late.kill()
     late.launch().wait_until_serving()
     eventually(lambda: outcome(late, provider.token()) == "ann", START_S, "a login", late.log)
+    eventually(lambda: "token_keys_unavailable" in str(late.status()["problems"]), START_S, "a failed fetch", late.log)
     assert [problem["kind"] for problem in late.status()["problems"]].count("token_keys_unavailable") == 1
     provider.rotate()
     assert outcome(late, provider.token()) == "retry"

@@ -13,6 +13,7 @@ import yaml
 from tests.helm.charts import CHART, NAMESPACE, render
 from tests.helm.pods import of_kind
 from tests.helm.prometheus import check_alerts, check_rules, need_promtool, promtool
+from tests.support.promlint import complaints
 from tools.chart import generate
 from wampha.mqtt.extension import MqttExtension
 from wampha.observe.prometheus import COUNTERS, GAUGES, HISTOGRAMS, LINK_HISTOGRAM, counter_families
@@ -275,6 +276,15 @@ CAUSES: Final[dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]]] = {
 
 def test_every_alert_has_a_test_case(rules: dict[str, Any]) -> None:
     assert list(CAUSES) == list(alerts(rules))
+
+
+@pytest.mark.promtool
+@pytest.mark.parametrize(
+    ("name", "kind"), [("wampha_calls", "counter"), ("wampha_calls_total", "gauge"), ("wampha_calls_sum", "gauge")]
+)
+def test_the_metrics_linter_reports_what_promtool_finds(name: str, kind: str) -> None:
+    (complaint,) = complaints(f"# HELP {name} the number of calls\n# TYPE {name} {kind}\n{name} 1\n")
+    assert "suffix" in complaint
 
 
 @pytest.mark.promtool

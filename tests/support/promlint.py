@@ -1,13 +1,16 @@
-"""Check metrics as `promtool check metrics` does, and check that no label has many values."""
+"""Check metrics with `promtool check metrics`, if it is installed, and for the faults that promtool accepts."""
 
 from __future__ import annotations
 
 import re
+import subprocess
 from collections import Counter
 from collections.abc import Iterator
 from typing import Any, Final
 
 from prometheus_client.parser import text_string_to_metric_families
+
+from tests.helm.prometheus import PROMTOOL
 
 _NAME: Final = re.compile(r"(wampha|process)_[a-z0-9]+(_[a-z0-9]+)*")
 _NO_BASE_UNIT: Final = re.compile(
@@ -61,18 +64,18 @@ def complaints(text: str) -> list[str]:
 
 
 def _complaints(text: str) -> Iterator[str]:
-    yield from _twice("HELP of", re.findall(r"^# HELP (\S+) ", text, re.MULTILINE))
-    yield from _twice("TYPE of", re.findall(r"^# TYPE (\S+) ", text, re.MULTILINE))
+    if PROMTOOL:
+        done = subprocess.run([PROMTOOL, "check", "metrics"], input=text, capture_output=True, text=True, check=False)
+        if done.returncode:
+            yield f"promtool: {done.stderr}"
     lines = [line.rpartition(" ")[0] for line in text.splitlines() if line and not line.startswith("#")]
-    yield from _twice("series", lines)
+    for series, count in Counter(lines).items():
+        if count > 1:
+            yield f"series {series} is there {count} times"
     if len(lines) > SERIES_MAX:
         yield f"{len(lines)} series are too many"
     for family in text_string_to_metric_families(text):
         yield from _of_family(family)
-
-
-def _twice(what: str, found: list[str]) -> Iterator[str]:
-    yield from (f"{what} {each} is there {count} times" for each, count in Counter(found).items() if count > 1)
 
 
 def _of_family(family: Any) -> Iterator[str]:
@@ -85,15 +88,7 @@ def _of_family(family: Any) -> Iterator[str]:
         yield f"{name}: type {family.type}"
     if _NO_BASE_UNIT.search(name):
         yield f"{name}: the unit should be a base unit"
-    if family.type != "counter" and name.endswith("_total"):
-        yield f"{name}: only counters end with _total"
-    if family.type == "gauge" and re.search(r"_(count|sum|bucket)$", name):
-        yield f"{name}: ends like a part of a histogram"
-    if family.type in name.split("_"):
-        yield f"{name}: has its type in its name"
     for sample in family.samples:
-        if family.type == "counter" and not sample.name.endswith("_total"):
-            yield f"{sample.name}: a counter ends with _total"
         if family.type == "counter" and sample.value < 0:
             yield f"{sample.name}: a counter below zero"
         strange = set(sample.labels) - LABELS - ({"le"} if family.type == "histogram" else set())

@@ -32,7 +32,6 @@ def test_valid_metrics_pass() -> None:
         ('{type="B"}', '{topic="com.example.1"}', "not known to have few values"),
         ("wampha_", "other_", "no name of ours"),
         ("_seconds", "_ms", "base unit"),
-        ("things_total counter", "things_total gauge", "only counters end with _total"),
         ('_bucket{le="0.1"} 1.0', '_bucket{le="0.1"} 5.0', "buckets do not rise"),
         ("_count 3.0", "_count 4.0", "the last bucket is not the count"),
         ("} 3.0\nwampha_things", "} -3.0\nwampha_things", "below zero"),

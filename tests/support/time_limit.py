@@ -1,6 +1,7 @@
 """A pytest plugin that fails a hanging test, so that its fixtures clean up and the run continues.
 
 Set-up, call and teardown may each take twice `faulthandler_timeout`. `-o faulthandler_timeout=0` turns the limit off.
+pytest-timeout cannot replace this: if a test waits for a Deferred, the reactor swallows its exception.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Build a CycloneDX 1.6 bill of materials from a lock file and from the libraries in Wampha's own files."""
+"""Build a CycloneDX 1.6 bill of materials from a lock file and from the libraries in Wampha's own files.
+
+`cyclonedx-py` cannot replace this: from a lock file, it lists no licenses, dependencies or bundled libraries.
+"""
 
 from __future__ import annotations
 

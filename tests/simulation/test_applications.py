@@ -28,6 +28,15 @@ SEEDS = ("0..9", "10..19 108", "bad-inputs slow-logins")  # 108 has a batch of l
 SHARED_QUEUE = 220
 HUNG_JOB = 321
 SMALL = replace(generate(28), load=Load("crowd", users=2, from_s=0, over_s=1), greed=None)
+REGRESSIONS_OF_0_11 = [
+    pytest.param(332, "login", id="a slow device stalls its backend"),
+    pytest.param(SHARED_QUEUE, "gateway call", id="a gateway starves beside batch clients"),
+    pytest.param(25, "batch ping", id="a large batch silences its sender"),
+    pytest.param(205, "batch", id="rightful errors idle healthy copies"),
+    pytest.param(134, "gateway lookup", id="an authorizer serializes a gateway"),
+    pytest.param(HUNG_JOB, "job", id="a hung job stops its queue"),
+    pytest.param(526, "job", id="workers stay idle after an outage"),
+]
 
 
 @pytest.fixture(scope="module")
@@ -88,6 +97,16 @@ def test_no_application_is_worse_than_on_the_last_release(cache: Path, seeds: st
     assert status == 0, "look at a seed with `python -m tests.simulation compare SEED --details`"
 
 
+@pytest.mark.parametrize(("seed", "kind"), REGRESSIONS_OF_0_11)
+def test_regression_of_0_11_is_gone(regressed: tuple[Tree, Tree], checkout: Tree, seed: int, kind: str) -> None:
+    _, old = regressed
+    (record,) = Runs(old, seed).first(1)
+    assert record.outcomes[kind]
+    assert not _fails(old, checkout, seed)
+
+
+# The two long tests run only released routers. Run them after each change to `applications/`.
+@pytest.mark.long(".venv/bin/pytest tests/simulation/test_applications.py")
 @pytest.mark.parametrize(
     ("seed", "kind"),
     [
@@ -101,25 +120,12 @@ def test_known_regression_is_noticed(regressed: tuple[Tree, Tree], seed: int, ki
     assert kind in [difference.kind for difference in differences if difference.is_loss]
 
 
-@pytest.mark.parametrize(
-    ("seed", "kind"),
-    [
-        pytest.param(332, "login", id="a slow device stalls its backend"),
-        pytest.param(SHARED_QUEUE, "gateway call", id="a gateway starves beside batch clients"),
-        pytest.param(25, "batch ping", id="a large batch silences its sender"),
-        pytest.param(205, "batch", id="rightful errors idle healthy copies"),
-        pytest.param(134, "gateway lookup", id="an authorizer serializes a gateway"),
-        pytest.param(HUNG_JOB, "job", id="a hung job stops its queue"),
-        pytest.param(526, "job", id="workers stay idle after an outage"),
-    ],
-)
-def test_regression_of_0_11_is_noticed_and_gone(
-    regressed_again: tuple[Tree, Tree], checkout: Tree, seed: int, kind: str
-) -> None:
+@pytest.mark.long(".venv/bin/pytest tests/simulation/test_applications.py")
+@pytest.mark.parametrize(("seed", "kind"), REGRESSIONS_OF_0_11)
+def test_regression_of_0_11_is_noticed(regressed_again: tuple[Tree, Tree], seed: int, kind: str) -> None:
     old, new = regressed_again
     differences = compare(Runs(old, seed), Runs(new, seed))
     assert kind in [difference.kind for difference in differences if difference.is_loss]
-    assert not _fails(old, checkout, seed)
 
 
 @pytest.mark.parametrize(

@@ -28,7 +28,7 @@ pytest.register_assert_rewrite(
 from hypothesis import HealthCheck, is_hypothesis_test, settings  # noqa: E402 - txaio comes first
 from twisted.logger import LogEvent, LogLevel, globalLogPublisher  # noqa: E402
 
-from tests.support import huge_pages, long_tests, schedule, skips, tls_errors  # noqa: E402
+from tests.support import huge_pages, long_tests, schedule, seed_search, skips, tls_errors  # noqa: E402
 from tests.support.cpu_time import CpuTime  # noqa: E402
 from tests.support.time_limit import TimeLimit  # noqa: E402
 
@@ -47,6 +47,9 @@ os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
 # Helm, podman and promtool are written in Go. They need less CPU time if they collect garbage less often.
 os.environ.setdefault("GOGC", "400")
+
+# With this variable, each start of Node.js parses all root certificates, which takes 0.1 s. The tests bring their own.
+os.environ.pop("NODE_EXTRA_CA_CERTS", None)
 
 # Nodes keep their decoy key in this directory. Tests must not touch the user's own key.
 _STATE: Final = tempfile.TemporaryDirectory(prefix="wampha-state-")
@@ -72,6 +75,7 @@ def pytest_configure(config: pytest.Config) -> None:
     """Register our plugins, and let workers that run under `nice` yield to all other processes."""
     config.pluginmanager.register(TimeLimit(config))
     config.pluginmanager.register(long_tests.OnlyIfNamed())
+    config.pluginmanager.register(seed_search.OutdatedSeeds())
     if huge_pages.MAPS.exists():
         config.pluginmanager.register(huge_pages.HugePages())
     if config.option.skipped and not hasattr(config, "workerinput"):

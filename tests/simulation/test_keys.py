@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.simulation.keys import run
+from tests.support.seed_search import search
 from wampha.state import apply_testaments
 
 
@@ -17,5 +18,5 @@ def test_with_faults_each_testament_comes_once_and_before_the_next_holder(seed: 
 def test_testaments_that_are_meta_events_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(apply_testaments, "_takes_log", lambda _: False)
     with pytest.raises(AssertionError, match="before a testament"):
-        for seed in (3, *range(20)):  # the first one is known to find it
+        for seed in search(7, range(20)):
             run(seed)

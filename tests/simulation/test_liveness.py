@@ -16,13 +16,14 @@ from tests.simulation.liveness.mutants import MUTANTS, Mutant
 from tests.simulation.liveness.run import Setting, run
 from tests.simulation.liveness.trial import Clients, Trial, TrialFailedError
 from tests.simulation.nodes.run import FoundViolationsError
+from tests.support.seed_search import search
 from wampha.system.clock import MonotonicClock
 
 SEEDS = range(30)  # another one may find a mutant after a change of the code
 
 
 def _first_finding(mutant: Mutant) -> int | None:
-    for seed in dict.fromkeys((mutant.seed, *SEEDS)):
+    for seed in search(mutant.seed, SEEDS):
         try:
             run(seed, dataclasses.replace(mutant.setting, durable=0))
         except FoundViolationsError as found:

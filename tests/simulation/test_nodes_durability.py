@@ -27,7 +27,7 @@ def test_acknowledged_data_vanishes_only_as_an_exception_of_g7_says(seed: int) -
 
 def test_the_seeds_notice_a_voter_that_discards_its_tables() -> None:
     with patch.object(Storage, "offer_tables", lambda *_: None):
-        found = first_found(DURABILITY, 0, range(100))
+        found = first_found(DURABILITY, 1, range(100))
     assert {violation.rule for violation in found.world.violations} <= {"G7", "silent loss"}
 
 

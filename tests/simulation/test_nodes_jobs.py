@@ -17,16 +17,16 @@ JOBS = Setting(jobs=True)
 SEEDS = range(60)  # searched if a change to the router's timing makes the named seed miss its mutant
 # Few seeds notice the other mutant, so it gets a scene.
 FIRST_SEEDS = {
-    "deleted-job-is-repeated": 3,
-    "old-settings-stay": 15,
+    "deleted-job-is-repeated": 5,
+    "old-settings-stay": 3,
     "delay-is-ignored": 0,
     "later-is-an-error": 0,
     "error-finishes-the-job": 0,
-    "failure-has-no-event": 1,
+    "failure-has-no-event": 0,
     "stop-forgets-pauses": 4,
     "paused-job-still-runs": 0,
     "no-node-adopts": 19,
-    "named-runs-are-ignored": 2,
+    "named-runs-are-ignored": 0,
 }
 QUEUE = Queue("mail", timeout_s=8.0)
 

@@ -16,6 +16,7 @@ from tests.checkers import history as h
 from tests.simulation.nodes.faults import EVERYTHING
 from tests.simulation.nodes.run import Setting, first_found, run
 from tests.simulation.nodes.world import World
+from tests.support.seed_search import search
 from wampha.errors import TooFast, WampError
 from wampha.node.lifecycle import Lifecycle
 from wampha.routing.access.policy_reload import CLOSE_REALM, PolicyReload, _ended
@@ -161,5 +162,5 @@ def test_a_broken_node_is_noticed(
 ) -> None:
     broken(monkeypatch)
     # A fault can break several rules, and the seed decides which of them a run notices. `first` noticed it before.
-    runs = (first_found(setting, seed, range(0)) for seed in dict.fromkeys((first, *range(1, 13))))
+    runs = (first_found(setting, seed, range(0)) for seed in search(first, range(1, 13)))
     assert any(found and rule in {violation.rule for violation in found.world.violations} for found in runs)

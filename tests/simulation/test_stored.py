@@ -9,6 +9,7 @@ from tests.simulation.nodes.network import Path
 from tests.simulation.nodes.run import FoundViolationsError
 from tests.simulation.stored.mutants import LAGS, MUTANTS, OVERFLOWS, STALLS, TESTAMENTS
 from tests.simulation.stored.run import Setting, links_of, run
+from tests.support.seed_search import search
 from tests.support.wampclient import EVENT, PUBLISH, SUBSCRIBE
 
 SEEDS = range(60)  # searched if a change to the router's timing makes the named seed miss its mutant
@@ -40,7 +41,7 @@ def test_a_wrong_variant_is_noticed(name: str, monkeypatch: pytest.MonkeyPatch) 
     mutant = MUTANTS[name]
     mutant.apply(monkeypatch)
     with pytest.raises(FoundViolationsError) as found:
-        for seed in dict.fromkeys((FIRST_SEEDS.get(name, 0), *SEEDS)):
+        for seed in search(FIRST_SEEDS.get(name, 0), SEEDS):
             run(seed, mutant.setting)
     assert {each.rule for each in found.value.world.violations} & set(mutant.rules), found.value
 

@@ -20,6 +20,7 @@ from tests.simulation.nodes.load import Load, Watchers
 from tests.simulation.nodes.operators import Operators
 from tests.simulation.nodes.world import World
 from tests.simulation.outdated.run import run_outdated
+from tests.support.seed_search import search
 from wampha.routing.runtime.work import SLICE_S
 
 CALM_S = 18.0  # longer than founding a cluster twice, and than any checker's recovery time
@@ -125,7 +126,7 @@ def run(seed: int, setting: Setting | None = None, load: type[Load] = Load) -> W
 
 def first_found(setting: Setting, first: int, seeds: Iterable[int]) -> FoundViolationsError | None:
     """Return the error of the first seed that finds a violation, or None. `first` is a seed that found one before."""
-    for seed in dict.fromkeys((first, *seeds)):
+    for seed in search(first, seeds):
         try:
             run(seed, setting)
         except FoundViolationsError as found:

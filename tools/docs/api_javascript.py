@@ -17,7 +17,8 @@ _PUBLIC_MODULES: Final = ("client", "index", "opentelemetry", "types", "values")
 _HEAD: Final = """\
 # JavaScript API
 
-This page lists the exports of `@wampha/client`, and `tracing` from `@wampha/client/opentelemetry`. Most programs need
+This page lists the exports of `@wampha/client`, and `tracing` and `TracingOptions` from
+`@wampha/client/opentelemetry`. Most programs need
 only the [client](#client) and its [options](#clientoptions). `make reference` generates the page from the source.
 
 The [package's page](../../clients/js/README.md) has the installation and a first program.

@@ -2,7 +2,7 @@ import type { Attachment } from "./attachment.js";
 import { Replies } from "./commands.js";
 import { Patience } from "./connection.js";
 import { Feed } from "./feed.js";
-import { combine, type Place, placed } from "./hooks.js";
+import { combine, withUrl } from "./hooks.js";
 import type { Host, Source } from "./host.js";
 import { Link, type LinkOptions } from "./link.js";
 import { Login } from "./login.js";
@@ -202,7 +202,7 @@ export class Client<A extends types.Api = types.Untyped> {
     options: types.SubscribeOptions = {},
   ): types.EventSubscription<types.EventArgs<A, T>> {
     const handler = checked(onEvent);
-    const { aroundHandler } = this.#hostFor(topic);
+    const { aroundHandler } = this.#host;
     const feed = new Feed(this.#host, topic, aroundHandler ? (event) => aroundHandler(event, () => handler(event)) : handler, options);
     return { ready: () => feed.ready(), earlier: (count) => feed.earlier(count) as Promise<any>, unsubscribe: this.#add(feed) };
   }
@@ -232,7 +232,7 @@ export class Client<A extends types.Api = types.Untyped> {
     if ([...this.#attachments].some((each) => each instanceof Procedure && each.uri === procedure && !each.error)) {
       throw new TypeError(`This client has already registered ${procedure}. Unregister it first.`);
     }
-    const registered = new Procedure(this.#hostFor(procedure), procedure, checked(handler), options);
+    const registered = new Procedure(this.#host, procedure, checked(handler), options);
     return { ready: () => registered.ready(), unregister: this.#add(registered) };
   }
 
@@ -305,6 +305,7 @@ export class Client<A extends types.Api = types.Untyped> {
       attempt(() => (source && takesOrigin(onError) ? onError(error, { ...source, realm }) : onError(error)), console.error);
     const timedOut = (what: string) =>
       failure(TIMEOUT, `${what} took too long.${this.#error ? ` The client is not connected: ${this.#error.message}` : ""}`);
+    const url = () => this.#session?.url ?? this.#urls[0];
     const warned = new Set<string>();
     const warn = (message: string, subject = message) => {
       if (warned.has(subject) || warned.size >= WARNINGS_MAX) return;
@@ -320,19 +321,10 @@ export class Client<A extends types.Api = types.Untyped> {
       warn,
       timedOut,
       notify: (handler, source) => attempt(handler, (error) => report(error, source)),
-      aroundRequest: placed(combine(hooks, "aroundRequest"), () => this.#place()),
-      aroundHandler: combine(hooks, "aroundHandler"),
+      aroundRequest: withUrl(combine(hooks, "aroundRequest"), url),
+      aroundHandler: withUrl(combine(hooks, "aroundHandler"), url),
       isolate: (action) => this.runIsolated(action),
     };
-  }
-
-  /** Return the services for the handler of this URI. */
-  #hostFor(pattern: string): Host {
-    return { ...this.#host, aroundHandler: placed(this.#host.aroundHandler, () => this.#place(pattern)) };
-  }
-
-  #place(pattern?: string): Place {
-    return { url: this.#session?.url ?? this.#urls[0], authid: this.#session?.authid, pattern };
   }
 
   /** Keep the attachment in every session. Return a function that removes it. */

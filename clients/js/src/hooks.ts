@@ -3,21 +3,14 @@ import type { Hooks } from "./types.js";
 /** Runs `proceed` inside the application's hooks. */
 export type Around = (subject: any, proceed: () => any) => any;
 
-/** The facts that a span needs beyond its request, call or event. */
-export interface Place {
-  readonly url?: string; // of the latest connection
-  readonly authid?: string;
-  readonly pattern?: string; // the URI with which the handler was registered or subscribed
-}
+/** The key of a subject's latest URL. It is global, because the module for OpenTelemetry is a bundle of its own. */
+export const SERVER_URL = Symbol.for("wampha.serverUrl");
 
-/** The key of a subject's `Place`. It is global, because the module for OpenTelemetry is a bundle of its own. */
-export const PLACE = Symbol.for("wampha.place");
-
-/** Return hooks that first give their subject its place. */
-export function placed(around: Around | undefined, place: () => Place): Around | undefined {
+/** Return hooks that first give their subject the URL of the latest connection. */
+export function withUrl(around: Around | undefined, url: () => string | undefined): Around | undefined {
   if (!around) return undefined;
   return (subject, proceed) => {
-    Reflect.defineProperty(subject, PLACE, { value: place() }); // a repeated event keeps its first place
+    Reflect.defineProperty(subject, SERVER_URL, { value: url() }); // a repeated event keeps its first URL
     return around(subject, proceed);
   };
 }

@@ -2,12 +2,12 @@
 import { context, createContextKey, propagation, ROOT_CONTEXT, SpanKind, SpanStatusCode, trace } from "@opentelemetry/api";
 import type { Attributes, Context, Span, SpanContext, TracerProvider } from "@opentelemetry/api";
 
-import { PLACE, type Place } from "./hooks.js";
+import { SERVER_URL } from "./hooks.js";
 import type { Event, Hooks, IncomingCall, Kwargs, Outgoing } from "./types.js";
 
 const FIELD = /^[ -~]{0,8192}$/; // the value of an HTTP header, within W3C's limit for baggage
 const LATER = "wampha.job.later";
-const ID = /^(?!v\d+$).*[\d@:%]/; // a URI component that probably names a user or a device
+const TEMPLATE = /^(\*|[^.*\s]+)(\.(\*|[^.*\s]+))*$/;
 const RECEIVED = createContextKey("wampha.received"); // the `_traceparent` of the handler's own message
 
 /** A span's description, by OpenTelemetry's conventions for RPC and messaging. */
@@ -19,13 +19,31 @@ interface Operation {
   readonly signal?: AbortSignal; // of the call that a handler answers
 }
 
+/** Returns the text that stands for a URI in a span's name, or "" for none. */
+type NameOf = (uri: string) => string;
+
+/** The options of `tracing`. */
+export interface TracingOptions {
+  /**
+   * A span's name has the first of these that matches its URI, such as `lamp.*.on`, or else no URI.
+   * By default it has the whole URI, so the number of names can grow with users and devices.
+   */
+  templates?: readonly string[];
+  /** Default: the global one. */
+  tracerProvider?: TracerProvider;
+}
+
 /** Return hooks that give each request and handler a span, and pass its context on as metadata. */
-export function tracing(tracerProvider: TracerProvider = trace.getTracerProvider()): Hooks {
+export function tracing(options: TracingOptions | TracerProvider = {}): Hooks {
+  if (Array.isArray(options)) throw new TypeError("Pass the templates as `tracing({ templates })`.");
+  if ("getTracer" in options) return tracing({ tracerProvider: options });
+  const { templates, tracerProvider = trace.getTracerProvider() } = options;
+  const nameOf = namesFrom(templates);
   const tracer = tracerProvider.getTracer("@wampha/client");
 
-  async function inSpan(operation: Operation, place: Place, parent: Context, action: (active: Context) => Promise<unknown>) {
+  async function inSpan(operation: Operation, subject: any, parent: Context, action: (active: Context) => Promise<unknown>) {
     const { name, kind, linked } = operation;
-    const attributes = { ...operation.attributes, ...server(place) };
+    const attributes = { ...operation.attributes, ...server(subject[SERVER_URL]) };
     const span = tracer.startSpan(name, { kind, attributes, links: linked ? [{ context: linked }] : [] }, parent);
     const active = trace.setSpan(parent, span);
     try {
@@ -41,9 +59,9 @@ export function tracing(tracerProvider: TracerProvider = trace.getTracerProvider
   return {
     aroundRequest(request, proceed) {
       const own = ownSpan(request.meta);
-      // The conventions call only the span that a message names its producer.
-      const operation = own ? { ...sending(request), kind: SpanKind.CLIENT, linked: own } : sending(request);
-      return inSpan(operation, placeOf(request), context.active(), (active) => {
+      const operation = { ...sending(request, nameOf), linked: own };
+      if (own && templates) operation.kind = SpanKind.CLIENT; // by the conventions, the span in the message is its only producer
+      return inSpan(operation, request, context.active(), (active) => {
         const fields: Record<string, string> = {};
         propagation.inject(own ? trace.setSpanContext(active, own) : active, fields);
         for (const [name, value] of Object.entries(fields)) if (isField(value)) request.meta[`_${name}`] = value;
@@ -51,17 +69,28 @@ export function tracing(tracerProvider: TracerProvider = trace.getTracerProvider
       });
     },
     aroundHandler(message, proceed) {
-      const place = placeOf(message);
-      const operation = handling(message, place);
+      const operation = handling(message, nameOf);
       const parent = contextIn(message.meta).setValue(RECEIVED, message.meta._traceparent);
       const linked = operation.kind === SpanKind.CONSUMER ? trace.getSpanContext(parent) : undefined;
-      return inSpan({ ...operation, linked }, place, parent, proceed);
+      return inSpan({ ...operation, linked }, message, parent, proceed);
     },
   };
 }
 
-function placeOf(subject: any): Place {
-  return subject[PLACE] ?? {};
+function namesFrom(templates?: readonly string[]): NameOf {
+  if (templates === undefined) return (uri) => uri;
+  if (!Array.isArray(templates)) throw new TypeError('`templates` must be an array, such as ["lamp.*.on"].');
+  const known = templates.map((template) => ({ template, pattern: patternOf(template) }));
+  return (uri) => known.find(({ pattern }) => pattern.test(uri))?.template ?? "";
+}
+
+function patternOf(template: string): RegExp {
+  if (typeof template !== "string" || !TEMPLATE.test(template)) {
+    throw new TypeError(`\`templates\` has "${template}". Use a URI with * for whole components, such as "lamp.*.on".`);
+  }
+  const escaped = template.replace(/[^\w*]/g, "\\$&");
+  const rest = template.endsWith("*") ? ".*" : "";
+  return new RegExp(`^${escaped.replaceAll("*", "[^.]*")}${rest}$`);
 }
 
 /** Return the span that the sender has put into `meta`. A handler that only passes its `meta` on has none. */
@@ -80,54 +109,43 @@ function isField(value: unknown): boolean {
   return typeof value === "string" && FIELD.test(value);
 }
 
-function server({ url = "" }: Place): Attributes {
+function server(url = ""): Attributes {
   if (!/^wss?:\/\//.test(url)) return {}; // a lazy client that was closed before its start may have a relative URL
   const { protocol, hostname, port } = new URL(url);
   const defaultPort = protocol === "wss:" ? 443 : 80;
   return { "server.address": hostname.replace(/[[\]]/g, ""), "server.port": Number(port) || defaultPort };
 }
 
-/** Keep the URI out of the name, because a sender cannot know which part names a user or a device. */
-function sending({ kind, uri }: Outgoing): Operation {
-  return kind === "call" ? rpc(uri, SpanKind.CLIENT) : messaging(kind, uri, SpanKind.PRODUCER);
+function sending({ kind, uri }: Outgoing, nameOf: NameOf): Operation {
+  return kind === "call" ? rpc(uri, SpanKind.CLIENT, nameOf) : messaging(kind, uri, SpanKind.PRODUCER, nameOf);
 }
 
-function handling(message: IncomingCall | Event, place: Place): Operation {
-  if ("topic" in message) {
-    const isExact = place.pattern === message.topic; // pages subscribe to the topics of single users and rooms
-    return messaging("process", message.topic, SpanKind.CONSUMER, isExact ? "" : templateOf(place));
-  }
-  if (!message.isJob) return { ...rpc(message.procedure, SpanKind.SERVER, templateOf(place)), signal: message.signal };
-  const operation = messaging("process", message.args[0].topic, SpanKind.CONSUMER);
+function handling(message: IncomingCall | Event, nameOf: NameOf): Operation {
+  if ("topic" in message) return messaging("process", message.topic, SpanKind.CONSUMER, nameOf);
+  if (!message.isJob) return { ...rpc(message.procedure, SpanKind.SERVER, nameOf), signal: message.signal };
+  const operation = messaging("process", message.args[0].topic, SpanKind.CONSUMER, nameOf);
   operation.attributes["messaging.message.id"] = `${message.args[0].id}`;
-  return { ...operation, name: `process ${templateOf(place)}`.trimEnd() };
+  return operation;
 }
 
-/** Return the handler's URI with `*` for each id, and for the open components of a pattern. */
-function templateOf({ pattern, authid }: Place): string {
-  if (!pattern) return "";
-  const masked = (component: string, index: number) => {
-    const isOwnName = index > 0 && component === authid; // a service's URIs often start with its name
-    return !component || isOwnName || ID.test(component) ? "*" : component;
-  };
-  return pattern.split(".").map(masked).join(".");
-}
-
-function rpc(procedure: string, kind: SpanKind, template = ""): Operation {
+function rpc(procedure: string, kind: SpanKind, nameOf: NameOf): Operation {
+  const template = nameOf(procedure);
   const attributes: Attributes = { "rpc.system.name": "wamp", "rpc.method": template || "_OTHER" };
   if (template !== procedure) attributes["rpc.method_original"] = procedure;
   return { name: template || "wamp", kind, attributes };
 }
 
-function messaging(name: string, topic: string, kind: SpanKind, template = ""): Operation {
-  const attributes = {
+function messaging(name: string, topic: string, kind: SpanKind, nameOf: NameOf): Operation {
+  const template = nameOf(topic);
+  const attributes: Attributes = {
     "messaging.system": "wamp",
     "messaging.operation.name": name,
     "messaging.operation.type": kind === SpanKind.PRODUCER ? "send" : "process",
     "messaging.destination.name": topic,
   };
   if (!template) return { name, kind, attributes };
-  return { name: `${name} ${template}`, kind, attributes: { ...attributes, "messaging.destination.template": template } };
+  if (template !== topic) attributes["messaging.destination.template"] = template;
+  return { name: `${name} ${template}`, kind, attributes };
 }
 
 function record(error: any, span: Span, { attributes, signal }: Operation): void {

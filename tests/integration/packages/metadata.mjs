@@ -4,6 +4,7 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { Client, mqttComponent, WampError } from "../../../clients/js/dist/node.js";
+import { WITH_FLAG, WITH_ORIGIN } from "./compiled_callbacks.mjs";
 
 const [clients, errors, warnings] = [[], [], []];
 console.warn = (message) => warnings.push(message);
@@ -97,7 +98,13 @@ const checks = {
     ) {
       seen = origin.realm;
     }
+    const awaiter = (self, args, _, generator) => generator.apply(self, args).next();
+    const compiled = (source, see) => new Function("see", "__awaiter", `return ${source}`)(see, awaiter);
     const cases = [
+      ...WITH_ORIGIN.map((source) => [compiled(source, (origin) => (seen = origin.realm)), "realm1"]),
+      ...WITH_FLAG.map((source) => [compiled(source, (flag) => (seen = typeof flag)), "boolean"]),
+      [(_, origin = { realm: "unknown" }) => (seen = origin.realm), "realm1"],
+      [((_, origin) => (seen = origin.realm)).bind(null), "realm1"],
       [(_, origin) => (seen = origin.realm), "realm1"],
       [(_, origin = {}) => (seen = origin.realm), "realm1"],
       [(_, origin = null) => (seen = origin?.realm), "realm1"],

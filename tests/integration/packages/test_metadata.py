@@ -25,6 +25,7 @@ ALLOW: Final = dict.fromkeys(("call", "register", "publish", "subscribe"), True)
 PERMISSIONS: Final = [
     {"uri": "*", "allow": ALLOW, "disclose": {"caller": True, "publisher": True}},
     {"uri": "wamp.*", "allow": {"call": True}},
+    {"uri": "wamp.registration.remove_callee", "allow": {"call": True}},
     {"uri": "closed.*", "allow": {}},
 ]
 

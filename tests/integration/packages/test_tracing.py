@@ -10,6 +10,7 @@ import shutil
 import subprocess
 import sys
 import urllib.request
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -40,11 +41,11 @@ TRACE, PARENT = "0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331"
 TRACEPARENT: Final = f"00-{TRACE}-{PARENT}-01"
 MALFORMED: Final = ["", "00-zz", f"{TRACEPARENT}\n", f"{TRACEPARENT}\r\nX: y", "0" * 10_000, 7, [TRACEPARENT], {"a": 1}]
 RESERVE: Final = {
-    "PRODUCER publish": {"CONSUMER process ship": {}},
-    "PRODUCER request": {},
+    "PRODUCER publish jobs.ship": {"CONSUMER process jobs.ship": {}},
+    "PRODUCER request device.lift.command": {},
 }
-PLACE: Final = {"SERVER orders.place": {"CLIENT wamp": {"SERVER stock.reserve": RESERVE}}}
-CLICK: Final = {"INTERNAL click": {"CLIENT wamp": PLACE}}
+PLACE: Final = {"SERVER orders.place": {"CLIENT stock.reserve": {"SERVER stock.reserve": RESERVE}}}
+CLICK: Final = {"INTERNAL click": {"CLIENT orders.place": PLACE}}
 
 
 class Shop:
@@ -74,7 +75,7 @@ class Shop:
         for order, spans in eventually(traces, START_S, "all spans", lambda: str(self.spans()[-9:])).items():
             assert (tree_of(spans, parent), len(spans)) == (expected, size_of(expected))
             assert {each["attributes"].get("order", order) for each in spans} == {order}
-            (command,) = (each["context"] for each in spans if each["name"] == "request")
+            (command,) = (each["context"] for each in spans if each["name"] == "request device.lift.command")
             assert sent[order]["traceparent"].startswith(f"00-{command['trace_id'][2:]}-{command['span_id'][2:]}-")
 
 
@@ -229,12 +230,19 @@ def fleet(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
 
 
 def test_the_names_of_spans_do_not_grow_with_users_or_devices(fleet: dict[str, Any]) -> None:
-    names = {each["name"] for each in fleet["names"]}
-    handlers = {"lamp.*.on", "v2.device.*.reboot", "user.*.ring", "ann.status", "process", "process user.*"}
-    assert names == {"wamp", "publish", *handlers}
+    names = Counter(each["name"] for each in fleet["names"])
+    procedures = {"lamp.*.on": 4, "device.*.reboot": 2, "user.ann.ring": 2, "wamp": 4}
+    assert names == {"publish user.*": 2, "process user.*": 4, **procedures}
+    assert {each["attributes"].get("messaging.destination.template") for each in fleet["names"]} == {None, "user.*"}
     calls = [each["attributes"] for each in fleet["names"] if "rpc.method" in each["attributes"]]
-    methods = {each["rpc.method"] for each in calls if each.get("rpc.method_original") == "lamp.bob.on"}
-    assert methods == {"_OTHER", "lamp.*.on"}
+    methods = {each.get("rpc.method_original"): each["rpc.method"] for each in calls}
+    assert (methods["lamp.bob.on"], methods["stall.ann"]) == ("lamp.*.on", "_OTHER")
+
+
+@pytest.mark.parametrize("templates", ["lamp.*", ["lamp..on"], ["lamp*"], [""], [7]])
+def test_wrong_templates_are_refused(templates: Any) -> None:
+    with pytest.raises((TypeError, ValueError), match="`templates`"):
+        tracing(templates=templates)
 
 
 def test_a_later_hook_can_name_a_span(fleet: dict[str, Any]) -> None:
@@ -249,17 +257,22 @@ def test_a_publishers_own_context_stays_but_one_that_a_handler_passes_on_does_no
 
 def test_leaving_a_stream_is_no_error_but_a_timeout_is(fleet: dict[str, Any]) -> None:
     assert {each["attributes"].get("error.type") for each in fleet["left"]} == {None}
-    errors = {each["name"]: each["attributes"].get("error.type") for each in fleet["timeout"]}
-    assert errors == {"wamp": "wamp.error.timeout", "stall": None}
+    errors = {each["kind"]: each["attributes"].get("error.type") for each in fleet["timeout"]}
+    assert errors == {"SpanKind.CLIENT": "wamp.error.timeout", "SpanKind.SERVER": None}
 
 
-def test_the_type_of_an_error_has_its_module() -> None:
+@pytest.mark.parametrize(
+    ("templates", "name", "error"),
+    [(None, "lamp.7.on", "JSONDecodeError"), ([], "wamp", "json.decoder.JSONDecodeError")],
+)
+def test_only_templates_change_a_span_of_0_11(templates: list[str] | None, name: str, error: str) -> None:
     provider = TracerProvider()
     exporter = InMemorySpanExporter()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
-    with suppress(ValueError), tracing(provider).around_handler(Event("news", [], {})):
+    with suppress(ValueError), tracing(provider, templates=templates).around_handler(Call("lamp.7.on", [], {})):
         json.loads("no JSON")
-    assert exporter.get_finished_spans()[0].attributes["error.type"] == "json.decoder.JSONDecodeError"
+    (span,) = exporter.get_finished_spans()
+    assert (span.name, span.attributes["error.type"]) == (name, error)
 
 
 def test_pythons_spans_follow_the_conventions_for_messaging() -> None:
@@ -274,7 +287,7 @@ def test_pythons_spans_follow_the_conventions_for_messaging() -> None:
     with suppress(WampError), hooks.around_handler(job):
         raise WampError("wampha.job.later", 30)
     sent, failed, postponed = exporter.get_finished_spans()
-    assert (sent.name, sent.kind) == ("publish", SpanKind.PRODUCER)
+    assert (sent.name, sent.kind) == ("publish jobs.mail", SpanKind.PRODUCER)
     assert sent.attributes == {
         "messaging.system": "wamp",
         "messaging.operation.name": "publish",
@@ -282,7 +295,7 @@ def test_pythons_spans_follow_the_conventions_for_messaging() -> None:
         "messaging.destination.name": "jobs.mail",
     }
     for span in (failed, postponed):
-        assert (span.name, span.kind) == ("process", SpanKind.CONSUMER)
+        assert (span.name, span.kind) == ("process jobs.mail", SpanKind.CONSUMER)
         assert span.parent.span_id == span.links[0].context.span_id == sent.context.span_id
     assert (failed.status.status_code, failed.attributes["error.type"]) == (StatusCode.ERROR, "KeyError")
     assert (postponed.status.status_code, postponed.attributes["messaging.message.id"]) == (StatusCode.UNSET, "7")
@@ -298,4 +311,4 @@ def test_a_handler_does_not_join_the_trace_in_which_its_client_started(monkeypat
     with provider.get_tracer("app").start_as_current_span("start"), hooks.around_handler(Event("news", [], {})):
         pass
     handled, _ = exporter.get_finished_spans()
-    assert (handled.name, handled.parent) == ("process", None)
+    assert (handled.name, handled.parent) == ("process news", None)

@@ -1,4 +1,5 @@
 // Print the spans of each step for test_tracing.py: `node traced_fleet.mjs URL TRACEPARENT`.
+import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { trace } from "@opentelemetry/api";
@@ -17,7 +18,8 @@ function aroundRequest({ kind, uri }, proceed) {
   return proceed();
 }
 
-const client = new Client({ urls: [url], realm: "realm1", authid: "ann", ticket: "secret", hooks: [tracing(), { aroundRequest }] });
+const templates = ["lamp.*.on", "user.ann.ring", "user.*", "device.*.reboot", "stall"];
+const client = new Client({ urls: [url], realm: "realm1", authid: "ann", ticket: "secret", hooks: [tracing({ templates }), { aroundRequest }] });
 const ignore = () => {};
 
 async function take(count) {
@@ -33,7 +35,7 @@ async function names() {
     await client.publish(`user.${name}.inbox`);
     await client.call(`lamp.${name}.on`);
   }
-  for (const procedure of ["v2.device.d1.reboot", "v2.device.aa:bb.reboot", "user.ann.ring", "ann.status"]) {
+  for (const procedure of ["device.hall.reboot", "device.a.b.reboot", "user.ann.ring", "stall.ann"]) {
     await client.register(procedure, ignore).ready();
     await client.call(procedure);
   }
@@ -66,6 +68,9 @@ async function timeout() {
   await client.call("stall", [], { timeoutS: 1 }).catch(ignore);
   return take(2);
 }
+
+for (const wrong of ["lamp.*", ["lamp..on"], ["lamp*"], [""], [7]]) assert.throws(() => tracing({ templates: wrong }), /`templates`/);
+assert.throws(() => tracing(templates), /Pass the templates/);
 
 const steps = {};
 for (const step of [names, renamed, own, left, timeout]) steps[step.name] = await step();

@@ -30,7 +30,8 @@ def name_span(request):
     yield
 
 
-hooks = [tracing(provider), Hooks(around_request=name_span)]
+templates = ["lamp.*.on", "user.ann.ring", "user.*", "device.*.reboot", "stall"]
+hooks = [tracing(provider, templates=templates), Hooks(around_request=name_span)]
 client = Client([URL], realm="realm1", authid="ann", ticket="secret", hooks=hooks)
 
 
@@ -57,7 +58,7 @@ async def names():
         await client.subscribe(f"user.{name}.inbox", ignore).ready()
         await client.publish(f"user.{name}.inbox")
         await client.call(f"lamp.{name}.on")
-    for procedure in ("v2.device.d1.reboot", "v2.device.aa:bb.reboot", "user.ann.ring", "ann.status"):
+    for procedure in ("device.hall.reboot", "device.a.b.reboot", "user.ann.ring", "stall.ann"):
         await client.register(procedure, ignore).ready()
         await client.call(procedure)
     return await take(18)

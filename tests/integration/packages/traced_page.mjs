@@ -9,7 +9,7 @@ import { recorder } from "./traced_spans.mjs";
 const urls = new URLSearchParams(location.search).getAll("url");
 const spans = [];
 new WebTracerProvider({ spanProcessors: [recorder((span) => spans.push(span))] }).register();
-const client = new Client({ urls, realm: "realm1", hooks: [tracing()] });
+const client = new Client({ urls, realm: "realm1", hooks: [tracing({ templates: ["orders.place", "user.*.inbox"] })] });
 const orders = [];
 
 document.querySelector("button").onclick = () =>

@@ -609,7 +609,6 @@ class BaseClient:
     def _set_session(self, session: Session) -> None:
         self._session = session
         self._host.url = session.url
-        self._host.authid = session.authid
 
     def _move(self, link: Link, offer_s: float) -> None:
         def connect(url: str) -> Connection:

@@ -330,7 +330,7 @@ class Feed(Attachment):
             self._handle(value)
 
     def _handle(self, event: Event) -> Outcome[Any]:
-        return self._host.deliver(self._handler, event, self.uri)
+        return self._host.deliver(self._handler, event)
 
     def _save(self, cursor: Cursor | None) -> None:
         if self._saved and cursor:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, ExitStack
 from contextvars import Context, ContextVar, copy_context
 from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from wampha_client._scope import Interrupted, Loop, Outcome, T, run
 from wampha_client._values import TIMEOUT, Call, Encoder, Event, Outgoing, WampError, failure
@@ -17,16 +17,7 @@ _NOTE: Final = "Wampha client: "
 
 Hook = Callable[[T], AbstractContextManager[object]]
 
-
-class Place(NamedTuple):
-    """The facts that a span needs beyond its request, call or event."""
-
-    url: str = ""  # of the latest connection
-    authid: str = ""
-    pattern: str = ""  # the URI with which the handler was registered or subscribed
-
-
-PLACE: Final[ContextVar[Place]] = ContextVar("wampha_client.place")  # set while hooks run
+SERVER_URL: Final = ContextVar("wampha_client.server_url", default="")  # for spans; set while hooks run
 
 
 def log_error(error: BaseException) -> None:
@@ -68,7 +59,6 @@ class Host:
     handler_hooks: Sequence[Hook[Call | Event]]
     context: Context = field(default_factory=copy_context)  # that of `start`; each handler gets a copy
     url: str = ""  # of the latest connection
-    authid: str = ""  # of the latest session
     is_started: bool = False
     problem: BaseException | None = None  # the reason why the client is not connected
     running: set[Outcome[Any]] = field(default_factory=set)  # the handlers of calls, also from earlier sessions
@@ -77,9 +67,9 @@ class Host:
         """Run a function of the application with its own context variables."""
         return self.context.copy().run(self.loop.attempt, function, *args)
 
-    def enter(self, hooks: Sequence[Hook[T]], subject: T, pattern: str = "") -> ExitStack[bool | None]:
+    def enter(self, hooks: Sequence[Hook[T]], subject: T) -> ExitStack[bool | None]:
         """Enter the hooks. Call it only in the subject's own copy of the context variables."""
-        PLACE.set(Place(self.url, self.authid, pattern))
+        SERVER_URL.set(self.url)
         return _entered(hooks, subject)
 
     def report(self, error: BaseException) -> None:
@@ -102,18 +92,18 @@ class Host:
         outcome.when_failed(_unless_interrupted(self.report))
         return outcome
 
-    def deliver(self, handler: Callable[[Event], object], event: Event, pattern: str) -> Outcome[Any]:
+    def deliver(self, handler: Callable[[Event], object], event: Event) -> Outcome[Any]:
         """Run an event's handler inside the hooks, and report its exception."""
         if self.handler_hooks:
-            outcome = run(self._deliver_in_hooks(handler, event, pattern), self.context.copy())
+            outcome = run(self._deliver_in_hooks(handler, event), self.context.copy())
         else:
             outcome = self.attempt(handler, event)
         outcome.when_failed(_unless_interrupted(lambda error: self.report_about(event, error)))
         return outcome
 
-    async def _deliver_in_hooks(self, handler: Callable[[Event], object], event: Event, pattern: str) -> None:
+    async def _deliver_in_hooks(self, handler: Callable[[Event], object], event: Event) -> None:
         """Use no task, so that a plain handler still runs before the next message."""
-        with self.enter(self.handler_hooks, event, pattern):
+        with self.enter(self.handler_hooks, event):
             await self.loop.attempt(handler, event)
 
     def timed_out(self, what: str) -> WampError:

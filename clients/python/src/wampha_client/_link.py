@@ -586,7 +586,7 @@ class Link(Scope):
     def _on_unregistered(self, request: int, details: Any = None) -> None:
         if request:
             self._on_answer(request)
-        elif details["reason"] in _DENIALS and (offer := self._registrations.get(details["registration"])):
+        elif details.get("reason") in _DENIALS and (offer := self._registrations.get(details["registration"])):
             offer.on_revoked()  # for other reasons, as after its replacement, a callee stays away
 
     def _on_error(self, _kind: int, request: int, details: dict[str, Any], uri: str, *payload: Any) -> None:

@@ -114,7 +114,7 @@ class Procedure(Attachment):
         try:
             if not self._host.handler_hooks:
                 return await self._handle(invocation), None
-            with self._host.enter(self._host.handler_hooks, invocation.call, self.uri):
+            with self._host.enter(self._host.handler_hooks, invocation.call):
                 return await self._handle(invocation), None
         except WampError as error:
             # The refusal of a request that the handler made would tell the caller that this procedure did not run.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
@@ -12,7 +12,7 @@ from opentelemetry import context, propagate, trace
 from opentelemetry.context import Context
 from opentelemetry.trace import Link, Span, SpanKind, StatusCode, TracerProvider
 
-from wampha_client._host import PLACE, Place
+from wampha_client._host import SERVER_URL
 from wampha_client._scope import Interrupted
 from wampha_client._values import CANCELED, LEFT, Call, Event, Hooks, Outgoing, WampError
 
@@ -21,7 +21,7 @@ __all__ = ["tracing"]
 _FIELD_BYTES_MAX: Final = 8192  # W3C's limit for baggage, the longest field
 _LATER: Final = "wampha.job.later"
 _TWISTED_CANCELED: Final = "twisted.internet.defer.CancelledError"  # unlike asyncio's, it is an Exception
-_ID: Final = re.compile(r"(?!v[0-9]+$).*[0-9@:%]")  # a URI component that probably names a user or a device
+_TEMPLATE: Final = re.compile(r"(\*|[^.*\s]+)(\.(\*|[^.*\s]+))*")
 _RECEIVED: Final = context.create_key("wampha_client.received")  # the `_traceparent` of the handler's own message
 
 
@@ -33,20 +33,48 @@ class _Operation(NamedTuple):
     attributes: dict[str, str]
 
 
-def tracing(tracer_provider: TracerProvider | None = None) -> Hooks:
-    """Return hooks that give each request and handler a span, and pass its context on as metadata."""
+class _Names:
+    """The application's templates, which stand for URIs in the names of spans."""
+
+    def __init__(self, templates: Iterable[str] | None) -> None:
+        if isinstance(templates, str):
+            raise TypeError(f"`templates` must be a list, such as [{templates!r}].")
+        self._patterns: Final = {each: _pattern_of(each) for each in templates or ()}  # template -> its URIs
+        self._is_limited: Final = templates is not None
+
+    def of(self, uri: str) -> str:
+        """Return the first template that matches, or else "". Without a list of templates, return the URI."""
+        if not self._is_limited:
+            return uri
+        return next((template for template, pattern in self._patterns.items() if pattern.fullmatch(uri)), "")
+
+
+def _pattern_of(template: str) -> re.Pattern[str]:
+    if not isinstance(template, str) or not _TEMPLATE.fullmatch(template):
+        raise ValueError(f"`templates` has {template!r}. Use a URI with * for whole components, such as 'lamp.*.on'.")
+    rest = ".*" if template.endswith("*") else ""
+    return re.compile(re.escape(template).replace(r"\*", "[^.]*") + rest)
+
+
+def tracing(tracer_provider: TracerProvider | None = None, *, templates: Iterable[str] | None = None) -> Hooks:
+    """Return hooks that give each request and handler a span, and pass its context on as metadata.
+
+    A span's name has the first of the `templates` that matches its URI, such as `lamp.*.on`, or else no URI.
+    Without `templates`, it has the whole URI, so the number of names can grow with users and devices.
+    """
+    names = _Names(templates)
     tracer = trace.get_tracer("wampha_client", tracer_provider=tracer_provider)
 
     @contextmanager
     def span_of(operation: _Operation, parent: Context, linked: Span = trace.INVALID_SPAN) -> Iterator[None]:
         links = [Link(linked.get_span_context())] if linked.get_span_context().is_valid else []
-        attributes = {**operation.attributes, **_server(PLACE.get(Place()).url)}
+        attributes = {**operation.attributes, **_server(SERVER_URL.get())}
         span = tracer.start_span(operation.name, parent, operation.kind, attributes, links)
         token = context.attach(trace.set_span_in_context(span, parent))
         try:
             yield
         except Exception as error:
-            _record(error, span, operation)
+            _record(error, span, operation, with_module=templates is not None)
             raise
         finally:
             context.detach(token)
@@ -54,10 +82,10 @@ def tracing(tracer_provider: TracerProvider | None = None) -> Hooks:
 
     @contextmanager
     def around_request(request: Outgoing) -> Iterator[None]:
-        operation = _sending(request)
+        operation = _sending(request, names)
         own = _own_span(request.meta)
         has_own = own.get_span_context().is_valid
-        if has_own:  # the conventions call only the span that a message names its producer
+        if has_own and templates is not None:  # by the conventions, the span in the message is its only producer
             operation = operation._replace(kind=SpanKind.CLIENT)
         with span_of(operation, context.get_current(), own):
             fields: dict[str, str] = {}
@@ -67,7 +95,7 @@ def tracing(tracer_provider: TracerProvider | None = None) -> Hooks:
 
     @contextmanager
     def around_handler(message: Call | Event) -> Iterator[None]:
-        operation = _handling(message, PLACE.get(Place()))
+        operation = _handling(message, names)
         parent = context.set_value(_RECEIVED, message.meta.get("_traceparent"), _context_in(message.meta))
         producer = trace.get_current_span(parent) if operation.kind is SpanKind.CONSUMER else trace.INVALID_SPAN
         with span_of(operation, parent, producer):
@@ -102,44 +130,32 @@ def _server(url: str) -> dict[str, str | int]:
     return {"server.address": parts.hostname, "server.port": parts.port or default_port}
 
 
-def _sending(request: Outgoing) -> _Operation:
-    """Keep the URI out of the name, because a sender cannot know which part names a user or a device."""
+def _sending(request: Outgoing, names: _Names) -> _Operation:
     if request.kind == "call":
-        return _rpc(request.uri, SpanKind.CLIENT)
-    return _messaging(request.kind, request.uri, SpanKind.PRODUCER)
+        return _rpc(request.uri, SpanKind.CLIENT, names)
+    return _messaging(request.kind, request.uri, SpanKind.PRODUCER, names)
 
 
-def _handling(message: Call | Event, place: Place) -> _Operation:
+def _handling(message: Call | Event, names: _Names) -> _Operation:
     if isinstance(message, Event):
-        is_exact = place.pattern == message.topic  # pages subscribe to the topics of single users and rooms
-        return _messaging("process", message.topic, SpanKind.CONSUMER, "" if is_exact else _template(place))
+        return _messaging("process", message.topic, SpanKind.CONSUMER, names)
     if message.is_job:
-        operation = _messaging("process", message.args[0]["topic"], SpanKind.CONSUMER)
+        operation = _messaging("process", message.args[0]["topic"], SpanKind.CONSUMER, names)
         operation.attributes["messaging.message.id"] = str(message.args[0]["id"])
-        return operation._replace(name=f"process {_template(place)}".rstrip())
-    return _rpc(message.procedure, SpanKind.SERVER, _template(place))
+        return operation
+    return _rpc(message.procedure, SpanKind.SERVER, names)
 
 
-def _template(place: Place) -> str:
-    """Return the handler's URI with `*` for each id, and for the open components of a pattern."""
-    if not place.pattern:
-        return ""
-    components = place.pattern.split(".")
-    for index, component in enumerate(components):
-        is_own_name = index > 0 and component == place.authid  # a service's URIs often start with its name
-        if not component or is_own_name or _ID.match(component):
-            components[index] = "*"
-    return ".".join(components)
-
-
-def _rpc(procedure: str, kind: SpanKind, template: str = "") -> _Operation:
+def _rpc(procedure: str, kind: SpanKind, names: _Names) -> _Operation:
+    template = names.of(procedure)
     attributes = {"rpc.system.name": "wamp", "rpc.method": template or "_OTHER"}
     if template != procedure:
         attributes["rpc.method_original"] = procedure
     return _Operation(template or "wamp", kind, attributes)
 
 
-def _messaging(name: str, topic: str, kind: SpanKind, template: str = "") -> _Operation:
+def _messaging(name: str, topic: str, kind: SpanKind, names: _Names) -> _Operation:
+    template = names.of(topic)
     attributes = {
         "messaging.system": "wamp",
         "messaging.operation.name": name,
@@ -148,15 +164,18 @@ def _messaging(name: str, topic: str, kind: SpanKind, template: str = "") -> _Op
     }
     if not template:
         return _Operation(name, kind, attributes)
-    return _Operation(f"{name} {template}", kind, attributes | {"messaging.destination.template": template})
+    if template != topic:
+        attributes["messaging.destination.template"] = template
+    return _Operation(f"{name} {template}", kind, attributes)
 
 
-def _record(error: Exception, span: Span, operation: _Operation) -> None:
+def _record(error: Exception, span: Span, operation: _Operation, *, with_module: bool) -> None:
     if _is_intended(error, operation):
         return
     uri = error.uri if isinstance(error, WampError) else None
+    type_name = _type_name(error) if with_module else type(error).__qualname__
     span.set_status(StatusCode.ERROR, str(error))
-    span.set_attribute("error.type", uri or _type_name(error))
+    span.set_attribute("error.type", uri or type_name)
     if uri and "rpc.method" in operation.attributes:
         span.set_attribute("rpc.status_code", uri)
 

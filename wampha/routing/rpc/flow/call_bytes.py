@@ -55,6 +55,15 @@ class Transfer(NamedTuple):
         return cls(caller, "" if row is None else row.procedure)
 
 
+@attrs.define
+class TransferState:
+    """What the node knows about a transfer, until none of its calls is pending."""
+
+    pending_bytes: int = 0
+    last_call_at: float = 0.0
+    is_broken: bool = False  # one of its calls has ended without its callee's answer
+
+
 @attrs.define(eq=False)
 class _Charge:
     """The bytes that one pending call counts for."""
@@ -74,8 +83,7 @@ class CallBytes(Part):
 
     def __init__(self, ports: Ports, queries: ClusterQueries, calls: Calls) -> None:
         self.pending_by_session: Final = Counter[Session]()  # caller -> bytes of its calls, freed or not
-        self.pending_by_transfer: Final = Counter[Transfer]()  # the same bytes
-        self.broken_transfers: Final[set[Transfer]] = set()  # one of their calls has ended without its callee's answer
+        self.transfers: Final[dict[Transfer, TransferState]] = {}
         self.kept_by_user: Final = Counter[CallingUser]()  # user -> bytes of its payloads in this node's memory
         self.kept_bytes = 0  # of all users
         self.nested_bytes = 0  # the part of `kept_bytes` that nested calls take
@@ -99,7 +107,9 @@ class CallBytes(Part):
         pending.add_charge(charge)
         self._kept[pending] = charge
         self.pending_by_session[pending.caller] += charge.size
-        self.pending_by_transfer[transfer] += charge.size
+        state = self.transfers.setdefault(transfer, TransferState())
+        state.pending_bytes += charge.size
+        state.last_call_at = self._clock.now()
         self.kept_by_user[CallingUser.of(pending.caller)] += charge.size
         self.kept_bytes += charge.size
         if charge.is_nested:
@@ -109,11 +119,12 @@ class CallBytes(Part):
     def remove(self, pending: PendingCall, charge: _Charge, *, is_answered: bool) -> None:
         """Stop counting a call that has ended, and let its caller retry a call that waits."""
         _subtract(self.pending_by_session, pending.caller, charge.size)
-        _subtract(self.pending_by_transfer, charge.transfer, charge.size)
-        if charge.transfer not in self.pending_by_transfer:
-            self.broken_transfers.discard(charge.transfer)
+        state = self.transfers[charge.transfer]
+        state.pending_bytes -= charge.size
+        if not state.pending_bytes:
+            del self.transfers[charge.transfer]
         elif not is_answered:
-            self.broken_transfers.add(charge.transfer)
+            state.is_broken = True
         if pending in self._kept:
             self._forget_payload(pending)
         self._outbox.unblock(pending.caller)

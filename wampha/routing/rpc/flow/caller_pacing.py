@@ -26,7 +26,7 @@ _STALL_SHARE: Final = 0.25  # of the time after which a callee counts as not rea
 _LARGE_SENDER_BYTES: Final = MIB  # a user with less has not filled a connection
 _BATCH_BYTES: Final = 128 * MIB  # from here on, a queued batch waits for room in its queue
 _NO_INVOCATION: Final = Interrupt(2**53 - 1, NO_OPTIONS)  # a valid id that no session reaches, so it has no effect
-_TURN_S: Final = 2.0  # for so long, a sender yields a full connection to the sessions that owe answers
+_TURN_S: Final = 2.0  # a sender may add one call so often to a full connection, up to twice its size
 _RETRY_S: Final = 0.05
 _REST_S: Final = 0.0005  # between two retries, for each waiting caller; far more than the cost of its retry
 _FORGET_S: Final = 1.0  # a caller that has not tried for so long after its turn starts a new wait
@@ -96,7 +96,7 @@ class CallerPacing(Part):
         """
         cause = self._lack_of_bytes(caller, call, level)
         may_expire_unread = level >= FULL and timeout_s < math.inf
-        if cause is None and may_expire_unread and self._is_intact_transfer(caller, call, row):
+        if cause is None and may_expire_unread and self._must_pace_transfer(caller, call, row):
             cause = Cause.TIMEOUT
         if cause is None and self._may_wait_for_place(caller, level):
             cause = self._lack_of_places(caller, call, level, is_queue_full)
@@ -164,12 +164,16 @@ class CallerPacing(Part):
         is_stated = cause is Cause.SESSION or self._limits.calls_bytes_max is not None
         return is_stated and not self._limits.keep_reading_callees
 
-    def _is_intact_transfer(self, caller: Session, call: Call, row: Registration | None) -> bool:
-        """Return True if the call continues a transfer that has lost no call, and whose session serves nobody."""
-        transfer = Transfer.of(caller, row)
-        if caller.invocations or not _is_large(call) or transfer in self._bytes.broken_transfers:
+    def _must_pace_transfer(self, caller: Session, call: Call, row: Registration | None) -> bool:
+        """Return True if a call with a timeout must wait at a full connection, because its transfer is too fast."""
+        if caller.invocations or not _is_large(call):
             return False
-        return self._bytes.pending_by_transfer[transfer] >= _LARGE_SENDER_BYTES
+        transfer = self._bytes.transfers.get(Transfer.of(caller, row))
+        if transfer is None or transfer.is_broken or transfer.pending_bytes < _LARGE_SENDER_BYTES:
+            return False
+        if transfer.pending_bytes >= 2 * self._limits.client_queue_bytes_max:
+            return True
+        return self._clock.now() < transfer.last_call_at + _TURN_S
 
     def _may_wait_for_place(self, caller: Session, level: int) -> bool:
         if not caller.invocations:

@@ -18,7 +18,7 @@ from wampha.state.tables import Callee, Registration
 FULL: Final = 1  # its unread calls have reached `client_queue_bytes_max`
 OVERFULL: Final = 2  # also, the full connections of its process together hold the budget, and twice that limit
 FLOODED: Final = 3  # they have kept growing, although the large senders are held back
-CLOSED: Final = 4  # they have kept growing, although all large calls are held back
+CLOSED: Final = 4  # they have kept growing, although the large calls of all sessions that can wait are held back
 _DEFAULT_BUDGET_BYTES: Final = 256 * MIB
 _MEMORY_SHARE: Final = 1 / 8  # a buffered call takes its size twice: as a payload, and as a frame
 _CHECK_S: Final = 0.05

@@ -520,6 +520,17 @@ def test_a_gateway_is_read_again_once_a_frozen_callee_has_let_a_call_time_out() 
     assert accepted(gateway, 10, timeout=3000) == 2, "its next transfer starts without a loss"
 
 
+def test_a_gateway_s_occasional_upload_passes_a_full_connection_up_to_twice_its_size() -> None:
+    cluster = Cluster("a", limits=Limits(client_queue_bytes_max=MIB))
+    fill(cluster, serve(cluster, "a"), MIB)
+    gateway = cluster["a"].join()
+    passed = []
+    for _ in range(7):
+        passed.append(accepted(gateway, 10, timeout=30_000))
+        run(cluster, 1.1)
+    assert passed == [2, 0, 1, 0, 1, 0, 0]
+
+
 def test_a_handler_s_modest_call_passes_a_crowd_s_uploads() -> None:
     cluster = Cluster("a", limits=Limits(calls_bytes_max=16 * MIB))
     callee = serve(cluster, "a")

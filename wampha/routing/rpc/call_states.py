@@ -55,7 +55,7 @@ class Tally(Protocol):
 
 
 class Charge(Protocol):
-    """The bytes that a large call counts for (`flow/call_bytes.py`)."""
+    """The bytes that a call counts for (`flow/call_bytes.py` and `flow/transfers.py`)."""
 
     def settle(self, pending: PendingCall, *, is_answered: bool) -> None:
         """Stop counting the call, because it has ended."""

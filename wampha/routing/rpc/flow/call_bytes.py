@@ -10,20 +10,24 @@ from typing import Final, NamedTuple, TypeVar
 import attrs
 
 from wampha.limits import KIB
+from wampha.messages.model import Call
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Cancellable, Ports
-from wampha.routing.rpc.call_states import AnyCall, Forwarded, PendingCall, Running
+from wampha.routing.rpc.call_states import AnyCall, Charge, Forwarded, PendingCall, Running
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import Session
 from wampha.state.commands import Incarnation
-from wampha.state.tables import Registration
 
 LARGE_CALL_BYTES: Final = 4 * KIB  # `session_calls_max` limits the memory of smaller payloads
 _SWEEP_S: Final = 0.1  # most calls have ended by then, and cost no question
 _REST_S: Final = 50e-6  # between two sweeps, for each kept payload; far more than the cost of checking it
 _Key = TypeVar("_Key")
+
+
+def is_large(call: Call) -> bool:
+    return len(call.payload.data) > LARGE_CALL_BYTES
 
 
 class CallsTaken(Question, frozen=True, tag="CallsTaken"):
@@ -44,38 +48,19 @@ class CallingUser(NamedTuple):
         return cls(session.realm, session.authid)
 
 
-class Transfer(NamedTuple):
-    """The large pending calls of one session to one registration."""
-
-    caller: Session
-    procedure: str  # as registered, or empty without a registration
-
-    @classmethod
-    def of(cls, caller: Session, row: Registration | None) -> Transfer:
-        return cls(caller, "" if row is None else row.procedure)
-
-
-@attrs.define
-class TransferState:
-    """What the node knows about a transfer, until none of its calls is pending."""
-
-    pending_bytes: int = 0
-    last_call_at: float = 0.0
-    is_broken: bool = False  # one of its calls has ended without its callee's answer
-
-
 @attrs.define(eq=False)
 class _Charge:
     """The bytes that one pending call counts for."""
 
     account: CallBytes
-    transfer: Transfer
+    in_transfer: Charge
     size: int
     waits: WaitPolicy  # of its realm
     is_nested: bool  # its session owed an answer when it made the call
 
     def settle(self, pending: PendingCall, *, is_answered: bool) -> None:
-        self.account.remove(pending, self, is_answered=is_answered)
+        self.in_transfer.settle(pending, is_answered=is_answered)
+        self.account.remove(pending, self.size)
 
 
 class CallBytes(Part):
@@ -83,7 +68,6 @@ class CallBytes(Part):
 
     def __init__(self, ports: Ports, queries: ClusterQueries, calls: Calls) -> None:
         self.pending_by_session: Final = Counter[Session]()  # caller -> bytes of its calls, freed or not
-        self.transfers: Final[dict[Transfer, TransferState]] = {}
         self.kept_by_user: Final = Counter[CallingUser]()  # user -> bytes of its payloads in this node's memory
         self.kept_bytes = 0  # of all users
         self.nested_bytes = 0  # the part of `kept_bytes` that nested calls take
@@ -99,32 +83,22 @@ class CallBytes(Part):
         self._timer: Cancellable | None = None
         queries.answer_later(CallsTaken, self._report_taken, answers=list[int])
 
-    def add(self, pending: PendingCall, row: Registration | None, waits: WaitPolicy) -> None:
+    def add(self, pending: PendingCall, in_transfer: Charge, waits: WaitPolicy) -> None:
         """Count a new call until it ends."""
-        transfer = Transfer.of(pending.caller, row)
         size = len(pending.call.payload.data)
-        charge = _Charge(self, transfer, size, waits, is_nested=bool(pending.caller.invocations))
+        charge = _Charge(self, in_transfer, size, waits, is_nested=bool(pending.caller.invocations))
         pending.add_charge(charge)
         self._kept[pending] = charge
         self.pending_by_session[pending.caller] += charge.size
-        state = self.transfers.setdefault(transfer, TransferState())
-        state.pending_bytes += charge.size
-        state.last_call_at = self._clock.now()
         self.kept_by_user[CallingUser.of(pending.caller)] += charge.size
         self.kept_bytes += charge.size
         if charge.is_nested:
             self.nested_bytes += charge.size
         self._schedule()
 
-    def remove(self, pending: PendingCall, charge: _Charge, *, is_answered: bool) -> None:
+    def remove(self, pending: PendingCall, size: int) -> None:
         """Stop counting a call that has ended, and let its caller retry a call that waits."""
-        _subtract(self.pending_by_session, pending.caller, charge.size)
-        state = self.transfers[charge.transfer]
-        state.pending_bytes -= charge.size
-        if not state.pending_bytes:
-            del self.transfers[charge.transfer]
-        elif not is_answered:
-            state.is_broken = True
+        _subtract(self.pending_by_session, pending.caller, size)
         if pending in self._kept:
             self._forget_payload(pending)
         self._outbox.unblock(pending.caller)

@@ -15,8 +15,9 @@ from wampha.errors import RetryLater, Unavailable
 from wampha.limits import MIB
 from wampha.messages.model import NO_OPTIONS, Call, Interrupt
 from wampha.routing.ports import Cancellable, Ports
-from wampha.routing.rpc.flow.call_bytes import LARGE_CALL_BYTES, CallBytes, CallingUser, Transfer
+from wampha.routing.rpc.flow.call_bytes import CallBytes, CallingUser, is_large
 from wampha.routing.rpc.flow.full_connections import CLOSED, FLOODED, FULL, OVERFULL, FullConnections
+from wampha.routing.rpc.flow.transfers import Transfers
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import Session, audit_fields
 from wampha.state.tables import Registration
@@ -68,10 +69,11 @@ class _Wait:
 class CallerPacing(Part):
     """Decides which of this node's callers must wait before their next call, in all realms."""
 
-    def __init__(self, ports: Ports, call_bytes: CallBytes, connections: FullConnections) -> None:
+    def __init__(self, ports: Ports, call_bytes: CallBytes, transfers: Transfers, connections: FullConnections) -> None:
         self._waits: Final[dict[Session, _Wait]] = {}  # by caller, oldest first
         self._reported_at: Final[dict[Cause, float]] = {}
         self._bytes: Final = call_bytes
+        self._transfers: Final = transfers
         self._connections: Final = connections
         self._limits: Final = ports.limits
         self._clock: Final = ports.clock
@@ -106,7 +108,7 @@ class CallerPacing(Part):
 
     def admit_part(self, caller: Session, part: Call, level: int) -> None:
         """Treat a later part of a progressive call like `admit`. Only the callee's connection keeps such a payload."""
-        stopping_level = self._level_at_budget(caller) if _is_large(part) else CLOSED
+        stopping_level = self._level_at_budget(caller) if is_large(part) else CLOSED
         if level >= stopping_level:
             self._slow_down(caller, part, Cause.CALLEE, math.inf)
         self._end_wait(caller, part)
@@ -116,7 +118,7 @@ class CallerPacing(Part):
     def _lack_of_bytes(self, caller: Session, call: Call, level: int) -> Cause | None:
         if level >= self._stopping_level(caller, call):
             return Cause.CALLEE
-        if not _is_large(call):
+        if not is_large(call):
             return None
         own_limit = caller.bounds.calls_bytes
         if self._can_hold_callee(caller, Cause.SESSION):
@@ -137,7 +139,7 @@ class CallerPacing(Part):
 
     def _stopping_level(self, caller: Session, call: Call) -> int:
         """Return the lowest level at which a connection has no room for the call."""
-        if not _is_large(call):
+        if not is_large(call):
             return CLOSED
         if self._is_large_sender(caller, call):
             return self._level_at_budget(caller)
@@ -166,9 +168,9 @@ class CallerPacing(Part):
 
     def _must_pace_transfer(self, caller: Session, call: Call, row: Registration | None) -> bool:
         """Return True if a call with a timeout must wait at a full connection, because its transfer is too fast."""
-        if caller.invocations or not _is_large(call):
+        if caller.invocations:
             return False
-        transfer = self._bytes.transfers.get(Transfer.of(caller, row))
+        transfer = self._transfers.find(caller, call, row)
         if transfer is None or transfer.is_broken or transfer.pending_bytes < _LARGE_SENDER_BYTES:
             return False
         if transfer.pending_bytes >= 2 * self._limits.client_queue_bytes_max:
@@ -190,7 +192,7 @@ class CallerPacing(Part):
         return None
 
     def _is_large_sender(self, caller: Session, call: Call) -> bool:
-        if not _is_large(call):
+        if not is_large(call):
             return False
         if caller in self._waits:  # its earlier calls may have timed out since, but they are still unread
             return True
@@ -292,10 +294,6 @@ class CallerPacing(Part):
             "the log names them and the largest user in `caller_slowed`"
         )
         self._counters.problems.report("callers_slowed", message, self._setting(cause), for_s=2 * _REPORT_S)
-
-
-def _is_large(call: Call) -> bool:
-    return len(call.payload.data) > LARGE_CALL_BYTES
 
 
 def _show_life(caller: Session) -> None:

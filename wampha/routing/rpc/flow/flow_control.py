@@ -15,9 +15,10 @@ from wampha.routing.ports import Ports
 from wampha.routing.rpc.call_states import PendingCall
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.choice.away_callees import AwayCallees
-from wampha.routing.rpc.flow.call_bytes import LARGE_CALL_BYTES, CallBytes
+from wampha.routing.rpc.flow.call_bytes import CallBytes, is_large
 from wampha.routing.rpc.flow.caller_pacing import CallerPacing
 from wampha.routing.rpc.flow.full_connections import FullConnections
+from wampha.routing.rpc.flow.transfers import Transfers
 from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
 from wampha.routing.rpc.waiting.queue_policy import QueuePolicy
 from wampha.routing.runtime.parts import Group
@@ -31,7 +32,8 @@ class FlowControl(Group):
     def __init__(self, ports: Ports, queries: ClusterQueries, calls: Calls, away: AwayCallees) -> None:
         self.connections: Final = FullConnections(ports, away)
         self.call_bytes: Final = CallBytes(ports, queries, calls)
-        self._pacing: Final = CallerPacing(ports, self.call_bytes, self.connections)
+        self._transfers: Final = Transfers(ports.clock)
+        self._pacing: Final = CallerPacing(ports, self.call_bytes, self._transfers, self.connections)
         self._calls: Final = calls
 
     def admit(
@@ -58,8 +60,10 @@ class FlowControl(Group):
         call = pending.call
         if pending.caller.is_internal or is_reserved(call.procedure):
             return
-        if len(call.payload.data) > LARGE_CALL_BYTES:
-            self.call_bytes.add(pending, row, waits)
+        if is_large(call):
+            self.call_bytes.add(pending, self._transfers.add(pending, row), waits)
+        elif row is not None and self.connections.level_for_call(row):
+            pending.add_charge(self._transfers.add(pending, row))
 
     def admit_part(self, pending: PendingCall, part: Call) -> None:
         """Raise RetryLater if a later part must wait for its callee. End the call if the part cannot wait."""

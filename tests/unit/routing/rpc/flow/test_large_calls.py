@@ -531,6 +531,19 @@ def test_a_gateway_s_occasional_upload_passes_a_full_connection_up_to_twice_its_
     assert passed == [2, 0, 1, 0, 1, 0, 0]
 
 
+def test_a_transfer_of_small_calls_with_timeouts_waits_too() -> None:
+    cluster = Cluster("a")
+    callee = serve(cluster, "a")
+    serve(cluster, "a", "other")
+    fill(cluster, callee)
+    caller = cluster["a"].join()
+    part = Payload.of(["x" * 4000])
+    assert accepted(caller, 300, "other", part, timeout=5000) == 300
+    assert accepted(caller, 300, payload=part, timeout=5000) == math.ceil(MIB / len(part.data))
+    callee.result(callee.take()[0].request)
+    assert accepted(caller, 300, payload=part, timeout=5000) == 1
+
+
 def test_a_handler_s_modest_call_passes_a_crowd_s_uploads() -> None:
     cluster = Cluster("a", limits=Limits(calls_bytes_max=16 * MIB))
     callee = serve(cluster, "a")

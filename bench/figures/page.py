@@ -1,5 +1,6 @@
-"""Write bench/FIGURES.md, the users' docs/reference/figures.md, and the plots: `python -m bench.figures.page`.
+"""Write bench/FIGURES.md, the users' docs/reference/figures.md, the plots and the README's tables.
 
+Run it with `python -m bench.figures.page`.
 `sections.toml` has the methods. The figures come from `bench/results.jsonl`, and from the runs of the fault tests.
 """
 
@@ -11,7 +12,7 @@ from typing import Final
 
 import msgspec
 
-from bench.figures import plots, results, summary
+from bench.figures import plots, readme, results, summary
 from bench.figures.results import Figure
 from bench.figures.tables import Tables
 from tests.chaos import report as faults
@@ -20,6 +21,7 @@ from tests.chaos.results import recorded
 ROOT: Final = Path(__file__).parents[2]
 IMAGES: Final = ROOT / "docs" / "images"
 PAGE: Final = ROOT / "bench" / "FIGURES.md"
+README: Final = ROOT / "README.md"
 USERS_PAGE: Final = ROOT / "docs" / "reference" / "figures.md"
 
 
@@ -27,7 +29,7 @@ class Plot(msgspec.Struct, forbid_unknown_fields=True):
     """An image in docs/images, with a panel for each figure."""
 
     file: str
-    figures: list[str]
+    figures: dict[str, str]  # name of a figure -> the title of its panel
     kind: str = "bars"
 
 
@@ -51,7 +53,7 @@ LAYOUT: Final = msgspec.toml.decode(Path(__file__).with_name("sections.toml").re
 
 
 def files(figures: Sequence[Figure], fault_runs: Sequence[faults.Run]) -> dict[Path, str]:
-    """Return the text of both pages and of each plot."""
+    """Return the text of both pages, of each plot and of the README."""
     runs = [each.run for each in figures if each.run]
     machines = "; ".join(sorted({run.machine for run in runs} - {""}))
     software = ", ".join(sorted({name for run in runs for name in run.software}))
@@ -67,6 +69,10 @@ def files(figures: Sequence[Figure], fault_runs: Sequence[faults.Run]) -> dict[P
     parts += _faults(fault_runs)
     made[PAGE] = _joined(parts)
     made[USERS_PAGE] = _joined(summary.paragraphs(figures))
+    for part in summary.LAYOUT.part:
+        if part.plot_kind:
+            made[IMAGES / f"{part.plot}.svg"] = part.draw(figures)
+    made[README] = readme.filled(README.read_text(), figures)
     return made
 
 

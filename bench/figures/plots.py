@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from html import escape
-from math import log10
+from math import ceil, log10
 from typing import Final
+
+from msgspec.structs import replace
 
 from bench.figures.results import Figure, Value
 from bench.figures.tables import number
@@ -16,6 +18,12 @@ WIDTH: Final = 420
 _OURS: Final = "#2f81f7"
 _COLOURS: Final = {"Crossbar.io": "#db6d28", "NATS": "#2da44e", "Mosquitto": "#a371f7", "HAProxy": "#bf4b8a"}
 _LEFT, _RIGHT = 48, WIDTH - 16  # of a curve
+_CALLS: Final = "#bf8700"
+_LOST: Final = "#e5534b"
+_FIRST_S: Final = -2  # of a failover's plot
+_LAST_S: Final = 14
+_CELL_WIDTH: Final = 112
+_CELL_HEIGHT: Final = 56
 _STYLE: Final = (
     "text{font:12px sans-serif;fill:#1f2328}.paper{fill:#fff}.fault{fill:#ffd8b5}line{stroke:#d1d9e0}"
     "@media(prefers-color-scheme:dark){text{fill:#e6edf3}.paper{fill:#0d1117}.fault{fill:#5a3a1c}line{stroke:#3d444d}}"
@@ -42,9 +50,9 @@ def _grid(y: float, label: str) -> list[str]:
     return [f'<line x1="{_LEFT}" x2="{_RIGHT}" y1="{y:.0f}" y2="{y:.0f}"/>', _text(_LEFT - 4, y + 4, label, "end")]
 
 
-def _curve(points: Iterator[tuple[float, float]], colour: str) -> str:
+def _curve(points: Iterator[tuple[float, float]], colour: str, width: float = 1.6) -> str:
     path = " ".join(f"{x:.1f},{y:.1f}" for x, y in points)
-    return f'<polyline points="{path}" fill="none" stroke="{colour}" stroke-width="1.6"/>'
+    return f'<polyline points="{path}" fill="none" stroke="{colour}" stroke-width="{width}"/>'
 
 
 def bars(figures: Sequence[Figure]) -> Iterator[Panel]:
@@ -81,14 +89,58 @@ def latency(figures: Sequence[Figure]) -> Iterator[Panel]:
     def place(rate: float, ms: float) -> tuple[float, float]:
         return _LEFT + (_RIGHT - _LEFT) * (log10(max(rate, 700)) - 2.8) / 3.2, 150 - 20 * (log10(max(ms, 0.1)) + 1)
 
-    elements = [_title(f"{figures[0].name.partition(':')[0]}: p99 latency by deliveries per second")]
+    elements = [_title(figures[0].name)]
     for ms, label in ((0.1, "0.1 ms"), (1, "1 ms"), (10, "10 ms"), (100, "0.1 s"), (1000, "1 s")):
         elements += _grid(place(1, ms)[1], label)
     elements += [_text(place(rate, 1)[0], 165, number(rate), "middle") for rate in (1000, 10_000, 100_000)]
     for at, (label, colour, each) in enumerate(_series(figures)):
         elements.append(_curve((place(*point) for point in each.points), colour))
         elements.append(_text(_LEFT + 90 * at, 38, label, style=f"fill:{colour};font-weight:bold"))
-    yield 175, elements
+    yield 190, [*elements, _text(_RIGHT, 181, "deliveries per second", "end")]
+
+
+def failover(figures: Sequence[Figure]) -> Iterator[Panel]:
+    """Draw the waits around a failure, with a row for each setup and a column for each kind of failure.
+
+    The figures are named `FAILURE: SETUP`. Each name has two curves: first the calls, and then the stored events.
+    """
+    rows: dict[str, dict[str, list[Figure]]] = {}  # setup -> failure -> its curves
+    for figure in figures:
+        if figure.points:
+            failure, _, setup = figure.name.partition(": ")
+            rows.setdefault(setup, {}).setdefault(failure, []).append(figure)
+    longest_s = max((wait for each in figures for _, wait in each.points), default=1)
+    top_s = 2 * ceil(longest_s / 2)
+    legend = [_title("How long a message takes when a node fails")]
+    for x, label, colour in ((8, "call", _CALLS), (68, "stored event", _OURS), (184, "stored events lost", _LOST)):
+        legend += [f'<rect x="{x}" y="33" width="14" height="5" fill="{colour}"/>', _text(x + 19, 40, label)]
+    yield 46, legend
+    for setup, cells in rows.items():
+        elements = [_title(setup), _text(36, 46, f"{top_s} s", "end"), _text(36, 46 + _CELL_HEIGHT, "0 s", "end")]
+        for column, (failure, (calls, stored)) in enumerate(cells.items()):
+            cell = "".join(_failover_cell(failure, calls, stored, top_s))
+            elements.append(f'<g transform="translate({42 + column * (_CELL_WIDTH + 16)} 42)">{cell}</g>')
+        yield _CELL_HEIGHT + 66, elements
+    yield 22, [_text(WIDTH / 2, 14, "time of sending, in seconds after the failure", "middle")]
+
+
+def _failover_cell(failure: str, calls: Figure, stored: Figure, top_s: float) -> Iterator[str]:
+    def x_of(seconds: float) -> float:
+        return _CELL_WIDTH * (seconds - _FIRST_S) / (_LAST_S - _FIRST_S)
+
+    yield _text(_CELL_WIDTH / 2, -5, failure, "middle")
+    for y in (0, _CELL_HEIGHT // 2, _CELL_HEIGHT):
+        yield f'<line x2="{_CELL_WIDTH}" y1="{y}" y2="{y}"/>'
+    for seconds in range(0, _LAST_S, 5):
+        yield f'<line x1="{x_of(seconds)}" x2="{x_of(seconds)}" y2="{_CELL_HEIGHT}"/>'
+        yield _text(x_of(seconds), _CELL_HEIGHT + 20, str(seconds), "middle")
+    for start, end, _ in stored.spans:
+        if _FIRST_S <= start < _LAST_S:
+            width = x_of(end) - x_of(start) + 0.5  # neighbours overlap, or seams would show
+            yield f'<rect x="{x_of(start)}" y="{_CELL_HEIGHT + 3}" width="{width}" height="5" fill="{_LOST}"/>'
+    for figure, colour, width in ((calls, _CALLS, 3.4), (stored, _OURS, 1.6)):  # they often coincide
+        shown = [(at, wait) for at, wait in figure.points if _FIRST_S <= at <= _LAST_S]
+        yield _curve(((x_of(at), _CELL_HEIGHT * (1 - wait / top_s)) for at, wait in shown), colour, width)
 
 
 KINDS: Final[dict[str, Callable[[Sequence[Figure]], Iterator[Panel]]]] = {
@@ -96,14 +148,22 @@ KINDS: Final[dict[str, Callable[[Sequence[Figure]], Iterator[Panel]]]] = {
 }
 
 
-def draw(kind: str, names: Sequence[str], figures: Sequence[Figure]) -> str:
-    """Return a plot with panels for those of the named figures that were measured."""
-    height, groups = 0, []
-    for name in names:
-        if chosen := [each for each in figures if each.name == name]:
-            for own, elements in KINDS[kind](chosen):
-                groups.append(f'<g transform="translate(0 {height})">{"".join(elements)}</g>')
-                height += own
+def draw(kind: str, titles: Mapping[str, str], figures: Sequence[Figure]) -> str:
+    """Return a plot of the measured figures whose names have a title in `titles`."""
+    panels: list[Panel] = []
+    for name, title in titles.items():
+        if chosen := [replace(each, name=title) for each in figures if each.name == name]:
+            panels += KINDS[kind](chosen)
+    return image(panels)
+
+
+def image(panels: Iterable[Panel]) -> str:
+    """Return a plot with these panels from top to bottom."""
+    height = 0
+    groups = []
+    for own, elements in panels:
+        groups.append(f'<g transform="translate(0 {height})">{"".join(elements)}</g>')
+        height += own
     size = f'width="{WIDTH}" height="{height + 4}"'
     head = f'<svg xmlns="http://www.w3.org/2000/svg" {size} viewBox="0 0 {WIDTH} {height + 4}">'
     return "\n".join([head, f'<style>{_STYLE}</style><rect class="paper" {size}/>', *groups, "</svg>\n"])

@@ -44,7 +44,7 @@ def _origins(runs: Sequence[Run]) -> dict[Run, str]:
     return described
 
 
-def _split(name: str) -> tuple[str, str]:
+def split_unit(name: str) -> tuple[str, str]:
     """Separate the unit from a figure's name."""
     found = re.fullmatch(r"(.*), ((?:[mµ]?s|%|[kM]B|[KM]iB)(?: more)?|bytes)", name)
     return (found[1], found[2]) if found else (name, "")
@@ -88,14 +88,14 @@ class Tables:
         keys = [(case, heading) for case, headings in columns.items() for heading in headings]
         if keys == [("", "Wampha")]:
             for name, cells in rows.items():
-                (label, unit), (value, comma, missed) = _split(name), cells[keys[0]].partition(", ")
+                (label, unit), (value, comma, missed) = split_unit(name), cells[keys[0]].partition(", ")
                 yield f"* {label}: {f'{value} {unit}'.strip()}{comma}{missed}"
             return
-        units = {_split(name)[1] for name in rows}
+        units = {split_unit(name)[1] for name in rows}
         shared = units.pop() if len(units) == 1 else ""  # it stands in the corner
         lines = [[shared, *(heading for _, heading in keys)]]
         for name, cells in rows.items():
-            lines.append([_split(name)[0] if shared else name, *(cells.get(key, "") for key in keys)])
+            lines.append([split_unit(name)[0] if shared else name, *(cells.get(key, "") for key in keys)])
         head, *body = (f"| {' | '.join(line)} |".replace("|  ", "| ") for line in lines)
         yield from (head, "|---" * len(lines[0]) + "|", *body)
 

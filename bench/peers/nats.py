@@ -146,13 +146,14 @@ def run(argv: Sequence[str], report: Report) -> int:
     parser.add_argument("--profile", action="store_true", help="profile wampha's nodes, without NATS")
     parser.add_argument("--restarts", type=int, metavar="MB", help="measure restarts with a store of this size")
     parser.add_argument("--payload", type=int, default=100, help="with --restarts, the bytes per event")
+    parser.add_argument("--used", action="store_true", help="with --restarts, start from used journals, and read")
     parser.add_argument("--short", action="store_true", help=f"with --restarts, {SHORT}")
     options = parser.parse_args(argv)
     if not options.profile:
         report.software.append(brokers.Nats().version())
     with ExitStack() as stack:
         if options.restarts:
-            restarts.compare(stack, options.restarts, options.payload, report)
+            restarts.compare(stack, options.restarts, options.payload, report, used=options.used)
             return report.status(short=options.short)
         if options.profile:
             profile(stack, options)

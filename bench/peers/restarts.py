@@ -22,12 +22,13 @@ from bench.rig.command import Report
 from bench.rig.errors import BenchError
 from bench.rig.process import new_directory
 from bench.rig.timed import LIMIT_S, Run
-from tests.support.journals import TOPICS, write_histories
+from tests.support.journals import TOPICS, append_publications, write_histories
 from tests.support.nodes import REALM, eventually
 from tests.support.ports import free_ports
 from wampha.cli.operate.admin_client import fetch_status
 
 _PEAK_RATIO: Final = 1.2
+_READS: Final = 200
 _WAIT_S: Final = 600.0
 # A child's `ru_maxrss` includes the memory of its parent, so the command reports its own peak.
 _COMMAND: Final = """
@@ -64,6 +65,7 @@ class _Table:
     pids: Callable[[], list[int]]
     longest_s: Callable[[], float] | None = None
     running_mb: float = 0.0
+    after_reads_mb: float = 0.0  # of its largest node
     steps: dict[str, _Step] = attrs.Factory(dict)
 
     @contextmanager
@@ -116,6 +118,19 @@ def _wampha(run: Run, directory: Path) -> _Table:
     return table
 
 
+def _used_wampha(run: Run) -> _Table:
+    table = _Table("wampha", lambda: [node.pid for node in run.nodes if node.running()], run.take_longest_s)
+    with table.step("all start"):
+        run.start(run.nodes)
+    with run.session() as session:
+        for number in range(1, _READS + 1):
+            answer = session.call("wamp.subscription.get_events", [session.subscribe(f"full0.t{number}")])
+            if "yyy" not in str(answer):
+                raise BenchError(f"The topic full0.t{number} lacks the journal's last publications.")
+    table.after_reads_mb = max(_memory(table.pids(), "VmRSS"))
+    return table
+
+
 def _fill(client: NatsClient, events: int, payload_bytes: int) -> None:
     client.ask("$JS.API.STREAM.CREATE.S", {"name": "S", "subjects": ["full.>"], "storage": "file", "num_replicas": 3})
     client.subscribe("ack")
@@ -161,27 +176,38 @@ def _jetstream(stack: ExitStack, events: int, payload_bytes: int) -> _Table:
             server.stop()
         with table.step(name):
             start_missing()
+    reader = NatsClient(servers[0])
+    with reader.socket:
+        for number in range(_READS):
+            reader.ask("$JS.API.STREAM.MSG.GET.S", {"seq": 1 + number * events // _READS})
+    table.after_reads_mb = max(_memory(table.pids(), "VmRSS"))
     return table
 
 
-def compare(stack: ExitStack, megabytes: int, payload_bytes: int, report: Report) -> None:
-    """Measure a store of this size, with this many bytes per event."""
+def compare(stack: ExitStack, megabytes: int, payload_bytes: int, report: Report, *, used: bool) -> None:
+    """Measure a store of this size, with this many bytes per event. A `used` journal ends with many commands."""
     run = Run(directory := new_directory(), 3, 1000)
     stack.callback(run.stop)
     histories = write_histories(directory / "data-a", REALM, megabytes, payload_bytes)
+    if used:
+        append_publications(directory / "data-a", REALM, histories[0], payload_bytes)
     for node in run.nodes:
         node.settings["realms"][0]["history"] = histories
         if node.name != "a":
             shutil.copytree(directory / "data-a", directory / f"data-{node.name}")
     events = sum(each["limit"] for each in histories)
-    ours = _wampha(run, directory)
+    ours = _used_wampha(run) if used else _wampha(run, directory)
     run.stop()
     theirs = _jetstream(stack, events, payload_bytes)
-    add = partial(report.add, case=f"{megabytes:,} MB of {payload_bytes:,} B")
-    _, peak_mb, _, longest_s = map(max, zip(*ours.steps.values(), strict=True))
+    add = partial(report.add, case=f"{events:,} events of {payload_bytes:,} B")
     add("running size, MB", [ours.running_mb], "NATS", [theirs.running_mb])
-    add("highest peak / running size", [peak_mb / ours.running_mb], goal=_PEAK_RATIO)
-    add("longest iteration, ms", [1000 * longest_s], goal=1000 * LIMIT_S)
+    if used:
+        add("size after reads, MB", [ours.after_reads_mb], "NATS", [theirs.after_reads_mb])
+    else:
+        _, peak_mb, _, longest_s = map(max, zip(*ours.steps.values(), strict=True))
+        add("highest peak / running size", [peak_mb / ours.running_mb], goal=_PEAK_RATIO)
+        add("longest iteration, ms", [1000 * longest_s], goal=1000 * LIMIT_S)
     for name, step in theirs.steps.items():
-        add(f"{name}: CPU, s", [ours.steps[name].cpu_s], "NATS", [step.cpu_s])
-        add(f"{name}: clock, s", [ours.steps[name].took_s], "NATS", [step.took_s])
+        if name in ours.steps:
+            add(f"{name}: CPU, s", [ours.steps[name].cpu_s], "NATS", [step.cpu_s])
+            add(f"{name}: clock, s", [ours.steps[name].took_s], "NATS", [step.took_s])

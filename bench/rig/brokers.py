@@ -62,11 +62,14 @@ class Nats:
 
     name = "nats-server"
 
+    def __init__(self, interface: str = "127.0.0.1") -> None:
+        self._interface: Final = interface  # for clients
+
     def version(self) -> str:
         return f"NATS {version(self.name, '--version')}"
 
     def node(self, **settings: Any) -> Peer:
-        """Configure one server on loopback."""
+        """Configure one server."""
         return self._configured(Peer(self.name, speaks_nats), settings)
 
     def jetstream(self, size: int, *, mqtt: bool = False, **further: Any) -> list[Peer]:
@@ -85,7 +88,7 @@ class Nats:
 
     def _configured(self, peer: Peer, settings: dict[str, Any]) -> Peer:
         (peer.directory / "nats.conf").write_text(
-            json.dumps({"listen": f"127.0.0.1:{peer.port}", **settings}, indent=2)
+            json.dumps({"listen": f"{self._interface}:{peer.port}", **settings}, indent=2)
         )
         peer.command = [require(self.name), "-c", "nats.conf"]
         return peer

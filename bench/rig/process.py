@@ -194,7 +194,8 @@ class Peer(Server):
 
     def wait_until_serving(self) -> None:
         super().wait_until_serving()
-        rows = map(str.split, Path("/proc/net/tcp").read_text().splitlines()[1:])
+        tables = Path("/proc/thread-self/net").glob("tcp*")  # IPv4 and IPv6, in this thread's network namespace
+        rows = [line.split() for table in tables for line in table.read_text().splitlines()[1:]]
         inodes = {f"socket:[{row[9]}]" for row in rows if row[3] == _LISTENING and row[1].endswith(f":{self.port:04X}")}
         for pid in self.pids():
             with suppress(OSError):

@@ -69,9 +69,10 @@ class Crossbar:
     name = "crossbar"
     python: Final = CROSSBAR_VENV / "bin" / "python"
 
-    def __init__(self, *, compression: bool = False) -> None:
+    def __init__(self, *, compression: bool = False, interface: str = "127.0.0.1") -> None:
         """Install it, unless it is there. Raises BenchError if pip fails. `compression` applies to WebSocket."""
         self._compression: Final = compression
+        self._interface: Final = interface
         if not any(CROSSBAR_VENV.glob(f"lib/*/site-packages/crossbar-{CROSSBAR_VERSION}.dist-info")):
             print(f"Installing Crossbar {CROSSBAR_VERSION} into {CROSSBAR_VENV} ...", file=sys.stderr, flush=True)
             venv.create(CROSSBAR_VENV.resolve(), with_pip=True)
@@ -86,7 +87,7 @@ class Crossbar:
         options = {"options": {"compression": {"deflate": {}}}} if self._compression else {}
         transport = {
             "type": "universal",
-            "endpoint": {"type": "tcp", "port": peer.port, "interface": "127.0.0.1", "backlog": 4096},
+            "endpoint": {"type": "tcp", "port": peer.port, "interface": self._interface, "backlog": 4096},
             "rawsocket": {"serializers": serializers},
             "websocket": {"ws": {"type": "websocket", "serializers": serializers, **options}},
         }

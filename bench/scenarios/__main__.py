@@ -1,4 +1,4 @@
-"""Compare Wampha with Crossbar.io, NATS and Mosquitto in one of five scenarios."""
+"""Compare Wampha with Crossbar.io, NATS and Mosquitto in one scenario."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from bench.scenarios.recorder import Recorder
 from bench.scenarios.setup import Setup
 from tests.chaos.namespaces import end_on_signals
 
-NAMES: Final = ("availability", "container_size", "high_load", "ram", "scaling_out")
+NAMES: Final = ("availability", "container_size", "failover", "high_load", "ram", "scaling_out")
 FILES_MIN: Final = 12_500  # 10,000 sessions with one socket here and one in the router, plus a reserve
 
 
@@ -56,6 +56,8 @@ def run(argv: Sequence[str], report: Report) -> int:
     record = Recorder(report)
     if options.name == "scaling_out":  # the others form no cluster
         peers = _brokers(record, [Nats()])
+    elif options.name == "failover":
+        peers = _crossbar(record, short=options.short) + _brokers(record, [Nats()])
     else:
         peers = _crossbar(record, short=options.short) + _brokers(record, REFERENCES)
     setup = Setup(options.short, Wampha(), peers)

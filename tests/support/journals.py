@@ -8,13 +8,14 @@ from pathlib import Path
 from typing import Any, Final
 
 from wampha.ledger.disk.backup_file import snapshot_frames
-from wampha.ledger.disk.journal_file import FILE, HEADS
-from wampha.state.commands import KeptEvent
+from wampha.ledger.disk.journal_file import COMMAND, FILE, HEADS, Frame, pack
+from wampha.state.commands import EventToStore, HistorySpec, Incarnation, KeptEvent, StoreBatch, encode
 from wampha.state.stored_event import StoredEvent, weight
 from wampha.state.tables import Tables
 
 TOPICS: Final = 10_000
 _HISTORY_EVENTS: Final = 1_000_000  # the highest `limit`
+_USED_GROWTH: Final = 1.9  # a node rewrites its journal soon after it has this many times the size of its snapshot
 
 
 def write_histories(directory: Path, realm: str, megabytes: int, payload_bytes: int) -> list[dict[str, Any]]:
@@ -37,3 +38,20 @@ def write_histories(directory: Path, realm: str, megabytes: int, payload_bytes: 
         file.writelines(snapshot_frames(tables, count, now_ms))
     counts = {prefix: len(each.events) for (_, prefix), each in archive.histories.items()}
     return [{"uri": f"{prefix}*", "limit": events, "bytes_max": events * size} for prefix, events in counts.items()]
+
+
+def append_publications(directory: Path, realm: str, history: dict[str, Any], payload_bytes: int) -> None:
+    """Append single publications to a history of `write_histories`, until the journal is nearly due for a rewrite."""
+    data = json.dumps(["y" * (payload_bytes - 4)]).encode()
+    now_ms = int(time.time() * 1000)
+    prefix = history["uri"].removesuffix("*")
+    specs = (HistorySpec("prefix", prefix, history["limit"], history["bytes_max"]),)
+    owner = Incarnation("a", 2**62)
+    with (directory / FILE).open("ab") as file:
+        missing_bytes = (_USED_GROWTH - 1) * file.tell()
+        number = 0
+        while missing_bytes > 0:
+            number += 1
+            event = KeptEvent(2**52 + number, f"{prefix}t{number % TOPICS}", now_ms, 2**51, False, b"", b"", 0, 1, data)
+            batch = StoreBatch(owner, number, TOPICS, 2**24, (EventToStore(realm, event, False, specs),))
+            missing_bytes -= file.write(pack(Frame(COMMAND, now_ms, encode(batch))))

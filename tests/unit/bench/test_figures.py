@@ -53,7 +53,8 @@ def test_each_row_for_users_finds_its_figures_and_peers() -> None:
 
 
 def test_the_figures_for_users_come_from_a_quiet_machine() -> None:
-    assert {each.benchmark for each in summary.sources(FIGURES) if each.run.conditions} == set()
+    disturbed = {each.benchmark for each in summary.sources(FIGURES) if each.run.conditions}
+    assert disturbed <= {"failover", "restarts-used"}  # their tables say so
 
 
 def test_users_get_two_digits_the_range_of_a_ratio_and_no_goal() -> None:
@@ -62,7 +63,7 @@ def test_users_get_two_digits_the_range_of_a_ratio_and_no_goal() -> None:
     figure = Figure(name="`p16` event, µs", benchmark="crossbar", value=6.24, range=(5, 9), peers=peers, goal=0.01)
     figure.case = "ws/json"
     other_case = Figure(name=figure.name, benchmark="crossbar", case="rawsocket/msgpack", value=77.7)
-    text = page.files([other_case, figure], [])[page.USERS_PAGE]
+    text = page.files([other_case, figure], [])[page.USERS_PAGE].partition("## CPU time")[2]
     assert [line for line in text.splitlines() if line.startswith("| ")] == [
         "| µs | Wampha | Crossbar.io | Ratio |",
         "| small events in bursts | 6.2 | 2,500 | 0.026 (0.023-0.034) |",
@@ -72,29 +73,23 @@ def test_users_get_two_digits_the_range_of_a_ratio_and_no_goal() -> None:
 # ---- the README
 
 
-def row(peer: str, benchmark: str, name: str, case: str = "") -> tuple[str, str]:
-    """Return the peer and the ratio in two digits, for the figure whose name starts with `name`."""
-    figures = [each for each in FIGURES if each.benchmark == benchmark and each.name.startswith(name)]
-    (figure,) = (each for each in figures if case in each.case)
-    (other,) = (each for each in figure.peers if each.name == peer)
-    ratio = other.ratio.value if other.ratio else figure.value / other.value  # type: ignore[operator]
-    rounded = float(f"{ratio:.2g}")
-    return peer, f"{rounded:g}"
+def test_each_cost_in_the_readme_is_also_on_the_users_page() -> None:
+    for each in summary.LAYOUT.readme:
+        (figure,) = each.sources(FIGURES)
+        assert figure in summary.sources(FIGURES)
 
 
-def test_the_readme_repeats_the_recorded_ratios() -> None:
-    expected = [
-        row("Crossbar.io", "crossbar", "`p16`", case="ws/json"),
-        row("Crossbar.io", "crossbar", "`light`", case="ws/json"),
-        row("NATS", "nats", "burst: CPU", case="plain"),
-        row("NATS", "restarts-1gb-small", "running size"),
-        row("NATS", "restarts-1gb-small", "one restarts: CPU"),
-        row("Mosquitto", "durable", "one node, 1 in flight"),
-        row("Mosquitto", "scenario-container_size", "memory without clients"),
-        row("Mosquitto", "scenario-container_size", "from start to first session"),
-    ]
-    readme = (REPOSITORY / "README.md").read_text()
-    assert re.findall(r"(?m)^\| (\S+) \|.*\| ([\d.]+) \|$", readme) == expected
+def test_the_readme_the_page_and_the_plot_round_alike_and_admit_a_busy_machine() -> None:
+    peer = Peer(name="Crossbar.io", value=367, ratio=Value(value=0.0317))
+    figure = Figure(name="`p16` event, µs", benchmark="crossbar", case="ws/json", value=11.6, peers=[peer])
+    figure.run = Run("make it", "aaa", "May", conditions="other work used 2.0 cores")
+    made = page.files([figure], [])
+    assert "| CPU time per small event in a burst | 12 µs | Crossbar.io: 370 µs | 0.032 |" in made[page.README]
+    assert "| small events in bursts | 12 | 370 | 0.032 |" in made[page.USERS_PAGE]
+    labels = re.findall(r">([^<]+)</text>", made[page.IMAGES / "cpu_time.svg"])
+    assert labels == ["CPU time per small event in a burst, µs", "Wampha", "12", "Crossbar.io", "370"]
+    for path in (page.README, page.USERS_PAGE):
+        assert "`make it` are less reliable: other work used 2.0 cores." in made[path]
 
 
 # ---- recording

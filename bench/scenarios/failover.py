@@ -1,0 +1,168 @@
+"""Measure what clients lose, and how long they wait, in a planned restart, a crash and a power failure.
+
+Two clients publish to each other and call each other. One of them is on the node that fails. The load is light, so the
+products run side by side. docs/reference/figures.md describes each one's configuration.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import sys
+import time
+from collections import defaultdict
+from collections.abc import Sequence
+from importlib.metadata import version
+from typing import Final
+
+from bench.rig.brokers import Nats
+from bench.rig.command import Report
+from bench.rig.errors import BenchError
+from bench.rig.process import new_directory
+from bench.rig.routers import REPOSITORY
+from bench.scenarios.failover_clients import CALL, NATS_PY_VERSION, PING_S, PLAIN, STORED, Client, install_nats_py
+from bench.scenarios.failover_servers import CRASH, POWER, RESTART, CrossbarServers, NatsServers, Servers, WamphaServers
+from bench.scenarios.failover_tally import Message, Tally
+from bench.scenarios.recorder import Recorder
+from bench.scenarios.setup import Setup
+from tests.chaos.mass import run_on_clients_host
+from tests.chaos.namespaces import why_impossible
+from tests.chaos.nodes import HostCluster
+
+ROUNDS: Final = 3
+EVERY_S: Final = 0.1  # each client sends one message of each kind, and repeats a failed one, after this time
+CALM_S: Final = 2.0  # of traffic before the failure, and after the node's return
+DOWN_S: Final = 12.0  # from the failure to the node's next start
+PATIENCE_S: Final = 30.0  # for the first messages and the last ones
+_PROBE: Final = -1  # the number of a message that is not counted
+_names: Final = (f"client{number}" for number in itertools.count())
+
+
+class Pair:
+    """The two clients of one library in one trial, and their messages."""
+
+    def __init__(self, library: type[Client], addresses: Sequence[str]) -> None:
+        """One client starts at the first address, and the other at the last."""
+        self.tallies: Final = {kind: Tally() for kind in (PLAIN, CALL, STORED)}
+        self.failed_at = 0.0
+        self._clients: Final = [library(next(_names), order, self._arrived) for order in (addresses, addresses[::-1])]
+        self._catches_up: Final = library.catches_up
+        self._sending: Final[list[asyncio.Task[None]]] = []
+
+    async def open(self) -> None:
+        """Connect, and wait until the clients can call each other."""
+        async with asyncio.timeout(PATIENCE_S):
+            for client in self._clients:
+                await client.open()
+            for sender, receiver in itertools.permutations(self._clients):
+                await self._send(sender, receiver, CALL, _PROBE, Message(0))
+
+    async def talk(self) -> None:
+        """Send on schedule until canceled, without waiting for answers."""
+        due = time.monotonic()
+        for sender, receiver in itertools.cycle(itertools.permutations(self._clients)):
+            for kind, tally in self.tallies.items():
+                message = Message(time.monotonic())
+                number = len(tally.messages)
+                tally.messages.append(message)
+                self._sending.append(asyncio.create_task(self._send(sender, receiver, kind, number, message)))
+            due += EVERY_S / len(self._clients)
+            await asyncio.sleep(due - time.monotonic())
+
+    async def close(self) -> None:
+        """Wait for the last messages, and disconnect. Raises TimeoutError if a request never succeeds."""
+        await asyncio.wait_for(asyncio.gather(*self._sending), PATIENCE_S)
+        deadline = time.monotonic() + PATIENCE_S
+        while self._catches_up and self.tallies[STORED].lost() and time.monotonic() < deadline:
+            await asyncio.sleep(EVERY_S)
+        await asyncio.sleep(0.5)  # for events on their way
+        for client in self._clients:
+            await asyncio.wait_for(client.close(), PATIENCE_S)
+
+    async def _send(self, sender: Client, receiver: Client, kind: str, number: int, message: Message) -> None:
+        """Send a plain event once. Repeat a call or a stored event until it succeeds."""
+        while True:
+            try:
+                await sender.send(kind, receiver.name, number)
+                break
+            except sender.errors:
+                message.has_failed = True
+            if kind == PLAIN:
+                return
+            await asyncio.sleep(EVERY_S)
+        if kind == CALL:
+            message.arrivals.append(time.monotonic())
+
+    def _arrived(self, kind: str, number: int) -> None:
+        self.tallies[kind].messages[number].arrivals.append(time.monotonic())
+
+
+async def _trial(servers: Servers, failure: str, *, start_s: float, before_s: float) -> dict[str, Pair]:
+    """After `start_s`, connect a pair for each library. Fail a node `before_s` later, and start it again."""
+    await asyncio.sleep(start_s)
+    victim = await asyncio.to_thread(servers.victim)
+    others = [host for host in servers.nodes if host != victim]
+    addresses = [servers.address(host) for host in (victim, *others)]
+    pairs = {label: Pair(library, addresses) for label, library in servers.libraries.items()}
+    await asyncio.gather(*(pair.open() for pair in pairs.values()))
+    talks = [asyncio.create_task(pair.talk()) for pair in pairs.values()]
+    await asyncio.sleep(before_s)
+    for pair in pairs.values():
+        pair.failed_at = time.monotonic()
+    await asyncio.to_thread(servers.fail, victim, failure)
+    await asyncio.sleep(DOWN_S)
+    await asyncio.to_thread(servers.start, victim)
+    await asyncio.sleep(CALM_S)
+    for talk in talks:
+        talk.cancel()
+    await asyncio.gather(*(pair.close() for pair in pairs.values()))
+    return pairs
+
+
+def _add_figures(report: Report, name: str, rounds: Sequence[Pair]) -> None:
+    """Add one row of the table. Its plot shows the middle round."""
+    calls = [pair.tallies[CALL] for pair in rounds]
+    stored = [pair.tallies[STORED] for pair in rounds]
+    plain = [pair.tallies[PLAIN] for pair in rounds]
+    shown = rounds[len(rounds) // 2]
+    for kind, case in ((CALL, "Slowest call, s"), (STORED, "Slowest stored event, s")):
+        figure = report.add(name, [round(pair.tallies[kind].longest_wait_s(), 3) for pair in rounds], case=case)
+        figure.points = shown.tallies[kind].waits(shown.failed_at)
+        figure.spans = shown.tallies[kind].losses(shown.failed_at)
+    report.add(name, [each.failed() for each in calls], case="Calls to retry")
+    report.add(name, [each.lost() for each in plain], case="Plain events lost")
+    report.add(name, [each.lost() for each in stored], case="Stored events lost")
+    report.add(name, [each.duplicated() for each in stored], case="Stored events duplicated")
+
+
+async def _compare(record: Recorder, products: Sequence[Servers], rounds: int) -> None:
+    await asyncio.gather(*(asyncio.to_thread(servers.start, *servers.nodes) for servers in products))
+    for failure in (RESTART, CRASH, POWER):
+        measured: dict[str, list[Pair]] = defaultdict(list)  # library -> its pair of each round
+        for number in range(rounds):
+            record.tell(f"{failure}, round {number + 1}")
+            before_s = CALM_S + PING_S * number / rounds  # each round meets the pings in another phase
+            trials = (_trial(servers, failure, start_s=at, before_s=before_s) for at, servers in enumerate(products))
+            for pairs in await asyncio.gather(*trials):
+                for label, pair in pairs.items():
+                    measured[label].append(pair)
+        for label, each in measured.items():
+            _add_figures(record.report, f"{failure}: {label}", each)
+
+
+def measure(setup: Setup, record: Recorder) -> None:
+    """Measure Wampha and the available peers."""
+    if why := why_impossible():
+        raise BenchError(f"Cannot give each node its own host: {why}.")
+    sys.path.insert(0, str(REPOSITORY / "clients/python/src"))
+    record.report.software.append(f"Autobahn {version('autobahn')}")
+    with HostCluster(new_directory()) as cluster:  # its network also ends the peers
+        products: list[Servers] = [WamphaServers(cluster)]
+        for peer in setup.peers:
+            if isinstance(peer, Nats):
+                install_nats_py()
+                record.report.software.append(f"nats-py {NATS_PY_VERSION}")
+                products.append(NatsServers(cluster.network))
+            else:
+                products.append(CrossbarServers(cluster.network))
+        run_on_clients_host(cluster, _compare(record, products, 1 if setup.short else ROUNDS))

@@ -20,6 +20,7 @@ def imports_a_test_file(source: str) -> bool:
 
 def test_no_file_imports_a_test_file() -> None:
     files = [file for folder in ("tests", "bench", "tools") for file in (ROOT / folder).rglob("*.py")]
+    files = [file for file in files if "/." not in str(file.relative_to(ROOT))]  # benchmarks install their peers there
     assert [str(file.relative_to(ROOT)) for file in files if imports_a_test_file(file.read_text())] == [MUTATION_TEST]
 
 

@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 import json
+import socket
 from typing import Any, Final
 
+from websockets.frames import Close, Frame, Opcode
 from websockets.sync.server import ServerConnection
 
 UNDELIVERED: Final = "The callee's node is unreachable; the call was not delivered."
 POSITION: Final = "wampha.history.position"
+
+
+def undelivered(request: int) -> list[Any]:
+    return [8, 48, request, {"x_undelivered": True}, "wamp.error.unavailable", [UNDELIVERED]]
 
 
 class Peer:
@@ -31,6 +37,13 @@ class Peer:
     def close(self) -> None:
         self._connection.close(1012)
 
+    def close_after(self, *messages: list[Any]) -> None:
+        """Send messages and the close in one TCP segment, so that a slow test leaves no pause between them."""
+        frames = [Frame(Opcode.TEXT, json.dumps(message).encode()) for message in messages]
+        frames.append(Frame(Opcode.CLOSE, Close(1012, "").serialize()))
+        self._connection.socket.sendall(b"".join(frame.serialize(mask=False) for frame in frames), socket.MSG_MORE)
+        self._connection.socket.shutdown(socket.SHUT_WR)
+
     def welcome(self, **extra: Any) -> None:
         self.next()
         self.send(2, 1, {"authid": "ann", "authrole": "user", "authmethod": "ticket", "authextra": extra})
@@ -40,7 +53,7 @@ class Peer:
         self.send(3, {"message": "No."}, "wamp.error.authentication_failed")
 
     def return_call(self, request: int) -> None:
-        self.send(8, 48, request, {"x_undelivered": True}, "wamp.error.unavailable", [UNDELIVERED])
+        self.send(*undelivered(request))
 
     def answer_all(self) -> None:
         while True:

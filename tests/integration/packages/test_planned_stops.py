@@ -14,7 +14,7 @@ from websockets import ConnectionClosed, Subprotocol
 from websockets.sync.server import ServerConnection, serve
 
 from tests.chaos.followers import LIBRARIES, Followers
-from tests.integration.scripted_node import Peer
+from tests.integration.scripted_node import Peer, undelivered
 from tests.support.nodes import START_S
 from tests.support.wampclient import CALL, CANCEL, ERROR, GOODBYE, INVOCATION, PUBLISH, RESULT, WELCOME, YIELD
 
@@ -146,8 +146,8 @@ def test_untaken_requests_are_sent_again_in_order_unless_they_have_timed_out(sce
     scene.call("wamp.session.add_testament")
     scene.call("hasty", timeout_s=5)
     taken = expect(old, "taken", PUBLISH)
-    old.return_call(expect(old, "set"))
-    close_as_planned(old, taken)
+    # Without the notice, the client would soon fail this call, because the second one may have overtaken it.
+    old.close_after(undelivered(expect(old, "set")), [RESULT, 0, {"x_taken": [taken]}])
     assert scene.errors(1) == [("wamp.error.timeout", False)]
     scene.call("later")
 

@@ -121,6 +121,7 @@ class Node:
         self._compared: Final = compared
         self._log_lines_lost: Final = log_lines_lost
         self._reports: Final = node_of(settings.node.name) == settings.node.name  # False in all workers but the first
+        self.other_workers_stop: Callable[[], bool] = lambda: False  # a worker replaces this
 
         # Services for all parts.
         self._reactor: Final = reactor
@@ -249,6 +250,7 @@ class Node:
             lease_gate=self.lease_gate,
             clock=self._clock,
             work=self.work,
+            other_workers_stop=self.other_workers_stop,
         ).run()
 
     def set_drained(self, drained: bool) -> None:

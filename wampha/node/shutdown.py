@@ -63,6 +63,7 @@ class Shutdown:
     _lease_gate: LeaseGate
     _clock: Clock
     _work: Work
+    _other_workers_stop: Callable[[], bool]  # False if only this process has got a signal
 
     @defer.inlineCallbacks
     def run(self) -> Any:
@@ -130,7 +131,7 @@ class Shutdown:
 
         Without its vote, they could neither finish their calls nor store the testaments of their sessions.
         """
-        if list(self._ledger.voters) != [self._name]:
+        if list(self._ledger.voters) != [self._name] or not self._other_workers_stop():
             return
         while self._has_other_workers():
             if self._clock.now() >= end:

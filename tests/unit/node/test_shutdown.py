@@ -29,6 +29,7 @@ class World:
         self.waiting: dict[str, Callable[[], None]] = {}
         self.stopped = False
         self.voters = ["node"]
+        self.other_workers_stop = True
         self.members = ["node", "other", "worker-2.other"]
         self.last_changes = defer.succeed(None)  # of the extensions
         self.drain_times: tuple[float, float] | None = None  # `spread_s` and `calls_s`
@@ -45,6 +46,7 @@ class World:
             lease_gate=self.lease_gate,
             clock=self.clock,
             work=self.work,
+            other_workers_stop=lambda: self.other_workers_stop,
         )
         shutdown.run().addCallback(self._on_stopped)
 
@@ -209,6 +211,14 @@ def test_the_extensions_write_their_last_changes_before_the_router_closes(hangs:
     assert ("close" in world.calls) != hangs
     assert world.time_to_stop() == pytest.approx(25, abs=0.15)
     assert world.calls == [*ORDER, "links"]
+
+
+def test_a_sole_voter_that_stops_alone_waits_for_no_other_worker() -> None:
+    world = World()
+    world.other_workers_stop = False
+    world.members.append("worker-2.node")
+    world.finish("transfer leadership", "drain sessions", "confirm")
+    assert "leave" in world.calls
 
 
 @pytest.mark.parametrize(("voters", "waits"), [(["node"], True), (["other"], False), (["node", "other", "c"], False)])

@@ -16,6 +16,7 @@ import tempfile
 import threading
 from typing import Final
 
+NODE_STOPS: Final = b"the node stops"  # the only key in the parent's table, which follows those of the workers
 _ROWS: Final = 2**15
 _ROW_ENTRIES_MAX: Final = 8  # a key that finds its row full counts at its own worker only
 _TABLE_ENTRIES: Final = _ROWS * _ROW_ENTRIES_MAX

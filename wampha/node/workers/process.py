@@ -23,7 +23,7 @@ from wampha.errors import ConfigError
 from wampha.node.dead_sockets import remove_dead_sockets
 from wampha.node.signals import ignore_stop_signals
 from wampha.node.workers.commands import WorkerCommands, reload_if_missed
-from wampha.node.workers.counts import WorkerCounts
+from wampha.node.workers.counts import NODE_STOPS, WorkerCounts
 from wampha.node.workers.limits import CommonLimits, divided
 from wampha.node.workers.links import WorkerEndpoints
 from wampha.node.workers.metrics import NodeMetrics
@@ -135,12 +135,14 @@ class WorkerProcess:
         )
         monitor.drains.follow_other_workers()
         worker = self.worker
+        counts = Unshared() if worker.counts is None else WorkerCounts(worker.counts, worker.number, worker.secret)
+        node.other_workers_stop = lambda: counts.elsewhere(NODE_STOPS) > 0
         CommonLimits(
             ledger=node.ledger,
             cluster_queries=queries,
             logins=node.router.session_manager.authentication.limits,
             connections=node.client_listeners.connection_limit,
-            counts=Unshared() if worker.counts is None else WorkerCounts(worker.counts, worker.number, worker.secret),
+            counts=counts,
             clock=clock,
         )
         if not self.worker.serves:

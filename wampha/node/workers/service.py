@@ -33,7 +33,7 @@ from wampha.node.run_dir import make_run_dir
 from wampha.node.signals import stop, stop_once, unblock_control_signals
 from wampha.node.systemd import Notifier, service_manager
 from wampha.node.terminal import own_terminal
-from wampha.node.workers.counts import clear_table, create_tables
+from wampha.node.workers.counts import NODE_STOPS, WorkerCounts, clear_table, create_tables
 from wampha.node.workers.output import SharedLogs, WorkerOutput
 from wampha.node.workers.plan import Worker
 from wampha.node.workers.ports import bind
@@ -154,6 +154,7 @@ class WorkersService(Service):
         self._notifier: Notifier | None = None
         self._children: ChildProcesses | None = None
         self.disk: Threads  # for file access; set by `startService`
+        self._counts: WorkerCounts  # set by `startService`
         self.command: list[str] = []
         self._processes: list[_SupervisedWorker] = []
         self._paths: dict[str, socket.socket] = {}  # the sockets of Unix listeners
@@ -182,7 +183,7 @@ class WorkersService(Service):
             self._log.critical("wampha cannot start: {error}", error=error)
             raise SystemExit(1) from None
         total = processes(self._count, standalone=self.settings.cluster is None)
-        counts = create_tables(total)
+        counts = create_tables(total + 1)
         losses = self.logs.share_losses()
         files = [counts, losses, *(each.fileno() for each in self._paths.values())]
         self._children = ChildProcesses(reactor, files=files)
@@ -190,6 +191,7 @@ class WorkersService(Service):
         self._children.remove_on_exit(directory)
         self.command = [*COMMAND, _reactor_option(reactor), *self._options]
         secret = secrets.token_hex(32)
+        self._counts = WorkerCounts(counts, total + 1, secret)
         self._log.info("{name} has {count} workers", name=self.settings.node.name, count=self._count)
         for number in range(1, total + 1):
             worker = Worker(
@@ -289,6 +291,7 @@ class WorkersService(Service):
             self._unlink_paths()
         if self._children is None:
             return defer.succeed(None)
+        self._counts.publish(NODE_STOPS, 1)
         self.report_stopping(self.settings.node.drain.deadline_s + _STOP_MARGIN_S)
         serving: defer.Deferred[Any] = defer.DeferredList(
             [process.child.stop() for process in self._processes if process.worker.serves]

@@ -5,17 +5,14 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
-import pickle
 import sys
 from contextlib import contextmanager
 from contextvars import ContextVar
-from copy import deepcopy
 from dataclasses import asdict
 from datetime import date
 from importlib import import_module
 from unittest import TestCase
 
-import msgspec
 from pydantic import BaseModel
 from pydantic_core import to_jsonable_python
 
@@ -67,7 +64,7 @@ async def metadata_arrives_and_imitates_nothing():
             check.assertRaises(ValueError, client.publish, "kept.meta", delay_s=wrong)
 
 
-async def an_event_with_binary_metadata_can_be_serialized():
+async def binary_metadata_keeps_its_bytes():
     async with create() as client:
         events = []
         meta = {"_mqtt": {"correlation_data": b"\xff"}, "_list": [b"\xff"]}
@@ -75,10 +72,8 @@ async def an_event_with_binary_metadata_can_be_serialized():
         await client.publish("binary", meta=meta)
         await until(lambda: events)
     (event,) = events
-    as_strings = {"_mqtt": {"correlation_data": "\0/w=="}, "_list": ["\0/w=="]}
-    assert json.loads(json.dumps(asdict(event)))["meta"] == as_strings
-    assert event.meta == deepcopy(event).meta == msgspec.msgpack.decode(msgspec.msgpack.encode(event))["meta"] == meta
-    assert b"wampha" not in pickle.dumps(event.meta)
+    assert event.meta == asdict(event)["meta"] == meta
+    assert type(event.meta) is dict  # `yaml.safe_dump` refuses a subclass
 
 
 async def a_callee_that_is_removed_without_a_reason_keeps_its_session():
@@ -268,7 +263,7 @@ def the_blocking_client_has_hooks_and_requests():
 async def main():
     for each in (
         metadata_arrives_and_imitates_nothing,
-        an_event_with_binary_metadata_can_be_serialized,
+        binary_metadata_keeps_its_bytes,
         a_callee_that_is_removed_without_a_reason_keeps_its_session,
         hooks_nest_and_keep_the_order,
         a_hook_that_raises_fails_only_its_own_request,

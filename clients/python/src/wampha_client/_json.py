@@ -26,7 +26,7 @@ def encode_payload(args: Sequence[Any], kwargs: Mapping[str, Any], encoder: Enco
         nonlocal binaries
         if isinstance(value, bytes | bytearray | memoryview):
             binaries += 1
-            return _as_string(value)
+            return "\0" + base64.b64encode(value).decode()
         if isinstance(value, Decimal):
             return str(value)
         if encoder is not None and (encoded := encoder(value)) is not value:
@@ -41,19 +41,6 @@ def encode_payload(args: Sequence[Any], kwargs: Mapping[str, Any], encoder: Enco
         text = dump(_with_bytes(json.loads(text), is_strict=True))  # the router refuses base64 with line breaks
         _warn_of_nul()
     return text[1:-1]
-
-
-def _as_string(binary: bytes | bytearray | memoryview) -> str:
-    return "\0" + base64.b64encode(binary).decode()
-
-
-def with_strings(value: Any) -> Any:
-    """Return a copy of a received value that has WAMP's string in place of each binary value."""
-    if type(value) is list:
-        return [with_strings(each) for each in value]
-    if type(value) is dict:
-        return {key: with_strings(each) for key, each in value.items()}
-    return _as_string(value) if type(value) is bytes else value
 
 
 @cache

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Generator, Mapping
+from collections.abc import Mapping
 from typing import Any, Final
 
-from wampha_client._json import encode_payload, with_strings
+from wampha_client._json import encode_payload
 from wampha_client._values import Encoder
 
 _BYTES_MAX: Final = 16 << 10  # a node ends a session whose options exceed `limits.options_bytes_max`
@@ -14,28 +14,9 @@ _DEPTH_MAX: Final = 16  # or `limits.nesting_depth_max`
 _ROUTERS: Final = frozenset(("_acknowledge", "_retain", "_publication", "_key", "_delay_s"))
 
 
-class _BinaryMeta(dict[str, Any]):
-    """Received metadata with bytes. `asdict` gives strings for those, so `json.dumps` accepts it, as in 0.10.0."""
-
-    def __new__(cls, entries: Any = ()) -> Any:
-        if isinstance(entries, Generator):  # `asdict` copies a dict by passing a generator to its class
-            return with_strings(dict(entries))
-        return super().__new__(cls)
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return dict, (dict(self),)  # a pickle's reader may lack this class
-
-
 def meta_of(details: Mapping[str, Any]) -> dict[str, Any]:
     """Return the metadata among the details of a call or event."""
-    meta = {name: value for name, value in details.items() if _is_custom(name)} if details else {}
-    return _BinaryMeta(meta) if meta and _has_bytes(meta) else meta
-
-
-def _has_bytes(value: object) -> bool:
-    if isinstance(value, dict):
-        value = list(value.values())
-    return any(map(_has_bytes, value)) if isinstance(value, list) else isinstance(value, bytes)
+    return {name: value for name, value in details.items() if _is_custom(name)} if details else {}
 
 
 def options_of(meta: Mapping[str, Any], encoder: Encoder | None) -> dict[str, Any]:

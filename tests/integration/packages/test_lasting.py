@@ -268,6 +268,11 @@ def test_work_that_never_ran_is_an_error(router: Router, kind: str) -> None:
     assert (uri, "that never ran" in text) == ("wamp.error.runtime_error", True)
 
 
+def test_a_request_has_started_even_without_await(router: Router) -> None:
+    assert router.answer(router.call("audited", "unawaited request")) == [{}]
+    router.starts()  # the worker now has the answer to its request
+
+
 @pytest.mark.parametrize(("details", "bytes_max"), [({}, 16384), ({"x_register_bytes_max": 1024}, 1024)])
 def test_claims_fit_the_limit_and_running_jobs_come_first(
     router: Router, details: dict[str, int], bytes_max: int

@@ -74,6 +74,8 @@ async def work(call):
         return UNSTARTED[kind]()
     if kind == "request":
         return await client.request("pump", timeout_s=float(name))
+    if kind == "unawaited request":
+        return [client.call("audit")]
     if kind == "delay":
         try:
             await client.publish("jobs.mail", delay_s=60)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import AsyncGenerator, Coroutine, Generator, Iterable
 
+from wampha_client._coroutines import RequestFuture
 from wampha_client._values import Result
 
 
@@ -32,6 +33,8 @@ def _items(result: object) -> Iterable[object]:
 
 
 def _has_started(work: object) -> bool:
+    if isinstance(work, RequestFuture):  # it only passes for a coroutine
+        return True
     if inspect.iscoroutine(work):
         return inspect.getcoroutinestate(work) != inspect.CORO_CREATED
     return inspect.isgenerator(work) and inspect.getgeneratorstate(work) != inspect.GEN_CREATED

@@ -22,7 +22,7 @@ from opentelemetry.baggage.propagation import W3CBaggagePropagator
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
-from opentelemetry.trace import SpanKind, StatusCode
+from opentelemetry.trace import SpanKind, StatusCode, get_current_span
 
 from tests.integration.packages.device import device
 from tests.support import mqtt
@@ -273,6 +273,11 @@ def test_only_templates_change_a_span_of_0_11(templates: list[str] | None, name:
         json.loads("no JSON")
     (span,) = exporter.get_finished_spans()
     assert (span.name, span.attributes["error.type"]) == (name, error)
+
+
+def test_without_templates_a_publisher_with_its_own_context_stays_a_producer() -> None:
+    with tracing(TracerProvider()).around_request(Outgoing("publish", "news", {"_traceparent": TRACEPARENT})):
+        assert get_current_span().kind is SpanKind.PRODUCER
 
 
 def test_pythons_spans_follow_the_conventions_for_messaging() -> None:

@@ -72,6 +72,15 @@ async function timeout() {
 for (const wrong of ["lamp.*", ["lamp..on"], ["lamp*"], [""], [7]]) assert.throws(() => tracing({ templates: wrong }), /`templates`/);
 assert.throws(() => tracing(templates), /Pass the templates/);
 
+for (const asOption of [false, true]) {
+  const recorded = [];
+  const tracerProvider = new NodeTracerProvider({ spanProcessors: [recorder(({ kind, name }) => recorded.push([kind, name]))] });
+  const hooks = tracing(asOption ? { tracerProvider } : tracerProvider);
+  await hooks.aroundRequest({ kind: "publish", uri: "lamp.7", meta: { _traceparent: traceparent } }, ignore);
+  await tracerProvider.forceFlush();
+  assert.deepEqual(recorded, [["SpanKind.PRODUCER", "publish lamp.7"]]);
+}
+
 const steps = {};
 for (const step of [names, renamed, own, left, timeout]) steps[step.name] = await step();
 console.log(JSON.stringify(steps));

@@ -74,9 +74,7 @@ def test_upgrade_from_the_last_release_and_rollback(release: Release) -> None:
         assert starts(release) == 2 * len(VOTERS) and not release.errors()
         release.output("helm", "rollback", RELEASE, "1", "--wait")
         release.settle("rolled back")
-        assert starts(release) == 3 * len(VOTERS)
-        # In 0.11.0, the warning about a pod's former address can contain the word "Traceback".
-        assert not [line for line in release.errors() if "while connecting: [Failure instance" not in line]
+        assert starts(release) == 3 * len(VOTERS) and not release.errors()
 
 
 def test_a_wrong_configuration_reaches_no_pod(release: Release) -> None:

@@ -15,7 +15,6 @@ import yaml
 
 from tests.helm.kubernetes.release import IMAGE, Release, earlier_chart, image
 from tests.support.manual import blocks
-from tests.support.nodes import error_lines
 from tests.support.releases import ROOT
 from tests.support.wampclient import ConnectionEndedError
 
@@ -41,8 +40,8 @@ def problems(release: Release) -> list[str]:
     return [problem["kind"] for problem in release.status().get("problems", ())]
 
 
-def log_of(release: Release, pod: str, container: str = "app") -> str:
-    return release.kubectl("logs", pod, "--container", container)
+def log_of(release: Release, pod: str) -> str:
+    return release.kubectl("logs", pod, "--container=app")
 
 
 def received(release: Release, pod: str, sender: str) -> list[int]:
@@ -92,7 +91,7 @@ def unnoticed(release: Release) -> Iterator[None]:
         status = release.get("pod", pod)["status"]
         containers = status["initContainerStatuses"] + status["containerStatuses"]
         assert [each["restartCount"] for each in containers] == [0, 0]
-        assert not error_lines(log_of(release, pod, "observer"))
+        assert not release.errors_of(pod, "observer")
 
 
 def test_an_application_beside_a_sidecar_notices_no_upgrade(release: Release) -> None:

@@ -80,7 +80,7 @@ class Traffic:
                 device.subscribe(TOPIC.replace(".", "/"), options=1)
                 self.received[name] = []
             elif not device.connack.present:
-                self.failures.append(f"{name} lost its session after {len(self.received[name])} events")
+                self.failures.append(f"{name} got 'session present: 0' after {len(self.received[name])} events")
             while not self.closing.is_set():
                 self.received[name].append(device.message().payload.decode())
 

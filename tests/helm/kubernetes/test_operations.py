@@ -20,6 +20,7 @@ from tests.helm.kubernetes import traffic
 from tests.helm.kubernetes.release import (
     FULL,
     SCRIPTS,
+    SLOWER_THAN_DNS,
     VOTERS,
     Release,
     earlier_chart,
@@ -62,14 +63,15 @@ def out_of_service(release: Release, machine: str) -> Iterator[None]:
 
 
 def test_upgrade_from_the_last_release_and_rollback(release: Release) -> None:
-    release.apply({**traffic.values(), **image("-earlier")}, earlier_chart(release.directory))
+    values = {**traffic.values(), **SLOWER_THAN_DNS}
+    release.apply({**values, **image("-earlier")}, earlier_chart(release.directory))
     release.settle("the last release is installed")
     with traffic.running(release) as clients:
         with clients.repeating_calls():  # a stopping node before 0.12.0 does not say which calls it has taken
-            release.apply(traffic.values())
+            release.apply(values)
             release.settle("upgraded")
         assert [node["machine"] for node in release.status()["nodes"]] == release.machines()
-        release.apply(traffic.values())
+        release.apply(values)
         release.output("helm", "test", RELEASE)
         assert starts(release) == 2 * len(VOTERS) and not release.errors()
         release.output("helm", "rollback", RELEASE, "1", "--wait")

@@ -229,10 +229,11 @@ class Dispatcher:
         job = attempt.job
         worker = self._worker_of.pop(attempt)
         del self.running[job.order]
+        is_probe = self._workers.end(worker, attempt, ending)
         if attempt.is_overdue:
             self.has_timed_out = True
-            job.timed_out_at = attempt.timed_out_at
-        is_probe = self._workers.end(worker, attempt, ending)
+            if not is_probe:  # a failing worker will probably give no late result
+                job.timed_out_at = attempt.timed_out_at
         self.queue.wake()
         if job.is_done:  # an earlier attempt has given a late result
             return

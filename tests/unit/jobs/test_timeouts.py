@@ -97,7 +97,7 @@ def test_jobs_that_all_hang_fail_visibly_and_leave_no_call(node, monkeypatch):
 
 def slow_worker(world, node, jobs):
     """Return a worker whose first job has ended 2 s late, and the call of its second one."""
-    worker, (first,) = start(world, node, jobs, concurrency=1)
+    worker, (first,) = start(world, node, jobs, concurrency=1, invoke="roundrobin")
     world.run(5.5)
     (second,) = calls(worker)
     worker.result(first.request)
@@ -134,3 +134,34 @@ def test_a_repetition_keeps_its_turn_if_the_overdue_attempt_has_failed(node):
     worker.error(second.request, "wamp.error.canceled")
     world.run(0.5)
     assert list(map(number_of, calls(worker))) == [1]
+
+
+def test_a_repetition_that_yields_to_new_jobs_holds_up_no_other_repetition(node):
+    world = World("a", "b", timeout_s=4, retry_s=1)
+    slow_worker(world, node, 9)
+    world.run(4)
+    other = world.worker(node, concurrency=1)
+    world.run(0.3)
+    (failing,) = calls(other)
+    other.error(failing.request, "app.error")
+    world.run(1.5)
+    assert finish(world, other) == [3, 5, 2, 6, 7, 8, 1]
+
+
+def test_a_probe_that_has_timed_out_at_a_slow_worker_keeps_its_turn(node):
+    world = World("a", "b", timeout_s=4, retry_s=60)
+    bad, _ = slow_worker(world, node, 30)
+    world.run(6)
+    for _ in range(5):
+        (call,) = calls(bad)
+        bad.error(call.request, "app.error")
+        world.run(0.1)
+    (last,) = calls(bad)
+    healthy = world.worker(node, concurrency=1)
+    world.run(0.3)
+    bad.error(last.request, "app.error")
+    world.run(2)
+    (probe,) = calls(bad)
+    finish(world, healthy, seconds=0.05)
+    world.run(2.5)
+    assert number_of(probe) in finish(world, healthy)[:3]

@@ -12,12 +12,12 @@ from typing import Final, NoReturn
 import attrs
 
 from wampha.errors import RetryLater, Unavailable
-from wampha.limits import MIB
+from wampha.limits import KIB, MIB
 from wampha.messages.model import NO_OPTIONS, Call, Interrupt
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.rpc.flow.call_bytes import CallBytes, CallingUser, is_large
 from wampha.routing.rpc.flow.full_connections import CLOSED, FLOODED, FULL, OVERFULL, FullConnections
-from wampha.routing.rpc.flow.transfers import Transfers
+from wampha.routing.rpc.flow.transfers import TURN_S, Transfers
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import Session, audit_fields
 from wampha.state.tables import Registration
@@ -27,7 +27,7 @@ _STALL_SHARE: Final = 0.25  # of the time after which a callee counts as not rea
 _LARGE_SENDER_BYTES: Final = MIB  # a user with less has not filled a connection
 _BATCH_BYTES: Final = 128 * MIB  # from here on, a queued batch waits for room in its queue
 _NO_INVOCATION: Final = Interrupt(2**53 - 1, NO_OPTIONS)  # a valid id that no session reaches, so it has no effect
-_TURN_S: Final = 2.0  # a sender may add one call so often to a full connection, up to twice its size
+_TURN_BYTES: Final = 16 * KIB  # a transfer may add this much in each turn, as in release 0.11.0
 _RETRY_S: Final = 0.05
 _REST_S: Final = 0.0005  # between two retries, for each waiting caller; far more than the cost of its retry
 _FORGET_S: Final = 1.0  # a caller that has not tried for so long after its turn starts a new wait
@@ -156,7 +156,7 @@ class CallerPacing(Part):
         wait = self._waits.get(caller)
         if wait is None or not self._holds_callees(Cause.CALLEE):
             return False
-        return self._clock.now() >= wait.since + _TURN_S
+        return self._clock.now() >= wait.since + TURN_S
 
     def _can_hold_callee(self, caller: Session, cause: Cause) -> bool:
         """Return True if the session owes answers, and the limit still holds it back. It then gets twice the room."""
@@ -175,7 +175,7 @@ class CallerPacing(Part):
             return False
         if transfer.pending_bytes >= 2 * self._limits.client_queue_bytes_max:
             return True
-        return self._clock.now() < transfer.last_call_at + _TURN_S
+        return transfer.turn_bytes >= _TURN_BYTES and self._clock.now() < transfer.turn_ends_at
 
     def _may_wait_for_place(self, caller: Session, level: int) -> bool:
         if not caller.invocations:

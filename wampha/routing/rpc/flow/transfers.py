@@ -13,6 +13,8 @@ from wampha.routing.rpc.flow.call_bytes import is_large
 from wampha.routing.sessions.session import Session
 from wampha.state.tables import Registration
 
+TURN_S: Final = 2.0  # a sender may add calls so often to a full connection, up to twice its size
+
 
 class _Key(NamedTuple):
     caller: Session
@@ -30,7 +32,8 @@ class Transfer:
 
     calls: int = 0
     pending_bytes: int = 0
-    last_call_at: float = 0.0
+    turn_ends_at: float = 0.0
+    turn_bytes: int = 0  # of the calls in its latest turn
     is_broken: bool = False  # one of its calls has ended without its callee's answer
 
 
@@ -63,7 +66,11 @@ class Transfers:
         transfer = self._transfers.setdefault(key, Transfer())
         transfer.calls += 1
         transfer.pending_bytes += size
-        transfer.last_call_at = self._clock.now()
+        now = self._clock.now()
+        if now >= transfer.turn_ends_at:
+            transfer.turn_ends_at = now + TURN_S
+            transfer.turn_bytes = 0
+        transfer.turn_bytes += size
         return TransferCharge(self, key, size)
 
     def remove(self, charge: TransferCharge, *, is_answered: bool) -> None:

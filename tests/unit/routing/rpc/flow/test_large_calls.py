@@ -531,6 +531,19 @@ def test_a_gateway_s_occasional_upload_passes_a_full_connection_up_to_twice_its_
     assert passed == [2, 0, 1, 0, 1, 0, 0]
 
 
+def test_a_gateway_s_modest_calls_follow_its_upload_into_a_full_connection() -> None:
+    cluster = Cluster("a")
+    fill(cluster, serve(cluster, "a"))
+    gateway = cluster["a"].join()
+    assert accepted(gateway, 10, timeout=30_000) == 2
+    modest = Payload.of(["x" * (5 * KIB)])
+    passed = []
+    for _ in range(5):
+        run(cluster, 1.1)
+        passed.append(accepted(gateway, 3, payload=modest, timeout=30_000))
+    assert passed == [0, 3, 1, 3, 1]
+
+
 def test_a_transfer_of_small_calls_with_timeouts_waits_too() -> None:
     cluster = Cluster("a")
     callee = serve(cluster, "a")

@@ -57,7 +57,7 @@ class Tally(Protocol):
 class Charge(Protocol):
     """The bytes that a call counts for (`flow/call_bytes.py` and `flow/transfers.py`)."""
 
-    def settle(self, pending: PendingCall, *, is_answered: bool) -> None:
+    def settle(self, pending: PendingCall) -> None:
         """Stop counting the call, because it has ended."""
 
 
@@ -273,7 +273,7 @@ class PendingCall(BaseCall):
             self.tally.end(answer, caller.authid, clock.now())
             self.tally = None
         if self.charge is not None:
-            self.charge.settle(self, is_answered=answer is not None)
+            self.charge.settle(self)
         if isinstance(former, InRouter) and former.step is not None:
             former.step.finish()
 

@@ -34,7 +34,6 @@ class Transfer:
     pending_bytes: int = 0
     turn_ends_at: float = 0.0
     turn_bytes: int = 0  # of the calls in its latest turn
-    is_broken: bool = False  # one of its calls has ended without its callee's answer
 
 
 @attrs.frozen
@@ -45,8 +44,8 @@ class TransferCharge:
     key: _Key
     size: int
 
-    def settle(self, pending: PendingCall, *, is_answered: bool) -> None:
-        self.account.remove(self, is_answered=is_answered)
+    def settle(self, pending: PendingCall) -> None:
+        self.account.remove(self)
 
 
 class Transfers:
@@ -73,11 +72,9 @@ class Transfers:
         transfer.turn_bytes += size
         return TransferCharge(self, key, size)
 
-    def remove(self, charge: TransferCharge, *, is_answered: bool) -> None:
+    def remove(self, charge: TransferCharge) -> None:
         transfer = self._transfers[charge.key]
         transfer.calls -= 1
         transfer.pending_bytes -= charge.size
         if not transfer.calls:
             del self._transfers[charge.key]
-        elif not is_answered:
-            transfer.is_broken = True

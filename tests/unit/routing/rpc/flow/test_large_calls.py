@@ -503,21 +503,21 @@ def test_a_transfer_with_timeouts_waits_at_a_full_connection(home: str) -> None:
     assert accepted(caller, 10, timeout=5000) == 10
 
 
-def test_a_gateway_is_read_again_once_a_frozen_callee_has_let_a_call_time_out() -> None:
+def test_a_transfer_stays_slow_after_a_timeout_and_leaves_other_transfers_alone() -> None:
     cluster = Cluster("a")
     callee = serve(cluster, "a")
-    gateway = cluster["a"].join()
-    accepted(gateway, 1, timeout=1000)
-    accepted(gateway, 10, timeout=3000)
+    caller = cluster["a"].join()
+    accepted(caller, 1, timeout=1000)
+    accepted(caller, 10, timeout=3000)
     fill(cluster, callee)
-    assert accepted(gateway, 1, timeout=3000) == 0
     run(cluster, 1)
-    assert accepted(gateway, 10, timeout=3000) == 10
+    assert caller.one().error == "wamp.error.timeout"
+    assert accepted(caller, 1, timeout=3000) == 0
     fill(cluster, serve(cluster, "a", "other"))
-    assert accepted(gateway, 10, "other", timeout=60_000) == 2, "its transfer to another callee can still complete"
+    assert accepted(caller, 10, "other", timeout=60_000) == 2
     run(cluster, 4)
-    assert [each.error for each in gateway.take()] == ["wamp.error.timeout"] * 21
-    assert accepted(gateway, 10, timeout=3000) == 2, "its next transfer starts without a loss"
+    assert [each.error for each in caller.take()] == ["wamp.error.timeout"] * 10
+    assert accepted(caller, 10, timeout=3000) == 2
 
 
 def test_a_gateway_s_occasional_upload_passes_a_full_connection_up_to_twice_its_size() -> None:

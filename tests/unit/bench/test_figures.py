@@ -54,7 +54,7 @@ def test_each_row_for_users_finds_its_figures_and_peers() -> None:
 
 def test_the_figures_for_users_come_from_a_quiet_machine() -> None:
     disturbed = {each.benchmark for each in summary.sources(FIGURES) if each.run.conditions}
-    assert disturbed <= {"failover", "restarts-used"}  # their tables say so
+    assert disturbed == set()
 
 
 def test_users_get_two_digits_the_range_of_a_ratio_and_no_goal() -> None:

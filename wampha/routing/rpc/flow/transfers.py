@@ -38,7 +38,7 @@ class Transfer:
 
 @attrs.frozen
 class TransferCharge:
-    """One call's part of a transfer."""
+    """The bytes that a pending call adds to its transfer. They are subtracted when the call ends."""
 
     account: Transfers
     key: _Key

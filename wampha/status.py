@@ -49,6 +49,11 @@ def _largest(parts: Sequence[Sequence[int]]) -> list[int]:
     return sorted((size for part in parts for size in part), reverse=True)[: max(map(len, parts))]
 
 
+def _distinct_notes(parts: Sequence[Sequence[dict[str, Any]]]) -> list[dict[str, Any]]:
+    notes = {(note["kind"], note["subject"]): note for part in parts for note in part}
+    return list(notes.values())
+
+
 First = Annotated[_Type, None]  # the first worker's value stands for the node
 Special = Annotated[_Type, None]  # `observe.status.workers.node_status` merges it, with the help of other fields
 Sum = Annotated[_Type, sum]
@@ -100,7 +105,8 @@ class NodeStatus(TypedDict, total=False):
     listening: First[bool]
     waits_for: First[str | None]
     problems: Special[list[dict[str, Any]]]  # each is a `Problem`
-    data_notes: First[list[dict[str, Any]]]  # the same; in `problems`, earlier releases and alerts would see faults
+    notes: Annotated[list[dict[str, Any]], _distinct_notes]  # in `problems`, earlier releases would see faults
+    data_notes: First[list[dict[str, Any]]]  # the same, for the stored data that all nodes share
     reasons: Special[list[str]]
     config: Special[ConfigStatus]
     differing_keys: First[dict[str, list[str]]]  # other node -> the keys in which its settings differ

@@ -15,7 +15,7 @@ from click.testing import CliRunner
 from tests.support import mqtt
 from tests.support.manual import files_of
 from tests.support.nodes import START_S, Cluster, NodeProcess, client_settings, eventually, free_ports
-from tests.support.wampclient import CALL, RESULT, Session
+from tests.support.wampclient import CALL, RESULT, ConnectionEndedError, Session
 from tools.docs.commands import command_at
 from wampha.cli.operate.admin_client import fetch_status
 
@@ -126,6 +126,25 @@ def test_a_node_notes_its_data_in_memory_until_it_restarts_with_the_key(folder: 
     with node.serving(), node.session() as session:
         (event,) = session.call("wamp.subscription.get_events", [session.subscribe("orders")])[0]
         assert event["args"] == ["kept"] and "memory_only" not in notes()
+
+
+@pytest.mark.parametrize(("defaults", "level", "exit_code"), [(None, "notes", 0), ("0.12", "problems", 1)])
+def test_the_limit_of_realms_fails_a_strict_status_only_with_the_key(
+    folder: Path, defaults: str | None, level: str, exit_code: int
+) -> None:
+    (port,) = free_ports(1)
+    node = NodeProcess(folder, "a", port, client_settings(port))
+    node.settings["node"]["run_dir"] = "run"
+    template = {"name": "tenant.*", "roles": node.settings["realms"][0]["roles"]}
+    node.settings.update(defaults=defaults, realm_templates=[template], limits={"dynamic_realms_max": 1})
+    with node.serving(), Session(port, realm="tenant.a"):
+        with pytest.raises(ConnectionEndedError):
+            Session(port, realm="tenant.b")
+        result = CliRunner().invoke(command_at(("status",)), ["--strict", "--json", "-c", str(folder / "a.yaml")])
+    assert result.exit_code == exit_code, result.output
+    status = json.loads(result.stdout)
+    assert ("a", "realms_full") in [(each["node"], each["kind"]) for each in status[level]]
+    assert bool(status["nodes"][0]["problems"]) is bool(defaults), "the metric and earlier releases read this list"
 
 
 def test_a_second_node_with_the_same_directories_leaves_the_first_alone(folder: Path) -> None:

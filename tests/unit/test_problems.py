@@ -8,7 +8,7 @@ from tests.support.promlint import value
 from tests.unit.observe.readings import cluster, node, reading, text
 from wampha.cli.operate.status import problems as printed
 from wampha.observe.status.health import cluster_problems, with_problems
-from wampha.problems import MESSAGE_CHARACTERS_MAX, PROBLEMS_MAX, Problem, Problems
+from wampha.problems import MESSAGE_CHARACTERS_MAX, PROBLEMS_MAX, Problem, Problems, separate_kinds
 
 
 def test_a_problem_lasts_until_it_is_cleared_or_expires() -> None:
@@ -44,6 +44,11 @@ def test_a_reported_problem_reaches_the_status_command_and_the_metrics() -> None
     assert printed({**status, "problems": cluster_problems(status)}) == ["b: the disk is full"]
     assert entry["reasons"] == ["the disk is full"], "older releases read only this field"
     assert value(text(reading(problems=[reported], reasons=entry["reasons"])), "wampha_problems", kind="disk_full") == 1
+
+
+def test_the_kinds_that_release_0_11_lacks_raise_an_alert_only_with_the_recommended_defaults() -> None:
+    assert separate_kinds(has_defaults=False) == {"authorizations_behind", "realms_full", "stored_data_dropped"}
+    assert separate_kinds(has_defaults=True) == {"authorizations_behind"}
 
 
 def test_a_dead_node_is_one_problem_that_keeps_an_unusual_dial_error() -> None:

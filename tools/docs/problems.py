@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from wampha.problems import ADVICE, NOTES
+from wampha.problems import ADVICE, NOTES, SEPARATE_NOTES
 
 ROOT: Final = Path(__file__).parents[2]
 PAGE: Final = ROOT / "docs" / "reference" / "problem-kinds.md"
@@ -32,7 +32,7 @@ A condition's [level](monitoring.md#problems-advice-and-notes) decides the comma
 
 
 def page() -> str:
-    notes = NOTES | _DERIVED_NOTES
+    notes = NOTES | SEPARATE_NOTES | _DERIVED_NOTES
     levels = {"Problems": MEANINGS.keys() - ADVICE - notes, "Advice": ADVICE, "Notes": notes}
     lines = [_INTRODUCTION]
     for title, kinds in levels.items():

@@ -2,6 +2,8 @@
 
 They enter the file's data before it is validated, so all other code sees ordinary settings. Never change a released
 table or a function that it uses. A new recommendation needs a new table.
+
+The key also turns some notes of the status into advice; see `problems.separate_kinds`.
 """
 
 from __future__ import annotations

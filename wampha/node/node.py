@@ -57,6 +57,7 @@ from wampha.observe.monitor import Monitor
 from wampha.observe.status.reactor_lag import ReactorLag
 from wampha.observe.status.recent_events import RecentEvents
 from wampha.observe.status.status import StatusReport, process_usage, table_sizes
+from wampha.problems import separate_kinds
 from wampha.routing.access.decoy_exchange import DecoyExchange
 from wampha.routing.config_check import Configuration
 from wampha.routing.failures import RecentFailures
@@ -365,6 +366,8 @@ class Node:
         """Return this process's status: ledger state, table sizes, connections and counters. This is cheap."""
         counters = {name: count for name, count in self.counters.snapshot().items() if count}
         ledger = self.ledger.status()
+        reported = self.counters.problems.current()
+        separate = separate_kinds(has_defaults=self.settings.defaults is not None)
         return {
             "version": __version__,
             "uptime_s": round(self._clock.now() - self._started_at, 3),
@@ -398,7 +401,8 @@ class Node:
             "moves": self.router.session_manager.moves.status(),
             **process_usage(),
             "log_lines_lost": self._log_lines_lost(),
-            "problems": [problem._asdict() for problem in self.counters.problems.current()],
+            "problems": [each._asdict() for each in reported if each.kind not in separate],
+            "notes": [each._asdict() for each in reported if each.kind in separate],
             "turns": self.reactor_lag.status(),
             "counters": counters,
         }

@@ -10,6 +10,7 @@ import pytest
 
 import wampha
 from wampha.observe.status.workers import merge_cluster_status, node_status, use_node_names
+from wampha.problems import Problem
 from wampha.status import ClusterReport, LinkStatus, NodeStatus, SlowStatus, TurnsStatus
 
 
@@ -76,6 +77,13 @@ def test_the_readers_of_a_status_name_only_declared_fields() -> None:
 def test_a_field_that_some_workers_lack_or_that_is_undeclared_stays() -> None:
     merged = node_status("a", [report("worker-2.a", resident_bytes=7, toys=2), report("a", workers=2, toys=1)])
     assert {"resident_bytes": 7, "toys": 1}.items() <= merged.items()
+
+
+def test_a_node_shows_each_note_of_its_workers_once() -> None:
+    full = Problem("realms_full", "refuses clients")._asdict()
+    behind = Problem("authorizations_behind", "session 7 is behind", "7")._asdict()
+    merged = node_status("a", [report("a", workers=2, notes=[full]), report("worker-2.a", notes=[full, behind])])
+    assert merged["notes"] == [full, behind]
 
 
 def test_a_missing_or_troubled_worker_is_reported_for_its_node() -> None:

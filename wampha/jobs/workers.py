@@ -152,7 +152,7 @@ class Workers:
             return next(iter(free), None)
         best = min(free, key=lambda each: (each.is_failing, each.callee.session == job.worker, each.failures))
         is_last = best.callee.session == job.worker
-        if is_last and not best.is_failing and self._now < best.failed_at + _PREFERENCE_S:
+        if is_last and not best.is_failing and self._now < min(best.failed_at, job.next_at) + _PREFERENCE_S:
             others = (each for each in self._usable.values() if each is not best)
             return None if any(each.is_healthy and each.failures < best.failures for each in others) else best
         return best

@@ -114,6 +114,22 @@ def test_a_repetition_does_not_wait_for_a_busy_worker_for_ever():
     assert list(map(attempt_of, calls(first))) == [2]
 
 
+def test_the_errors_of_other_jobs_do_not_prolong_the_wait_for_a_busy_worker():
+    world = World("a", retry_s=1)
+    first = world.worker("a", concurrency=1)
+    world.worker("a", concurrency=1)
+    publisher = world.client("a")
+    fill(world, publisher, 2)
+    world.run(0.3)
+    first.error(calls(first)[0].request, CRASH)
+    world.run(7, 0.2)
+    world.publish(publisher, 2)
+    world.run(0.3)
+    first.error(calls(first)[0].request, CRASH)
+    world.run(5, 0.2)
+    assert list(map(number_of, calls(first))) == [0]
+
+
 def test_repetitions_and_new_jobs_take_turns_and_their_pauses_differ():
     world = World("a", retry_s=10)
     worker = world.worker("a", concurrency=10)

@@ -87,9 +87,8 @@ def _postponement(payload: Payload, error: str) -> Ending:
         args = []
         kwargs = {}
     delay_s = _parsed(kwargs.get("delay_s"))
-    first = _parsed(args[0]) if args else None
-    if delay_s is None and type(first) in (int, float):  # any other argument is a reason
-        delay_s = first
+    if delay_s is None and args and type(args[0]) in (int, float):  # a string is a reason, such as an order's number
+        delay_s = args[0]
     if delay_s is None:
         return Ending(End.LATER, error)
     if type(delay_s) in (int, float) and delay_s <= JOB_DELAY_MAX_S:

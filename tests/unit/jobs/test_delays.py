@@ -327,9 +327,9 @@ def test_a_job_with_the_error_of_a_publisher_keeps_the_routers_note():
 
 
 @pytest.mark.parametrize(
-    ("args", "kwargs", "wait_s"), [(["5"], {}, 5), ([], {"delay_s": " 2.5"}, 2.5), (["too many requests"], {}, 1)]
+    ("args", "kwargs", "wait_s"), [(["48213"], {}, 1), ([], {"delay_s": " 2.5"}, 2.5), (["too many requests"], {}, 1)]
 )
-def test_later_reads_seconds_in_a_string_and_takes_another_string_as_the_reason(args, kwargs, wait_s):
+def test_later_reads_seconds_in_a_string_only_from_the_keyword(args, kwargs, wait_s):
     world = World("a")
     worker = world.worker("a")
     fill(world, world.client("a"), 1)

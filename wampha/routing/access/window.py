@@ -3,7 +3,8 @@
 A blocking callee runs every call that it has received, even after its timeout. If it has too many, all of its answers
 come too late, and the clients' retries keep it so. Further calls must therefore wait at the node, which can drop them.
 
-* Each call that ends too late lowers the limit by one, and each round of them halves it. Slow answers don't lower it.
+* Each call that ends too late lowers the limit by one. Slow answers don't lower it.
+* A round of calls that end too late in the callee's queue halves the limit.
 * An answer in time shows how many calls would fit, and raises the limit to the highest such number.
 * If calls end too late although the limit was in effect, the procedure is overloaded, and that number starts anew.
 * A fast procedure does not keep the unused room of an earlier burst.
@@ -117,13 +118,16 @@ class Window(Generic[_Call]):
             del self.users[user]
 
     def shrink(self, now: float, start: Start) -> None:
-        """Take away the slot of a call that ended too late, and halve the limit once for all calls that ran together.
+        """Take away the slot of a call that ended too late. Halve the limit once for all calls of a crowded round.
 
-        The halving spares the room that answers have proven, because the calls after a short outage need it.
+        An outage or a few impatient clients say nothing about the limit, and the next burst needs its room.
+        For the same reason, the halving spares the room that answers have proven.
         """
         limit = min(self._limit, self._limit_max)
         lowered = limit - 1
-        if start.at >= self._halved_at:
+        has_answered_others = self._answers > start.answers
+        is_crowded = has_answered_others and self._running >= limit / 2
+        if is_crowded and start.at >= self._halved_at:
             self._halved_at = now
             lowered = min(lowered, max(limit / 2, self._proven_limit))
         self._limit = max(1, lowered)

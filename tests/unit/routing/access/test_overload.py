@@ -328,17 +328,30 @@ def test_a_declared_concurrency_outlasts_an_outage() -> None:
     assert needless_failures(lambda _: 2.2, outage_s=60, concurrency=200) == 0
 
 
-def test_a_round_of_late_calls_halves_the_limit_once() -> None:
+def room_after_round(calls: int, *, answered: int, late: int) -> int:
+    """Return the limit after some calls of one round have taken 4 s, and others have timed out. It was 64."""
     window = Window[None](64, timeout_s=5)
-    for start in [window.start(0) for _ in range(3)]:
+    starts = [window.start(0) for _ in range(calls)]
+    for start in starts[:answered]:
+        window.end()
+        window.grow(4, start)
+    for start in starts[answered : answered + late]:
         window.end()
         window.shrink(5, start)
-    starts = []
+    running = calls - answered - late
     while window.has_room:
-        starts.append(window.start(6))
-    assert len(starts) == 64 / 2 - 2
-    window.shrink(11, starts[0])
-    assert "of 15," in repr(window)
+        window.start(6)
+        running += 1
+    return running
+
+
+def test_a_crowded_round_of_late_calls_halves_the_limit_once() -> None:
+    assert room_after_round(34, answered=1, late=5) == 64 / 2 - 4
+
+
+@pytest.mark.parametrize(("calls", "answered"), [(6, 1), (40, 0)], ids=["few calls", "outage"])
+def test_other_late_calls_take_only_their_own_slots(calls: int, answered: int) -> None:
+    assert room_after_round(calls, answered=answered, late=5) == 64 - 5
 
 
 def test_a_faster_copy_does_not_hide_the_queues_of_the_others() -> None:

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import pytest
 
-from tests.support.nodes import ALL_RIGHTS, REALM, SECRET, START_S, Cluster, NodeProcess, eventually
+from tests.support.nodes import ALL_RIGHTS, REALM, SECRET, START_S, Cluster, NodeProcess, eventually, session_on_worker
 from tests.support.ports import free_ports
 from tests.support.wampclient import CALL, EVENT, GOODBYE, INVOCATION, PUBLISH, AnsweredError, Session
 
@@ -100,17 +100,6 @@ def test_one_session_keeps_a_key_through_races_a_pause_and_a_death(fresh_cluster
         assert watcher.next(EVENT, START_S)[4] == ["offline"] and received(watcher) == []
     cluster.tear_down()
     assert retained(cluster.start()["a"]) == ["offline"]
-
-
-def session_on_worker(node: NodeProcess, number: int) -> Session:
-    def attempt() -> Session | None:
-        session = node.session()
-        if session.welcome["authextra"]["x_cb_worker"] == f"worker{number:03}":
-            return session
-        session.leave()
-        return None
-
-    return eventually(attempt, START_S, f"a session on worker {number}", node.log)
 
 
 @pytest.mark.parametrize("workers", [1, 2])

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.nodes import NodeProcess, client_settings, eventually
+from tests.support.nodes import NodeProcess, client_settings, eventually, session_on_worker
 from tests.support.ports import free_ports
-from tests.support.wampclient import EVENT, WAIT_S, ConnectionEndedError, Session
-from tests.support.watched import asked, is_ready, monitoring_port, status
+from tests.support.wampclient import CALL, EVENT, INVOCATION, RESULT, WAIT_S, YIELD, ConnectionEndedError, Session
+from tests.support.watched import asked, is_ready, monitoring_port, standalone, status
 from wampha.cli.operate.status import lines
 
 TOPIC = "com.example.news"
@@ -109,6 +109,29 @@ def test_two_workers_are_one_node_and_each_can_die(node: NodeProcess, sessions: 
     (tmp_path / "it").unlink()  # the node must still stop cleanly without this file
     node.stop()
     assert not any(Path(f"/proc/{pid_of(node, worker)}").exists() for worker in (1, 2, 3))
+
+
+def test_a_stopping_node_answers_health_checks_until_its_last_worker_has_drained(tmp_path: Path) -> None:
+    """The manual's HAProxy disconnects the clients of a node that does not answer."""
+    node = standalone(tmp_path, workers=2, run_dir=None, drain={"deadline_s": 120.0})
+    node.settings["realms"][0]["session_details"] = "crossbar"
+    with node.serving():
+        for name in ("node", "worker-2.node"):
+            node.wait_for_log(f" {name} accepts ")
+        node.wait_for_log("worker-3.node (is a founding member|votes again)")  # worker 2 will need that vote
+        with session_on_worker(node, 2) as session:
+            session.register("slow")
+            session.start(CALL, {}, "slow")
+            invocation = session.next(INVOCATION)
+            node.ask_to_end()
+            node.wait_for_log(" node is stopping")
+            node.wait_for_log("control link to node is down")
+            assert "wampha_connections" in asked(node, "/metrics")
+            assert asked(node, "/livez")
+            assert not is_ready(node)
+            session.connection.send([YIELD, invocation[1], {}, ["done"]])
+            assert session.next(RESULT)[3] == ["done"]
+        node.wait_for_end()
 
 
 def given(node: NodeProcess, topic: str) -> set[int]:

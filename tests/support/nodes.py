@@ -420,6 +420,19 @@ class Cluster(Nodes[NodeProcess]):
         return self.nodes[max(terms)[1]]
 
 
+def session_on_worker(node: NodeProcess, number: int) -> Session:
+    """The realm needs `session_details: crossbar`, which names the worker."""
+
+    def attempt() -> Session | None:
+        session = node.session()
+        if session.welcome["authextra"]["x_cb_worker"] == f"worker{number:03}":
+            return session
+        session.leave()
+        return None
+
+    return eventually(attempt, START_S, f"a session on worker {number}", node.log)
+
+
 def spawn(
     command: list[str], folder: Path, log: IO[bytes], environment: Mapping[str, str] = MappingProxyType({})
 ) -> subprocess.Popen[bytes]:

@@ -252,6 +252,7 @@ class Node:
             clock=self._clock,
             work=self.work,
             other_workers_stop=self.other_workers_stop,
+            other_workers_have_clients=self.client_listeners.connection_limit.other_workers_have_clients,
         ).run()
 
     def set_drained(self, drained: bool) -> None:

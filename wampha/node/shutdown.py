@@ -7,6 +7,7 @@
        a sole voter waits for its other workers       until two thirds of that way
     4. commit `leave` and close client connections    until LINKS_S before the deadline
     5. close the links                                until the deadline
+    6. worker 1 waits for the other workers' clients  until the deadline
 
 Before step 1, a standalone node waits for its running calls and serves as usual, as its clients have no other node.
 
@@ -64,6 +65,7 @@ class Shutdown:
     _clock: Clock
     _work: Work
     _other_workers_stop: Callable[[], bool]  # False if only this process has got a signal
+    _other_workers_have_clients: Callable[[], bool]
 
     @defer.inlineCallbacks
     def run(self) -> Any:
@@ -108,6 +110,7 @@ class Shutdown:
         closed = self._after_ends(self._listeners.force_close)
         self._ledger.stop()
         yield self._wait_until(end, closed, self._links.stop() if self._links else defer.succeed(None))
+        yield self._await_other_clients(end)
         self._log.info("{name} has stopped", name=self._name)
 
     def _await_running_calls(self, done: Callable[[], None]) -> None:
@@ -137,6 +140,17 @@ class Shutdown:
             if self._clock.now() >= end:
                 self._warn("{name} stops before its other workers have left, so their testaments may be lost")
                 return
+            yield self._pause(BEAT_S)
+
+    @defer.inlineCallbacks
+    def _await_other_clients(self, end: float) -> Any:
+        """Let worker 1 answer health checks until the other workers have drained, or until the time `end`.
+
+        A load balancer that gets no answer takes the node for dead, and cuts the calls that still run there.
+        """
+        if node_of(self._name) != self._name or not self._other_workers_stop():
+            return
+        while self._other_workers_have_clients() and self._clock.now() < end:
             yield self._pause(BEAT_S)
 
     def _has_other_workers(self) -> bool:

@@ -112,6 +112,9 @@ class ConnectionLimit:
     def is_full(self) -> bool:
         return self._connected + self.shared.elsewhere(_ALL) >= self._limits.connections_max
 
+    def other_workers_have_clients(self) -> bool:
+        return self.shared.elsewhere(_ALL) > 0
+
     def _refusal(self, address: str, proxy: bool) -> str | None:
         """Return an error message for the client if the counted connections exceed a limit, or else None."""
         limit = self._limits.connections_max

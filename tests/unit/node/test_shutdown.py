@@ -30,6 +30,7 @@ class World:
         self.stopped = False
         self.voters = ["node"]
         self.other_workers_stop = True
+        self.other_workers_have_clients = False
         self.members = ["node", "other", "worker-2.other"]
         self.last_changes = defer.succeed(None)  # of the extensions
         self.drain_times: tuple[float, float] | None = None  # `spread_s` and `calls_s`
@@ -47,6 +48,7 @@ class World:
             clock=self.clock,
             work=self.work,
             other_workers_stop=lambda: self.other_workers_stop,
+            other_workers_have_clients=lambda: self.other_workers_have_clients,
         )
         shutdown.run().addCallback(self._on_stopped)
 
@@ -177,6 +179,7 @@ def test_clients_go_first_then_the_node_leaves_then_its_links_close() -> None:
 @pytest.mark.parametrize("deadline_s", [2.0, 8.0, 25.0])
 def test_the_node_stops_at_the_deadline_if_every_step_hangs(deadline_s: float) -> None:
     world = World(deadline_s=deadline_s)
+    world.other_workers_have_clients = True
     world.members.append("worker-2.node")
     assert world.time_to_stop() == pytest.approx(deadline_s, abs=0.15)
     assert world.calls == [*ORDER, "links"]
@@ -232,6 +235,19 @@ def test_only_a_sole_voter_waits_for_its_other_workers(voters: list[str], waits:
     world.members.remove("worker-2.node")
     world.clock.advance(0.1)
     assert "leave" in world.calls
+
+
+@pytest.mark.parametrize("node_stops", [True, False])
+def test_the_first_worker_outlasts_the_clients_of_the_others_if_the_node_stops(node_stops: bool) -> None:
+    world = World()
+    world.other_workers_stop = node_stops
+    world.other_workers_have_clients = True
+    world.finish("transfer leadership", "drain sessions", "confirm", "leave", "drain", "links")
+    world.clock.advance(10)
+    assert world.stopped != node_stops
+    world.other_workers_have_clients = False
+    world.clock.advance(0.1)
+    assert world.stopped
 
 
 def test_a_late_completion_is_ignored() -> None:

@@ -72,6 +72,9 @@ class NodeMetrics:
             self._ask(new, self._record)
 
     def _ask(self, workers: list[Incarnation], done: Callable[[Mapping[Incarnation, WorkerMetrics]], None]) -> None:
+        if self._cluster_queries.stopped:  # worker 1 stays while the others drain, but gets no answers
+            done({})
+            return
         try:
             self._cluster_queries.ask(MetricsRequest(), lambda result: done(result.answers), nodes=workers)
         except Unavailable:  # too many requests are pending; use the last known values

@@ -29,8 +29,8 @@ interface Answer {
 const isAwaited = ({ link, call }: Invocation) => link.isOpen && !call.signal.aborted;
 const isFresh = (answer: Answer) => answer.expiresAt > performance.now();
 
-/** Return the bytes that a value takes in a list, with its comma. */
-export const sizeOf = (value: unknown) => new TextEncoder().encode(JSON.stringify(value)).length + 1;
+/** Return the bytes that a value takes in a list, with its comma. Use no TextEncoder, which Jest's jsdom lacks. */
+export const sizeOf = (value: unknown) => encodeURI(JSON.stringify(value)).replace(/%../g, "x").length + 1;
 
 /** The runs of one procedure. At most `concurrency` handlers run, apart from the abandoned ones. */
 export class Jobs {

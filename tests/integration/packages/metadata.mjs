@@ -38,6 +38,15 @@ const checks = {
     assert.equal(warnings.splice(0).length, 2);
   },
 
+  async aCalleeNeedsNoTextEncoder() {
+    const { TextEncoder } = globalThis;
+    delete globalThis.TextEncoder; // as in Jest's jsdom
+    const client = create();
+    await client.register("double", ({ args }) => 2 * args[0]).ready();
+    assert.equal(await client.call("double", [2]), 4);
+    globalThis.TextEncoder = TextEncoder;
+  },
+
   async hooksNestAndKeepTheOrder() {
     const [steps, numbers] = [[], []];
     const recording = (name) => {

@@ -40,6 +40,7 @@ export function tracing(options: TracingOptions | TracerProvider = {}): Hooks {
   const { templates, tracerProvider = trace.getTracerProvider() } = options;
   const nameOf = namesFrom(templates);
   const tracer = tracerProvider.getTracer("@wampha/client");
+  const ownSpans = new WeakMap<Outgoing, SpanContext | undefined>(); // if an outer hook retries, `meta` has the last attempt's span
 
   async function inSpan(operation: Operation, subject: any, parent: Context, action: (active: Context) => Promise<unknown>) {
     const { name, kind, linked } = operation;
@@ -58,7 +59,8 @@ export function tracing(options: TracingOptions | TracerProvider = {}): Hooks {
 
   return {
     aroundRequest(request, proceed) {
-      const own = ownSpan(request.meta);
+      if (!ownSpans.has(request)) ownSpans.set(request, ownSpan(request.meta));
+      const own = ownSpans.get(request);
       const operation = { ...sending(request, nameOf), linked: own };
       if (own && templates) operation.kind = SpanKind.CLIENT; // by the conventions, the span in the message is its only producer
       return inSpan(operation, request, context.active(), (active) => {

@@ -81,6 +81,15 @@ for (const asOption of [false, true]) {
   assert.deepEqual(recorded, [["SpanKind.PRODUCER", "publish lamp.7"]]);
 }
 
+async function checkRetry() {
+  const hooks = tracing(new NodeTracerProvider());
+  const request = { kind: "call", uri: "flaky", meta: {} };
+  const attempt = () => hooks.aroundRequest(request, async () => request.meta._traceparent);
+  assert.notEqual(await attempt(), await attempt(), "Each attempt must send its own span.");
+}
+
+await checkRetry();
+
 const steps = {};
 for (const step of [names, renamed, own, left, timeout]) steps[step.name] = await step();
 console.log(JSON.stringify(steps));

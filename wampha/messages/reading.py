@@ -227,7 +227,7 @@ class JsonReader:
         """Build the payload, checking by the first byte that args is a list and kwargs a map. Raises Unreadable."""
         if args is _ABSENT:
             return NOTHING
-        data = bytes(args)
+        data = b"" + args  # almost twice as fast as `bytes(args)`
         if data[0] != _LIST_BEGINS:
             if data in ABSENT[JSON]:
                 data = EMPTY_LIST[JSON]
@@ -235,7 +235,7 @@ class JsonReader:
                 raise Unreadable
         if kwargs is _ABSENT:
             return Payload(JSON, 1, data)
-        more = bytes(kwargs)
+        more = b"" + kwargs
         if more[0] != _MAP_BEGINS:
             if more not in ABSENT[JSON]:
                 raise Unreadable
@@ -274,7 +274,7 @@ class MsgpackReader:
         """Check and build the payload. Raises Unreadable, or an exception of msgpack."""
         if args is _ABSENT:
             return NOTHING
-        data = bytes(args)
+        data = b"" + args  # almost twice as fast as `bytes(args)`
         values = msgpack.unpackb(data)
         if type(values) is not list:
             if data in ABSENT[MSGPACK]:
@@ -285,7 +285,7 @@ class MsgpackReader:
             self._check_depth(data, values)
         if kwargs is _ABSENT:
             return Payload(MSGPACK, 1, data)
-        more = bytes(kwargs)
+        more = b"" + kwargs
         named_values = msgpack.unpackb(more)
         if not is_map(named_values):
             if more not in ABSENT[MSGPACK]:

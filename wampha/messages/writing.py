@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Mapping
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 import cbor2
 import msgspec
@@ -14,36 +14,38 @@ from wampha.messages import model
 from wampha.messages.payload import NOTHING, Payload, Transcoder
 from wampha.messages.values import CBOR, JSON, MSGPACK, text_from_binary
 
+_Header = Callable[[Any], tuple[Any, ...]]  # returns the header's elements; `attrgetter` is twice as slow
+_Layout = tuple[_Header, int, bool]  # a NamedTuple is slower to unpack
 
-class _Layout(NamedTuple):
-    header: Callable[[Any], tuple[Any, ...]]  # returns the header's elements; `attrgetter` is twice as slow
-    details_at: int = 0  # the position of the details or options; 0 if there are none
-    with_payload: bool = False
+
+def _layout(header: _Header, details_at: int = 0, *, with_payload: bool = False) -> _Layout:
+    """Describe a message. `details_at` is the position of its details or options, and 0 if it has none."""
+    return header, details_at, with_payload
 
 
 _LAYOUTS: Final[Mapping[type, _Layout]] = {
-    model.Welcome: _Layout(lambda welcome: (2, welcome.session, welcome.details), 2),
-    model.Abort: _Layout(lambda abort: (3, abort.details, abort.reason), 1),
-    model.Challenge: _Layout(lambda challenge: (4, challenge.method, challenge.extra), 2),
-    model.Goodbye: _Layout(lambda goodbye: (6, goodbye.details, goodbye.reason), 1),
-    model.Error: _Layout(
+    model.Welcome: _layout(lambda welcome: (2, welcome.session, welcome.details), 2),
+    model.Abort: _layout(lambda abort: (3, abort.details, abort.reason), 1),
+    model.Challenge: _layout(lambda challenge: (4, challenge.method, challenge.extra), 2),
+    model.Goodbye: _layout(lambda goodbye: (6, goodbye.details, goodbye.reason), 1),
+    model.Error: _layout(
         lambda error: (8, error.request_type, error.request, error.details, error.error), 3, with_payload=True
     ),
-    model.Published: _Layout(lambda published: (17, published.request, published.publication)),
-    model.Subscribed: _Layout(lambda subscribed: (33, subscribed.request, subscribed.subscription)),
-    model.Unsubscribed: _Layout(lambda unsubscribed: (35, unsubscribed.request)),
-    model.SubscriptionRevoked: _Layout(lambda revoked: (35, revoked.request, revoked.details), 2),
-    model.Event: _Layout(
+    model.Published: _layout(lambda published: (17, published.request, published.publication)),
+    model.Subscribed: _layout(lambda subscribed: (33, subscribed.request, subscribed.subscription)),
+    model.Unsubscribed: _layout(lambda unsubscribed: (35, unsubscribed.request)),
+    model.SubscriptionRevoked: _layout(lambda revoked: (35, revoked.request, revoked.details), 2),
+    model.Event: _layout(
         lambda event: (36, event.subscription, event.publication, event.details), 3, with_payload=True
     ),
-    model.Result: _Layout(lambda result: (50, result.request, result.details), 2, with_payload=True),
-    model.Registered: _Layout(lambda registered: (65, registered.request, registered.registration)),
-    model.Unregistered: _Layout(lambda unregistered: (67, unregistered.request)),
-    model.Revoked: _Layout(lambda revoked: (67, revoked.request, revoked.details), 2),
-    model.Invocation: _Layout(
+    model.Result: _layout(lambda result: (50, result.request, result.details), 2, with_payload=True),
+    model.Registered: _layout(lambda registered: (65, registered.request, registered.registration)),
+    model.Unregistered: _layout(lambda unregistered: (67, unregistered.request)),
+    model.Revoked: _layout(lambda revoked: (67, revoked.request, revoked.details), 2),
+    model.Invocation: _layout(
         lambda invocation: (68, invocation.request, invocation.registration, invocation.details), 3, with_payload=True
     ),
-    model.Interrupt: _Layout(lambda interrupt: (69, interrupt.request, interrupt.options), 2),
+    model.Interrupt: _layout(lambda interrupt: (69, interrupt.request, interrupt.options), 2),
 }
 
 
@@ -66,7 +68,7 @@ class JsonWriter:
         if not with_payload or not (payload := message.payload).count:
             return self._encode(values)
         data = payload.data if payload.family is JSON else self._transcoder.data(payload, JSON)
-        return self._encode((*values, Raw(data)))
+        return self._encode(values + (Raw(data),))  # noqa: RUF005 - `*values` would build a list first
 
 
 class MsgpackWriter:
@@ -83,7 +85,7 @@ class MsgpackWriter:
             return self._encode(values)
         data = payload.data if payload.family is MSGPACK else self._transcoder.data(payload, MSGPACK)
         if payload.count == 1:
-            return self._encode((*values, Raw(data)))
+            return self._encode(values + (Raw(data),))  # noqa: RUF005 - `*values` would build a list first
         return b"%c%b%b" % (0x90 + len(values) + payload.count, self._encode(values)[1:], data)
 
 

@@ -138,11 +138,11 @@ class ClientHandler:
         """Handle one message from the client. Raises RetryLater, without any effect, if the message has to wait."""
         try:
             if self._state is _IS_OPEN:
-                step = _OPEN.get(type(message))
-                if step is None:
+                if type(message) not in _OPEN:
                     assert self._realm is not None and self._session is not None, "an open session has a realm"
                     self._realm.receive(self._session, message)
                     return
+                step = _OPEN[type(message)]
             else:
                 step = _STEPS[self._state].get(type(message), _DEFAULT_STEPS[self._state])
             step(self, message)

@@ -36,7 +36,6 @@ class CallSender:
         self._active: Final = callees.active
         self._choice: Final = choice
         self._callees: Final = callees
-        self._send: Final = callees.send
         self._early: Final = callees.early
 
     def attempt(
@@ -105,7 +104,7 @@ class CallSender:
             if BINARY in details:
                 payload = payload.readable(takes_binary=local.session.features.callee_takes_binary)
         if local.slots is None and local.id and not self._early:
-            self._send(local, pending, details, payload)
+            self._callees.send(local, pending, details, payload)
             return None
         if self._callees.deliver(local, pending, details, payload, registration=row.id, waits=waits):
             return None

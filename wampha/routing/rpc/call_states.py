@@ -17,7 +17,7 @@ so CANCEL, a timeout and the caller's leave need no code for each one.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, Protocol
+from typing import Final, Protocol, final
 
 import msgspec
 from msgspec.structs import replace
@@ -117,6 +117,7 @@ class Running(msgspec.Struct):
         successor.state = self
 
 
+@final
 class InRouter(msgspec.Struct):
     """A procedure of the router itself works on the call (`meta_procedures.py`)."""
 
@@ -274,7 +275,7 @@ class PendingCall(BaseCall):
             self.tally = None
         if self.charge is not None:
             self.charge.settle(self)
-        if isinstance(former, InRouter) and former.step is not None:
+        if type(former) is InRouter and former.step is not None:  # `isinstance` is slow for a `Struct`
             former.step.finish()
 
     # ---- attempts
@@ -332,6 +333,7 @@ class PendingCall(BaseCall):
         self.call = replace(self.call, payload=FREED)
 
 
+@final
 class IncomingCall(BaseCall):
     """A call from another node to a callee of this node. It is `Forwarded` there."""
 

@@ -571,7 +571,7 @@ class Callees:
             self._counters.add("late_yields")
         else:
             work = running.stop()
-            if isinstance(work, IncomingCall):
+            if type(work) is IncomingCall:  # faster than `isinstance`
                 self._reply(work, Reply(work.number, RESULT, "", options, result.payload))
                 if PIN in running.details:
                     self._pinned.note_result(work.source, running)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import chain, takewhile
 from operator import itemgetter
 from typing import Final, Generic, TypeVar
@@ -120,11 +120,10 @@ class PatternIndex(Generic[T]):
     its results until a change could affect them.
     """
 
-    __slots__ = ("_cache", "_cache_writer", "_lengths", "_tables", "_tree", "exact", "size")
+    __slots__ = ("_cache", "_cache_writer", "_lengths", "_tables", "_tree", "size")
 
     def __init__(self) -> None:
         self._tables: Final[dict[str, dict[str, T]]] = {EXACT: {}, PREFIX: {}, WILDCARD: {}}
-        self.exact: Final[Mapping[str, T]] = self._tables[EXACT]  # URI -> value; faster than `get`
         self._lengths: dict[int, int] = {}  # prefix length -> number of such prefixes; longest first
         self._tree: _Node[T] = _Node()
         self._cache_writer: Final[UriCache[str, tuple[T, ...]]] = UriCache()
@@ -213,7 +212,7 @@ class PatternIndex(Generic[T]):
         A pattern is narrower if it matches a strict subset of the other's URIs. An exact match comes first, then a
         prefix, then wildcards. The result is not cached.
         """
-        exact = self.exact.get(uri)
+        exact = self._tables[EXACT].get(uri)
         wildcards = self._narrowest_wildcards(uri) if self._tables[WILDCARD] else ()
         if exact is not None:  # only a wildcard pattern without an empty component is equally narrow
             return [exact, *(value for fixed, value in wildcards if fixed == len(uri))]
@@ -246,7 +245,7 @@ class PatternIndex(Generic[T]):
         return [(_literal_prefix_length(components, literal), value) for literal, value in found]
 
     def _search(self, uri: str) -> Iterator[T]:
-        exact = self.exact.get(uri)
+        exact = self._tables[EXACT].get(uri)
         if exact is not None:
             yield exact
         prefixes = self._tables[PREFIX]

@@ -69,7 +69,7 @@ class CallRouter:
         rows = self._ledger.tables.registrations.get(self._realm)
         if rows is None:
             return None
-        exact = rows.exact.get(procedure)
+        exact = rows.get(EXACT, procedure)
         if exact is not None or is_reserved(procedure):  # patterns never match the router's own procedures
             return exact
         matches = rows.match(procedure)

@@ -124,9 +124,17 @@ def _hidden_path_advice(settings: Settings) -> list[str]:
 
 
 def _baggage_advice(settings: Settings) -> list[str]:
-    """Return a note that names the paths and components that drop baggage, unless the file says that they should."""
+    """Return a note that names the bridges and components that drop baggage, unless the file says that they should.
+
+    It omits a bridge's path, which is often a secret, because this output may go to a shared log.
+    """
     components = [each for each in settings.components if each.class_ in _TO_HTTP]
-    places = [f"path {each.path}" for each in _bridges(settings) if "baggage" not in each.model_fields_set]
+    places = [
+        f"a {path.type} path of listener {listener.endpoint}"
+        for listener in settings.listeners
+        for path in listener.paths
+        if isinstance(path, BridgePath) and "baggage" not in path.model_fields_set
+    ]
     places += [f"component {each.name}" for each in components if not isinstance(each.extra.get("baggage"), bool)]
     if not places:
         return []

@@ -58,7 +58,8 @@ def test_check_names_what_drops_baggage_until_the_file_decides(tmp_path: Path, g
     result = CliRunner().invoke(check, [str(file)])
     assert result.exit_code == 0, result.output
     assert ("baggage does not pass" in result.output) == (not given)
-    assert ("path /publish, component news" in result.output) == (not given)
+    assert ("a publisher path of listener tcp:8080:interface=127.0.0.1, component news" in result.output) == (not given)
+    assert "/publish" not in result.output, "a bridge's path may be its only credential"
 
 
 @pytest.mark.parametrize(("has_bridge", "show_clients"), [(True, True), (True, False), (False, True)])

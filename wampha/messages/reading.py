@@ -6,7 +6,7 @@ and `MsgpackReader` check the `Raw` elements.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Annotated, Any, Final, Protocol
 
 import msgpack  # type: ignore[import-untyped]  # it has no stubs
@@ -191,7 +191,7 @@ class JsonReader:
         self._short: Final = min(elements_max, _DIGITS_MAX)  # bytes; shorter messages are within both limits
         self._depth_max: Final = depth_max
         self._surely_flat: Final = 2 * depth_max  # bytes; each level needs two brackets
-        self._decode: Final = msgspec.json.Decoder(_AnyWire).decode
+        self._decode: Final[Callable[[bytes], _AnyWire]] = msgspec.json.Decoder(_AnyWire).decode
 
     def read(self, data: bytes) -> model.Received:
         """Parse one message. Raises ProtocolViolation; any other exception means that the fallback reader is needed."""
@@ -204,8 +204,7 @@ class JsonReader:
             raise Unreadable
         if _BACKSLASH in data and NUL_ESCAPE in data:
             check_json_values(data)
-        message: model.Received = wire.message(self)
-        return message
+        return wire.message(self)
 
     def _read_long(self, data: bytes) -> model.Received:
         """Parse a long message with as few passes over `data` as possible: a pass over megabytes takes milliseconds."""
@@ -220,8 +219,7 @@ class JsonReader:
             raise Unreadable
         if (_BACKSLASH in data and NUL_ESCAPE in data) or _may_hold_long_integer(structure):
             check_json_values(data)
-        message: model.Received = wire.message(self)
-        return message
+        return wire.message(self)
 
     def payload(self, args: Raw, kwargs: Raw, options: model.Options) -> Payload:
         """Build the payload, checking by the first byte that args is a list and kwargs a map. Raises Unreadable."""
@@ -261,14 +259,13 @@ class MsgpackReader:
         self.empty = Raw(EMPTY_MAP[MSGPACK])
         self._elements_max: Final = elements_max
         self._depth_max: Final = depth_max
-        self._decode: Final = msgspec.msgpack.Decoder(_AnyWire).decode
+        self._decode: Final[Callable[[bytes], _AnyWire]] = msgspec.msgpack.Decoder(_AnyWire).decode
 
     def read(self, data: bytes) -> model.Received:
         """Parse one message. Raises ProtocolViolation; any other exception means that the fallback reader is needed."""
         if len(data) > self._elements_max and exceeds(MSGPACK, data, self._elements_max):
             raise ElementLimitExceeded
-        message: model.Received = self._decode(data).message(self)
-        return message
+        return self._decode(data).message(self)
 
     def payload(self, args: Raw, kwargs: Raw, options: model.Options) -> Payload:
         """Check and build the payload. Raises Unreadable, or an exception of msgpack."""

@@ -119,6 +119,7 @@ def test_no_dictionary_of_routes_grows_beyond_its_limit(monkeypatch: pytest.Monk
     assert max(map(len, index._tables["exact"].parts())) == 100
     assert [each.topic for each in index.in_order()] == [f"a.{number}" for number in range(2, 1002)]
     assert len(index) == len(set(index)) == 1000
+    assert all(index.match(each.topic) == (each,) for each in index)
 
 
 def test_a_death_beside_a_meta_subscriber_creates_the_changes_later(disposal: Disposal) -> None:

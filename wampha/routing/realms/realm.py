@@ -306,9 +306,11 @@ class Realm:
 
         Raises ProtocolViolation, or RetryLater if the message must wait: rate limit, authorizer or full queue.
         """
-        handler = self._handlers.get(type(message))
-        if handler is None:
-            raise ProtocolViolation(f"A client may not send {type(message).__name__.upper()} in an open session.")
+        try:
+            handler = self._handlers[type(message)]
+        except KeyError:
+            name = type(message).__name__.upper()
+            raise ProtocolViolation(f"A client may not send {name} in an open session.") from None
         rate_limiter = session.rate_limiter
         if rate_limiter is not None:
             if type(message) is Call and message.procedure in OPEN_PROCEDURES and rate_limiter.take_upkeep():

@@ -87,7 +87,7 @@ class CallRouter:
             local = self._active.get((registration.id, target.session))
             if local is not None and local.is_direct and pending.caller.last_calls is None:
                 pending.begin_attempt(target)
-                reason = self._sender.invoke_local(pending, registration, local, waits=False)
+                reason = self._sender.invoke_local(pending, registration, local, False)  # a keyword is slower
             elif (self._outages or registration.match != EXACT) and self._wait(pending, registration):
                 return
             else:

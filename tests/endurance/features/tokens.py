@@ -58,9 +58,16 @@ def _expire(load: Load) -> None:
 
 
 async def _renew(load: Load) -> None:
-    """Outlive a short token, so that a short run has a renewal too. All other clients renew theirs after 90 s."""
+    """Outlive a short token, so that a short run has a renewal too. All other clients renew theirs after 90 s.
+
+    On an overloaded machine, a login can outlast this token. The client then stays absent, and its records say why.
+    """
+
+    def record_error(error: BaseException) -> None:
+        load.record("renewing", "login-error", detail=repr(error))
+
     load.record("renewing", "ends-by-itself")  # a pause of its node can outlast so short a token
-    client = Python(load, Plan("renewing"), token_s=_SHORT_S, on_error=lambda _: None).client
+    client = Python(load, Plan("renewing"), token_s=_SHORT_S, on_error=record_error).client
     sessions: deque[object] = deque(maxlen=_SHORT_S + 2)
     async for _ in load.ticks(1):
         assert client.state != "closed", f"the client has given up: {client.error!r}"

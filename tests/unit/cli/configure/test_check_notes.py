@@ -51,7 +51,10 @@ def test_check_notes_data_at_risk(tmp_path: Path, realm: Any, listener: Any, sec
 def test_check_names_what_drops_baggage_until_the_file_decides(tmp_path: Path, given: dict[str, bool]) -> None:
     settings = client_settings(8080)
     joins = {"realm": "realm1", "role": settings["realms"][0]["roles"][0]["name"]}
-    settings["listeners"][0]["paths"] = [{"path": "/publish", "type": "publisher", **joins, **given}]
+    settings["listeners"][0]["paths"] = [
+        {"path": "/publish", "type": "publisher", **joins, **given},
+        {"path": "/ws", "type": "websocket"},
+    ]
     settings["components"] = [{"name": "news", "class": "wampha.components.to_http.Forwarder", "extra": given, **joins}]
     file = tmp_path / "a.yaml"
     file.write_text(json.dumps(settings))

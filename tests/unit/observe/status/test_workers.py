@@ -86,6 +86,12 @@ def test_a_node_shows_each_note_of_its_workers_once() -> None:
     assert merged["notes"] == [full, behind]
 
 
+def test_notes_of_one_kind_stay_apart_if_their_subjects_differ() -> None:
+    first, second = (Problem("authorizations_behind", "is behind", session)._asdict() for session in ("7", "8"))
+    merged = node_status("a", [report("a", workers=2, notes=[first]), report("worker-2.a", notes=[second])])
+    assert merged["notes"] == [first, second]
+
+
 def test_a_missing_or_troubled_worker_is_reported_for_its_node() -> None:
     first = report("a", workers=3, ready=False, reasons=["it is being stopped"])
     merged = node_status("a", [first, report("worker-3.a", workers=3)])

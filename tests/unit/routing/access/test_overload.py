@@ -354,6 +354,21 @@ def test_other_late_calls_take_only_their_own_slots(calls: int, answered: int) -
     assert room_after_round(calls, answered=answered, late=5) == 64 - 5
 
 
+def test_an_answer_before_an_outage_does_not_make_its_round_crowded() -> None:
+    window = Window[None](64, timeout_s=5)
+    start = window.start(0)
+    window.end()
+    window.grow(1, start)
+    starts = [window.start(2) for _ in range(40)]
+    window.end()
+    window.shrink(7, starts[0])
+    assert "39 of 63," in repr(window)
+
+
+def test_the_halving_spares_the_room_that_answers_have_proven() -> None:
+    assert room_after_round(40, answered=6, late=1) == 6 * 8
+
+
 def test_a_faster_copy_does_not_hide_the_queues_of_the_others() -> None:
     storm = Storm()
     for check_s in (0.1, 0.2, 0.2):

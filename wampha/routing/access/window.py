@@ -125,8 +125,9 @@ class Window(Generic[_Call]):
         """
         limit = min(self._limit, self._limit_max)
         lowered = limit - 1
-        has_answered_others = self._answers > start.answers
-        is_crowded = has_answered_others and self._running >= limit / 2
+        answers = self._answers - start.answers  # during this call
+        was_queued = 0 < answers < start.running  # with more answers, later calls have overtaken one that hangs
+        is_crowded = was_queued and self._running >= limit / 2
         if is_crowded and start.at >= self._halved_at:
             self._halved_at = now
             lowered = min(lowered, max(limit / 2, self._proven_limit))

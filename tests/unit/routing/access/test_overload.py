@@ -361,8 +361,18 @@ def test_an_answer_before_an_outage_does_not_make_its_round_crowded() -> None:
     window.grow(1, start)
     starts = [window.start(2) for _ in range(40)]
     window.end()
-    window.shrink(7, starts[0])
+    window.shrink(7, starts[-1])
     assert "39 of 63," in repr(window)
+
+
+def test_a_call_that_was_overtaken_takes_only_its_own_slot() -> None:
+    window = Window[None](64, timeout_s=5)
+    starts = [window.start(0) for _ in range(40)]
+    window.end()
+    window.grow(4, starts[1])
+    window.end()
+    window.shrink(5, starts[0])
+    assert "38 of 63," in repr(window)
 
 
 def test_the_halving_spares_the_room_that_answers_have_proven() -> None:

@@ -22,6 +22,7 @@ from tests.endurance.scenario import Setup
 from tests.support.nodes import MEANT
 from wampha import certs
 from wampha.ledger.timing import Timing
+from wampha.problems import ADVICE
 
 MONITORING_PORT: Final = 9180
 WAMPHA: Final = str(Path(sys.executable).with_name("wampha"))
@@ -157,7 +158,8 @@ class FeatureCluster(HostCluster):
         report = self.report()
         ready = {node["name"] for node in report.get("nodes", ()) if node["ready"]}
         expected = {*_OF_FLOODS, "jobs_failed"}  # the load has jobs that must fail
-        problems = (each for each in report.get("problems", ()) if each["kind"] not in expected)
+        problems = [each for each in report.get("problems", ()) if each["kind"] not in expected]
+        problems += [each for each in report.get("notes", ()) if each["kind"] in ADVICE]  # notes without `defaults`
         return [
             *(f"{name} is not ready in the status" for name in self.nodes if name not in ready),
             *(f"{each['node']}: {each['kind']}: {each['message']}" for each in problems),

@@ -40,7 +40,7 @@ export function tracing(options: TracingOptions | TracerProvider = {}): Hooks {
   const { templates, tracerProvider = trace.getTracerProvider() } = options;
   const nameOf = namesFrom(templates);
   const tracer = tracerProvider.getTracer("@wampha/client");
-  const ownSpans = new WeakMap<Outgoing, SpanContext | undefined>(); // if an outer hook retries, `meta` has the last attempt's span
+  const injected = new WeakMap<Outgoing, unknown>(); // the last attempt's `_traceparent`, which is still in `meta` if an outer hook retries
 
   async function inSpan(operation: Operation, subject: any, parent: Context, action: (active: Context) => Promise<unknown>) {
     const { name, kind, linked } = operation;
@@ -59,14 +59,14 @@ export function tracing(options: TracingOptions | TracerProvider = {}): Hooks {
 
   return {
     aroundRequest(request, proceed) {
-      if (!ownSpans.has(request)) ownSpans.set(request, ownSpan(request.meta));
-      const own = ownSpans.get(request);
+      const own = request.meta._traceparent === injected.get(request) ? undefined : ownSpan(request.meta);
       const operation = { ...sending(request, nameOf), linked: own };
       if (own && templates) operation.kind = SpanKind.CLIENT; // by the conventions, the span in the message is its only producer
       return inSpan(operation, request, context.active(), (active) => {
         const fields: Record<string, string> = {};
         propagation.inject(own ? trace.setSpanContext(active, own) : active, fields);
         for (const [name, value] of Object.entries(fields)) if (isField(value)) request.meta[`_${name}`] = value;
+        if (!own) injected.set(request, request.meta._traceparent);
         return proceed();
       });
     },

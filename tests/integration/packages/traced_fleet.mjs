@@ -86,6 +86,11 @@ async function checkRetry() {
   const request = { kind: "call", uri: "flaky", meta: {} };
   const attempt = () => hooks.aroundRequest(request, async () => request.meta._traceparent);
   assert.notEqual(await attempt(), await attempt(), "Each attempt must send its own span.");
+  for (const digit of ["1", "2"]) {
+    const given = `00-${digit.repeat(32)}-${digit.repeat(16)}-01`;
+    request.meta._traceparent = given;
+    assert.deepEqual([await attempt(), await attempt()], [given, given], "The application's latest context must stay.");
+  }
 }
 
 await checkRetry();

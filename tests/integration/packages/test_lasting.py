@@ -43,8 +43,9 @@ class Router:
         self.connection = self.connections.get(timeout=START_S)
         assert self._receive()[0] == HELLO
         self.send(WELCOME, 1, {"authid": "worker", "authrole": "worker", "roles": {}, **details})
-        work, release, unlimited = self._receive(), self._receive(), self._receive()
-        self.register_bytes = len(json.dumps(work, separators=(",", ":")))
+        work = self._receive()
+        self.register_bytes = self._last_bytes
+        release, unlimited = self._receive(), self._receive()
         self.unlimited_claims = unlimited[2]["_job_runs"]
         if answers:
             self.send(REGISTERED, work[1], WORK)
@@ -59,9 +60,14 @@ class Router:
     def send(self, *message: Any) -> None:
         self.connection.send(json.dumps(message))
 
+    def _read(self) -> list[Any]:
+        data = self.connection.recv(START_S, decode=False)
+        self._last_bytes = len(data)
+        return json.loads(data)
+
     def _receive(self) -> list[Any]:
         """Return the next message that is no CALL or SUBSCRIBE, and answer those."""
-        while (message := json.loads(self.connection.recv(START_S)))[0] in (CALL, SUBSCRIBE):
+        while (message := self._read())[0] in (CALL, SUBSCRIBE):
             answer = (RESULT, message[1], {}, [{}]) if message[0] == CALL else (SUBSCRIBED, message[1], REPLIES)
             self.send(*answer)
         return message
@@ -277,14 +283,14 @@ def test_a_request_has_started_even_without_await(router: Router) -> None:
 def test_claims_fit_the_limit_and_running_jobs_come_first(
     router: Router, details: dict[str, int], bytes_max: int
 ) -> None:
-    names = [f"{bytes_max} {number:0100}" for number in range(200)]
+    names = [f"{bytes_max} 郵便 {number:090}" for number in range(200)]
     router.call(names[0])
     router.starts(*names[1:])
     for name in names[1:]:
         router.answer(router.call(name))
     assert [name for name, _, _ in router.reconnect(**details)[:2]] == [names[0], names[-1]]
-    assert bytes_max - 200 < router.register_bytes <= bytes_max
     router.starts(names[0])
+    assert bytes_max - 200 < router.register_bytes <= bytes_max
 
 
 def test_progress_goes_to_the_newest_call(router: Router) -> None:

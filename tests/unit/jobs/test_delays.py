@@ -202,7 +202,14 @@ def test_never_fails_a_job_at_once_and_the_log_lacks_the_text():
 
 @pytest.mark.parametrize(
     ("args", "kwargs", "pause_s"),
-    [([5], {}, 5), (["busy"], {"delay_s": 2.5}, 2.5), ([], {}, 1), (["busy"], {}, 1), ([-3], {}, 0.1)],
+    [
+        ([5], {}, 5),
+        ([1.5], {}, 1.5),
+        (["busy"], {"delay_s": 2.5}, 2.5),
+        ([], {}, 1),
+        (["busy"], {}, 1),
+        ([-3], {}, 0.1),
+    ],
 )
 def test_later_postpones_a_job_without_using_an_attempt(args, kwargs, pause_s):
     world = World("a", attempts=1)

@@ -114,6 +114,17 @@ def test_a_repetition_does_not_wait_for_a_busy_worker_for_ever():
     assert list(map(attempt_of, calls(first))) == [2]
 
 
+def test_a_repetition_does_not_wait_for_a_busy_worker_after_a_long_pause():
+    world = World("a", retry_s=10)
+    first = world.worker("a", concurrency=1)
+    world.worker("a", concurrency=1)
+    fill(world, world.client("a"), 2)
+    world.run(0.3)
+    first.error(calls(first)[0].request, CRASH)
+    world.run(13, 0.2)
+    assert list(map(attempt_of, calls(first))) == [2]
+
+
 def test_the_errors_of_other_jobs_do_not_prolong_the_wait_for_a_busy_worker():
     world = World("a", retry_s=1)
     first = world.worker("a", concurrency=1)

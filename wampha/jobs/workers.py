@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections import deque
 from collections.abc import Mapping, Sequence
 from operator import attrgetter
@@ -40,7 +39,6 @@ class Worker:
     probe: Job | None = None  # the running job that it got although it is failing
     rests_until: float = 0.0
     probe_at: float = 0.0  # the earliest time for the next `probe`
-    failed_at: float = -math.inf  # the end of its last attempt without a result
     # `Workers.look` sets the rest anew:
     free: int = 0  # slots
     promised: int = 0  # free slots that are reserved for the jobs that it has claimed
@@ -152,7 +150,7 @@ class Workers:
             return next(iter(free), None)
         best = min(free, key=lambda each: (each.is_failing, each.callee.session == job.worker, each.failures))
         is_last = best.callee.session == job.worker
-        if is_last and not best.is_failing and self._now < min(best.failed_at, job.next_at) + _PREFERENCE_S:
+        if is_last and not best.is_failing and self._now < job.next_at + _PREFERENCE_S:
             others = (each for each in self._usable.values() if each is not best)
             return None if any(each.is_healthy and each.failures < best.failures for each in others) else best
         return best
@@ -192,10 +190,8 @@ class Workers:
             worker.late_s = 0.0
         elif ending.kind is End.UNDELIVERED:
             worker.rests_until = self._host.clock.now() + _REFUSED_S
-        else:
-            worker.failed_at = self._host.clock.now()
-            if attempt.is_overdue:
-                worker.timeouts += 1
+        elif attempt.is_overdue:
+            worker.timeouts += 1
         if worker.suspect is attempt.job:
             worker.suspect = None
         if worker.probe is not attempt.job:

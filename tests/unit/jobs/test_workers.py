@@ -114,14 +114,16 @@ def test_a_repetition_does_not_wait_for_a_busy_worker_for_ever():
     assert list(map(attempt_of, calls(first))) == [2]
 
 
-def test_a_repetition_does_not_wait_for_a_busy_worker_after_a_long_pause():
+def test_a_repetition_waits_for_a_busy_worker_even_after_a_long_pause():
     world = World("a", retry_s=10)
     first = world.worker("a", concurrency=1)
     world.worker("a", concurrency=1)
     fill(world, world.client("a"), 2)
     world.run(0.3)
     first.error(calls(first)[0].request, CRASH)
-    world.run(13, 0.2)
+    world.run(17, 0.2)
+    assert not calls(first)  # this worker may be broken, and would use up the job's attempts
+    world.run(6, 0.2)
     assert list(map(attempt_of, calls(first))) == [2]
 
 

@@ -112,6 +112,7 @@ def test_a_wrong_configuration_reaches_no_pod(release: Release) -> None:
 def test_drains_and_a_power_failure_leave_the_voters_apart(release: Release) -> None:
     values = {**traffic.values(durable_sessions=True), **APART}
     values["config"]["node"] = {"drain": {"move_sessions": True}}
+    values["config"]["limits"] = {"call_wait_s": 60}  # the Service can lead the backend to the dead machine again
     release.apply(values)
     release.settle("installed")
     machines = release.machines()

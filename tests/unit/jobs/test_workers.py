@@ -104,6 +104,20 @@ def test_a_repetition_waits_a_while_for_another_worker():
     assert list(map(attempt_of, calls(second))) == [2]
 
 
+def test_one_error_does_not_make_a_worker_with_one_slot_look_hung():
+    world = World("a", attempts=1)
+    healthy, bad = world.worker("a", concurrency=1), world.worker("a", concurrency=5)
+    fill(world, world.client("a"), 20)
+    world.run(0.3)
+    for call in calls(bad):
+        bad.error(call.request, CRASH)
+    world.run(0.3)
+    assert len(calls(bad)) == 1
+    healthy.error(calls(healthy)[0].request, CRASH)
+    world.run(0.3)
+    assert not calls(bad)  # without a healthy worker, it would get a job for each slot
+
+
 def test_a_repetition_does_not_wait_for_a_busy_worker_for_ever():
     world = World("a")
     first, _ = world.worker("a", concurrency=1), world.worker("a", concurrency=1)

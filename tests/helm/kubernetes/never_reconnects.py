@@ -9,12 +9,13 @@ from autobahn.wamp.types import PublishOptions, SessionDetails
 
 
 class Application(ApplicationSession):
-    async def onJoin(self, _details: SessionDetails) -> None:  # noqa: N802 - Autobahn's name
+    async def onJoin(self, details: SessionDetails) -> None:  # noqa: N802 - Autobahn's name
         await self.subscribe(lambda sender, number: print("event", sender, number), "numbers")
-        print("joined")
+        name = f"{socket.gethostname()}/{details.session}"  # the pod's predecessor has sent the same numbers
+        print("joined as", name)
         for number in itertools.count():
             options = PublishOptions(acknowledge=True, exclude_me=False)
-            await self.publish("numbers", socket.gethostname(), number, options=options)
+            await self.publish("numbers", name, number, options=options)
             await sleep(0.1)
 
 

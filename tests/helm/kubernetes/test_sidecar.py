@@ -72,7 +72,8 @@ def unnoticed(release: Release) -> Iterator[None]:
     """Check that the block replaces all voters, while each application keeps its session and gets every event."""
     release.kubectl("rollout", "status", "statefulset/app", "--timeout=5m")
     release.until(lambda: all("joined" in log_of(release, pod) for pod in PODS), "the applications have joined")
-    first = {pod: len(received(release, pod, pod)) + 1 for pod in PODS}  # one event may be under way
+    names = {pod: re.findall(r"joined as (\S+)", log_of(release, pod))[0] for pod in PODS}
+    first = {pod: len(received(release, pod, names[pod])) + 1 for pod in PODS}  # one event may be under way
     voters = release.uids()
     stopping = threading.Event()
     with ThreadPoolExecutor(1) as pool:
@@ -83,7 +84,7 @@ def unnoticed(release: Release) -> Iterator[None]:
             stopping.set()
     assert not voters & release.uids()
     # Each range ends with an event that is still to come, so the sessions must still work.
-    sent = {pod: list(range(first[pod], len(received(release, pod, pod)) + 1)) for pod in PODS}
+    sent = {name: list(range(first[pod], len(received(release, pod, name)) + 1)) for pod, name in names.items()}
     sent["voters"] = publishing.result()
     for pod in PODS:
         for sender, numbers in sent.items():

@@ -8,8 +8,8 @@ import signal
 import subprocess
 import tempfile
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
-from http.client import HTTPConnection
+from contextlib import ExitStack, closing, contextmanager, suppress
+from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from typing import Any, Final
 
@@ -85,7 +85,17 @@ class Master:
         return int(self.ask("forceschedulers/force", json.dumps(call))["result"][0])
 
     def ask(self, path: str, body: str | None = None) -> Any:
-        """Send a request to the master's REST API."""
+        """Send a request to the master's REST API.
+
+        Buildbot writes the answer to a GET from a thread, which Twisted does not support. So parts of it can get lost,
+        and this asks once more. Such a request reads only the database, and never reaches the router.
+        """
+        if body is None:
+            with suppress(TimeoutError, HTTPException):
+                return self._request(path, None)
+        return self._request(path, body)
+
+    def _request(self, path: str, body: str | None) -> Any:
         assert "disconnected from wamp server" not in self.log(), f"the master on {self.name} has lost its session"
         with self._host.inside(), closing(HTTPConnection("127.0.0.1", 8010, timeout=START_S)) as connection:
             connection.request("POST" if body else "GET", f"/api/v2/{path}", body, {"Content-Type": "application/json"})

@@ -17,12 +17,14 @@ from typing import Any, Final
 
 from autobahn.exception import Disconnected
 from autobahn.twisted.component import Component
+from autobahn.twisted.util import sleep
 from autobahn.wamp.exception import ApplicationError, TransportLost
 from autobahn.wamp.types import PublishOptions
 from twisted.internet import defer, task, threads
 
 TOPIC: Final = "test.shared"
 PERIOD_S: Final = 0.25
+CLOSE_S: Final = 1.0
 WAYS: Final = (("websocket", "cbor"), ("rawsocket", "msgpack"), ("websocket", "json"), ("rawsocket", "cbor"))
 PROOFS: Final[tuple[dict[str, Any], ...]] = (
     {},
@@ -134,7 +136,12 @@ class Client:
             life["answers"]["result"] += 1
 
     async def _look(self, session: Any, life: dict[str, Any], _: list[int]) -> None:
-        found = await session.call("wamp.session.get", session._session_id)
+        try:
+            found = await session.call("wamp.session.get", session._session_id)
+        except ApplicationError as error:
+            if error.error == ApplicationError.CANCELED:
+                await sleep(CLOSE_S)  # G8e allows this error only at the session's end, which `_wrong` then sees
+            raise
         assert found["session"] == session._session_id, found
         life["answers"]["wamp.session.get"] += 1
 

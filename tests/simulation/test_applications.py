@@ -24,7 +24,7 @@ from wampha.limits import Limits
 from wampha.messages.model import Result
 from wampha.routing.rpc.calls import Calls
 
-SEEDS = ("0..9", "10..19 108", "bad-inputs slow-logins")  # 108 has a batch of large calls
+SEEDS = ("0..9", "10..19 108", "bad-inputs slow-logins 120502")  # 108 and 120502 have large calls
 SHARED_QUEUE = 220
 HUNG_JOB = 321
 SMALL = replace(generate(28), load=Load("crowd", users=2, from_s=0, over_s=1), greed=None)

@@ -171,7 +171,7 @@ class CallerPacing(Part):
         if caller.invocations:
             return False
         transfer = self._transfers.find(caller, call, row)
-        if transfer is None or transfer.pending_bytes < _LARGE_SENDER_BYTES:
+        if transfer is None or transfer.pending_bytes + transfer.expired_bytes < _LARGE_SENDER_BYTES:
             return False
         if transfer.pending_bytes >= 2 * self._limits.client_queue_bytes_max:
             return True

@@ -60,10 +60,11 @@ class FlowControl(Group):
         call = pending.call
         if pending.caller.is_internal or is_reserved(call.procedure):
             return
+        is_full = row is not None and self.connections.level_for_call(row) > 0
         if is_large(call):
-            self.call_bytes.add(pending, self._transfers.add(pending, row), waits)
-        elif row is not None and self.connections.level_for_call(row):
-            pending.add_charge(self._transfers.add(pending, row))
+            self.call_bytes.add(pending, self._transfers.add(pending, row, is_full=is_full), waits)
+        elif is_full:
+            pending.add_charge(self._transfers.add(pending, row, is_full=True))
 
     def admit_part(self, pending: PendingCall, part: Call) -> None:
         """Raise RetryLater if a later part must wait for its callee. End the call if the part cannot wait."""

@@ -10,6 +10,7 @@ from wampha.messages.model import Call
 from wampha.routing.ports import Clock
 from wampha.routing.rpc.call_states import PendingCall
 from wampha.routing.rpc.flow.call_bytes import is_large
+from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import Session
 from wampha.state.tables import Registration
 
@@ -34,6 +35,14 @@ class Transfer:
     pending_bytes: int = 0
     turn_ends_at: float = 0.0
     turn_bytes: int = 0  # of the calls in its latest turn
+    expired_bytes: int = 0  # of the calls that have timed out since that turn began; they are probably still unread
+
+    def add_to_turn(self, size: int, now: float) -> None:
+        if now >= self.turn_ends_at:
+            self.turn_ends_at = now + TURN_S
+            self.turn_bytes = 0
+            self.expired_bytes = 0
+        self.turn_bytes += size
 
 
 @attrs.frozen
@@ -45,36 +54,50 @@ class TransferCharge:
     size: int
 
     def settle(self, pending: PendingCall) -> None:
-        self.account.remove(self)
+        self.account.remove(self, pending)
 
 
-class Transfers:
-    """The transfers of this node's sessions. Each ends when none of its calls is pending."""
+class Transfers(Part):
+    """The transfers of this node's sessions. Each ends when none of its calls counts any more."""
 
     def __init__(self, clock: Clock) -> None:
         self._transfers: Final[dict[_Key, Transfer]] = {}
+        self._expired: Final[set[_Key]] = set()  # the transfers that have only calls that have timed out
         self._clock: Final = clock
 
     def find(self, caller: Session, call: Call, row: Registration | None) -> Transfer | None:
         """Return the transfer that a new call would continue."""
         return self._transfers.get(_Key.of(caller, call, row))
 
-    def add(self, pending: PendingCall, row: Registration | None) -> TransferCharge:
+    def add(self, pending: PendingCall, row: Registration | None, *, is_full: bool) -> TransferCharge:
+        """Count a call. It belongs to a turn only if the callee's connection is full."""
         key = _Key.of(pending.caller, pending.call, row)
         size = len(pending.call.payload.data)
         transfer = self._transfers.setdefault(key, Transfer())
         transfer.calls += 1
         transfer.pending_bytes += size
-        now = self._clock.now()
-        if now >= transfer.turn_ends_at:
-            transfer.turn_ends_at = now + TURN_S
-            transfer.turn_bytes = 0
-        transfer.turn_bytes += size
+        self._expired.discard(key)
+        if is_full:
+            transfer.add_to_turn(size, self._clock.now())
+        else:
+            transfer.turn_ends_at = 0.0
         return TransferCharge(self, key, size)
 
-    def remove(self, charge: TransferCharge) -> None:
+    def remove(self, charge: TransferCharge, pending: PendingCall) -> None:
         transfer = self._transfers[charge.key]
         transfer.calls -= 1
         transfer.pending_bytes -= charge.size
-        if not transfer.calls:
+        if pending.timeout is not None and pending.timeout.deadline <= self._clock.now():
+            transfer.expired_bytes += charge.size
+        if transfer.calls:
+            return
+        if transfer.expired_bytes:
+            self._expired.add(charge.key)
+        else:
             del self._transfers[charge.key]
+
+    def ticked(self) -> None:
+        for key in list(self._expired):
+            if self._transfers[key].turn_ends_at <= self._clock.now():
+                self._expired.remove(key)
+                del self._transfers[key]

@@ -512,12 +512,44 @@ def test_a_transfer_stays_slow_after_a_timeout_and_leaves_other_transfers_alone(
     fill(cluster, callee)
     run(cluster, 1)
     assert caller.one().error == "wamp.error.timeout"
-    assert accepted(caller, 1, timeout=3000) == 0
+    assert accepted(caller, 10, timeout=3000) == 1, "its first turn begins at the full connection"
     fill(cluster, serve(cluster, "a", "other"))
     assert accepted(caller, 10, "other", timeout=60_000) == 2
     run(cluster, 4)
-    assert [each.error for each in caller.take()] == ["wamp.error.timeout"] * 10
+    assert [each.error for each in caller.take()] == ["wamp.error.timeout"] * 11
     assert accepted(caller, 10, timeout=3000) == 2
+
+
+@PLACES
+def test_a_transfer_whose_calls_have_expired_is_refused_until_its_next_turn(home: str) -> None:
+    """Otherwise each further MiB would silence its sender for another timeout."""
+    cluster = Cluster("a", "b")
+    callee = serve(cluster, home)
+    fill(cluster, callee)
+    caller = cluster["a"].join()
+    assert accepted(caller, 10, timeout=1000) == 2
+    stall(cluster, caller, 1, timeout=1000)
+    assert [each.error for each in caller.take()] == ["wamp.error.timeout"] * 2
+    assert accepted(caller, 50, timeout=1000) == 50
+    assert [each.error for each in caller.take()] == ["wamp.error.unavailable"] * 50
+    run(cluster, 1)
+    assert accepted(caller, 10, timeout=1000) == 2
+    assert caller.take() == []
+
+
+def test_expired_calls_hold_no_transfer_back_once_the_connection_has_room() -> None:
+    cluster = Cluster("a")
+    callee = serve(cluster, "a")
+    fill(cluster, callee)
+    caller = cluster["a"].join()
+    assert accepted(caller, 2, timeout=200) == 2
+    run(cluster)
+    caller.take()
+    fill(cluster, callee, 0)
+    assert accepted(caller, 10, timeout=5000) == 10
+    fill(cluster, callee)
+    assert accepted(caller, 10, timeout=5000) == 1
+    assert caller.take() == []
 
 
 def test_a_gateway_s_occasional_upload_passes_a_full_connection_up_to_twice_its_size() -> None:

@@ -68,7 +68,7 @@ CONFLICTS = (
         "a large batch, or little memory",
         "0.11.0",
         _has_large_calls,
-        tuple(Changes(limits={"calls_bytes_max": size * MIB}) for size in (16, 32)),  # one full callee, or two
+        tuple(Changes(limits={"calls_bytes_max": size * MIB}) for size in (16, 32, 64)),  # 1, 2 or 4 full callees
     ),
     Conflict(
         "parallel authorization, or no stale approval",

@@ -17,7 +17,7 @@ from wampha.messages.model import NO_OPTIONS, Call, Interrupt
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.rpc.flow.call_bytes import CallBytes, CallingUser, is_large
 from wampha.routing.rpc.flow.full_connections import CLOSED, FLOODED, FULL, OVERFULL, FullConnections
-from wampha.routing.rpc.flow.transfers import TURN_S, Transfers
+from wampha.routing.rpc.flow.transfers import TURN_S, Transfer, Transfers
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import Session, audit_fields
 from wampha.state.tables import Registration
@@ -98,7 +98,7 @@ class CallerPacing(Part):
         """
         cause = self._lack_of_bytes(caller, call, level)
         may_expire_unread = level >= FULL and timeout_s < math.inf
-        if cause is None and may_expire_unread and self._must_pace_transfer(caller, call, row):
+        if cause is None and may_expire_unread and self._must_pace_transfer(caller, call, row, timeout_s):
             cause = Cause.TIMEOUT
         if cause is None and self._may_wait_for_place(caller, level):
             cause = self._lack_of_places(caller, call, level, is_queue_full)
@@ -166,16 +166,29 @@ class CallerPacing(Part):
         is_stated = cause is Cause.SESSION or self._limits.calls_bytes_max is not None
         return is_stated and not self._limits.keep_reading_callees
 
-    def _must_pace_transfer(self, caller: Session, call: Call, row: Registration | None) -> bool:
+    def _must_pace_transfer(self, caller: Session, call: Call, row: Registration | None, timeout_s: float) -> bool:
         """Return True if a call with a timeout must wait at a full connection, because its transfer is too fast."""
         if caller.invocations:
             return False
         transfer = self._transfers.find(caller, call, row)
-        if transfer is None or transfer.pending_bytes + transfer.expired_bytes < _LARGE_SENDER_BYTES:
+        if transfer is None:
             return False
+        if transfer.pending_bytes < _LARGE_SENDER_BYTES:
+            return self._waits_behind_expired_calls(caller, transfer, timeout_s)
         if transfer.pending_bytes >= 2 * self._limits.client_queue_bytes_max:
             return True
         return transfer.turn_bytes >= _TURN_BYTES and self._clock.now() < transfer.turn_ends_at
+
+    def _waits_behind_expired_calls(self, caller: Session, transfer: Transfer, timeout_s: float) -> bool:
+        """Return True if a wait goes on until its refusal, although the calls that caused it have timed out.
+
+        Otherwise each further MiB would begin a new wait, and silence the caller for another timeout.
+        """
+        wait = self._waits.get(caller)
+        if wait is None or transfer.bytes_at_timeout < _LARGE_SENDER_BYTES:
+            return False
+        refused_at = max(self._clock.now(), wait.since + timeout_s)
+        return refused_at < transfer.turn_ends_at
 
     def _may_wait_for_place(self, caller: Session, level: int) -> bool:
         if not caller.invocations:

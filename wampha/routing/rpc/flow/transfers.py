@@ -35,13 +35,13 @@ class Transfer:
     pending_bytes: int = 0
     turn_ends_at: float = 0.0
     turn_bytes: int = 0  # of the calls in its latest turn
-    expired_bytes: int = 0  # of the calls that have timed out since that turn began; they are probably still unread
+    bytes_at_timeout: int = 0  # the most that was pending at a timeout since that turn began
 
     def add_to_turn(self, size: int, now: float) -> None:
         if now >= self.turn_ends_at:
             self.turn_ends_at = now + TURN_S
             self.turn_bytes = 0
-            self.expired_bytes = 0
+            self.bytes_at_timeout = 0
         self.turn_bytes += size
 
 
@@ -58,7 +58,7 @@ class TransferCharge:
 
 
 class Transfers(Part):
-    """The transfers of this node's sessions. Each ends when none of its calls counts any more."""
+    """The transfers of this node's sessions. Each ends with its last pending call, or after a timeout with its turn."""
 
     def __init__(self, clock: Clock) -> None:
         self._transfers: Final[dict[_Key, Transfer]] = {}
@@ -79,19 +79,17 @@ class Transfers(Part):
         self._expired.discard(key)
         if is_full:
             transfer.add_to_turn(size, self._clock.now())
-        else:
-            transfer.turn_ends_at = 0.0
         return TransferCharge(self, key, size)
 
     def remove(self, charge: TransferCharge, pending: PendingCall) -> None:
         transfer = self._transfers[charge.key]
+        if pending.timeout is not None and pending.timeout.deadline <= self._clock.now():
+            transfer.bytes_at_timeout = max(transfer.bytes_at_timeout, transfer.pending_bytes)
         transfer.calls -= 1
         transfer.pending_bytes -= charge.size
-        if pending.timeout is not None and pending.timeout.deadline <= self._clock.now():
-            transfer.expired_bytes += charge.size
         if transfer.calls:
             return
-        if transfer.expired_bytes:
+        if transfer.bytes_at_timeout:
             self._expired.add(charge.key)
         else:
             del self._transfers[charge.key]

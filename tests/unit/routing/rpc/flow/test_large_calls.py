@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import gc
 import math
 from typing import Any
 
@@ -18,6 +19,7 @@ from wampha.messages.relayed import Query
 from wampha.routing.replies import CALL
 from wampha.routing.rpc.flow.call_bytes import CallsTaken
 from wampha.routing.rpc.flow.caller_pacing import STALL_S
+from wampha.routing.rpc.flow.transfers import Transfers
 from wampha.routing.rules.procedure_rules import ProcedureRule
 
 PIECE = Payload.of(["x" * (512 * KIB)])
@@ -547,9 +549,46 @@ def test_expired_calls_hold_no_transfer_back_once_the_connection_has_room() -> N
     caller.take()
     fill(cluster, callee, 0)
     assert accepted(caller, 10, timeout=5000) == 10
-    fill(cluster, callee)
-    assert accepted(caller, 10, timeout=5000) == 1
     assert caller.take() == []
+
+
+@pytest.mark.parametrize(("calls", "timeout"), [(2, 500), (3, 5000)], ids=["it did not wait", "a long timeout"])
+def test_expired_calls_prolong_only_a_wait_that_ends_within_their_turn(calls: int, timeout: int) -> None:
+    cluster = Cluster("a")
+    fill(cluster, serve(cluster, "a"))
+    gateway = cluster["a"].join()
+    assert accepted(gateway, calls, timeout=200) == 2
+    run(cluster)
+    assert [each.error for each in gateway.take()] == ["wamp.error.timeout"] * 2
+    assert accepted(gateway, 1, timeout=timeout) == 1
+    assert gateway.take() == []
+
+
+def test_a_result_makes_room_for_a_call_with_a_short_timeout() -> None:
+    cluster = Cluster("a")
+    callee = serve(cluster, "a")
+    fill(cluster, callee)
+    caller = cluster["a"].join()
+    assert accepted(caller, 10, timeout=1000) == 2
+    callee.result(callee.take()[0].request)
+    assert accepted(caller, 10, timeout=1000) == 1
+
+
+def test_a_transfer_of_expired_calls_is_forgotten_after_its_turn() -> None:
+    """Otherwise it would keep its session in memory."""
+    cluster = Cluster("a")
+    fill(cluster, serve(cluster, "a"))
+    caller = cluster["a"].join()
+    assert accepted(caller, 2, timeout=200) == 2
+    session = caller.client_handler.session
+
+    def has_transfer() -> bool:
+        return any(type(each).__module__ == Transfers.__module__ for each in gc.get_referrers(session))
+
+    run(cluster, 1)
+    assert has_transfer()
+    run(cluster, 1.5)
+    assert not has_transfer()
 
 
 def test_a_gateway_s_occasional_upload_passes_a_full_connection_up_to_twice_its_size() -> None:

@@ -180,12 +180,12 @@ class CallerPacing(Part):
         return transfer.turn_bytes >= _TURN_BYTES and self._clock.now() < transfer.turn_ends_at
 
     def _waits_behind_expired_calls(self, caller: Session, transfer: Transfer, timeout_s: float) -> bool:
-        """Return True if a wait goes on until its refusal, although the calls that caused it have timed out.
+        """Return True if a wait goes on until its refusal, because the transfer's expired calls fill the connection.
 
         Otherwise each further MiB would begin a new wait, and silence the caller for another timeout.
         """
         wait = self._waits.get(caller)
-        if wait is None or transfer.bytes_at_timeout < _LARGE_SENDER_BYTES:
+        if wait is None or transfer.expired_bytes + transfer.pending_bytes < self._limits.client_queue_bytes_max:
             return False
         refused_at = max(self._clock.now(), wait.since + timeout_s)
         return refused_at < transfer.turn_ends_at

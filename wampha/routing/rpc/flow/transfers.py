@@ -15,6 +15,7 @@ from wampha.routing.sessions.session import Session
 from wampha.state.tables import Registration
 
 TURN_S: Final = 2.0  # a sender may add calls so often to a full connection, up to twice its size
+_MEMORY_S: Final = 2 * TURN_S  # a transfer whose last call has timed out must outlast a turn of refusals
 
 
 class _Key(NamedTuple):
@@ -35,13 +36,12 @@ class Transfer:
     pending_bytes: int = 0
     turn_ends_at: float = 0.0
     turn_bytes: int = 0  # of the calls in its latest turn
-    bytes_at_timeout: int = 0  # the most that was pending at a timeout since that turn began
+    expired_bytes: int = 0  # of its latest calls that have timed out in a row
 
     def add_to_turn(self, size: int, now: float) -> None:
         if now >= self.turn_ends_at:
             self.turn_ends_at = now + TURN_S
             self.turn_bytes = 0
-            self.bytes_at_timeout = 0
         self.turn_bytes += size
 
 
@@ -58,11 +58,11 @@ class TransferCharge:
 
 
 class Transfers(Part):
-    """The transfers of this node's sessions. Each ends with its last pending call, or after a timeout with its turn."""
+    """The transfers of this node's sessions. Each ends with its last pending call, or a little later if that times out."""
 
     def __init__(self, clock: Clock) -> None:
         self._transfers: Final[dict[_Key, Transfer]] = {}
-        self._expired: Final[set[_Key]] = set()  # the transfers that have only calls that have timed out
+        self._ends_at: Final[dict[_Key, float]] = {}  # of the transfers without a pending call
         self._clock: Final = clock
 
     def find(self, caller: Session, call: Call, row: Registration | None) -> Transfer | None:
@@ -76,26 +76,28 @@ class Transfers(Part):
         transfer = self._transfers.setdefault(key, Transfer())
         transfer.calls += 1
         transfer.pending_bytes += size
-        self._expired.discard(key)
+        self._ends_at.pop(key, None)
         if is_full:
             transfer.add_to_turn(size, self._clock.now())
         return TransferCharge(self, key, size)
 
     def remove(self, charge: TransferCharge, pending: PendingCall) -> None:
         transfer = self._transfers[charge.key]
-        if pending.timeout is not None and pending.timeout.deadline <= self._clock.now():
-            transfer.bytes_at_timeout = max(transfer.bytes_at_timeout, transfer.pending_bytes)
         transfer.calls -= 1
         transfer.pending_bytes -= charge.size
+        if pending.timeout is not None and pending.timeout.deadline <= self._clock.now():
+            transfer.expired_bytes += charge.size
+        else:
+            transfer.expired_bytes = 0
         if transfer.calls:
             return
-        if transfer.bytes_at_timeout:
-            self._expired.add(charge.key)
+        if transfer.expired_bytes:
+            self._ends_at[charge.key] = self._clock.now() + _MEMORY_S
         else:
             del self._transfers[charge.key]
 
     def ticked(self) -> None:
-        for key in list(self._expired):
-            if self._transfers[key].turn_ends_at <= self._clock.now():
-                self._expired.remove(key)
+        for key, ends_at in list(self._ends_at.items()):
+            if ends_at <= self._clock.now():
+                del self._ends_at[key]
                 del self._transfers[key]

@@ -522,59 +522,60 @@ def test_a_transfer_stays_slow_after_a_timeout_and_leaves_other_transfers_alone(
     assert accepted(caller, 10, timeout=3000) == 2
 
 
+def expire_transfer(cluster: Cluster, callee: Peer, calls: int = 32) -> Peer:
+    """Return a caller whose calls have just timed out in the callee's full connection. 32 calls fill it alone."""
+    caller = cluster["a"].join()
+    assert accepted(caller, calls, timeout=200) == calls
+    fill(cluster, callee)
+    run(cluster)
+    assert [each.error for each in caller.take()] == ["wamp.error.timeout"] * calls
+    callee.take()
+    return caller
+
+
 @PLACES
-def test_a_transfer_whose_calls_have_expired_is_refused_until_its_next_turn(home: str) -> None:
+def test_a_transfer_whose_expired_calls_fill_the_connection_is_refused_until_its_next_turn(home: str) -> None:
     """Otherwise each further MiB would silence its sender for another timeout."""
     cluster = Cluster("a", "b")
-    callee = serve(cluster, home)
-    fill(cluster, callee)
-    caller = cluster["a"].join()
-    assert accepted(caller, 10, timeout=1000) == 2
-    stall(cluster, caller, 1, timeout=1000)
+    caller = expire_transfer(cluster, serve(cluster, home))
+    for _ in range(4):
+        assert accepted(caller, 10, timeout=1000) == 2
+        stall(cluster, caller, 1, timeout=1000)
+        assert [each.error for each in caller.take()] == ["wamp.error.timeout"] * 2
+        assert accepted(caller, 50, timeout=1000) == 50
+        assert [each.error for each in caller.take()] == ["wamp.error.unavailable"] * 50
+        run(cluster, 1)
+
+
+@pytest.mark.parametrize(
+    ("expired", "calls", "timeout", "passes"),
+    [
+        pytest.param(30, 3, 500, False, id="all conditions hold"),
+        pytest.param(29, 3, 500, True, id="others have helped to fill the connection"),
+        pytest.param(30, 2, 500, True, id="the caller did not wait"),
+        pytest.param(30, 3, 5000, True, id="the timeout outlasts the turn"),
+    ],
+)
+def test_expired_calls_prolong_a_wait(expired: int, calls: int, timeout: int, passes: bool) -> None:
+    cluster = Cluster("a")
+    caller = expire_transfer(cluster, serve(cluster, "a"), expired)
+    assert accepted(caller, calls, timeout=200) == 2
+    run(cluster)
     assert [each.error for each in caller.take()] == ["wamp.error.timeout"] * 2
-    assert accepted(caller, 50, timeout=1000) == 50
-    assert [each.error for each in caller.take()] == ["wamp.error.unavailable"] * 50
-    run(cluster, 1)
-    assert accepted(caller, 10, timeout=1000) == 2
+    assert accepted(caller, 1, timeout=timeout) == passes
     assert caller.take() == []
 
 
-def test_expired_calls_hold_no_transfer_back_once_the_connection_has_room() -> None:
+def test_a_result_makes_a_transfer_forget_its_expired_calls() -> None:
     cluster = Cluster("a")
     callee = serve(cluster, "a")
-    fill(cluster, callee)
-    caller = cluster["a"].join()
-    assert accepted(caller, 2, timeout=200) == 2
-    run(cluster)
-    caller.take()
-    fill(cluster, callee, 0)
-    assert accepted(caller, 10, timeout=5000) == 10
-    assert caller.take() == []
-
-
-@pytest.mark.parametrize(("calls", "timeout"), [(2, 500), (3, 5000)], ids=["it did not wait", "a long timeout"])
-def test_expired_calls_prolong_only_a_wait_that_ends_within_their_turn(calls: int, timeout: int) -> None:
-    cluster = Cluster("a")
-    fill(cluster, serve(cluster, "a"))
-    gateway = cluster["a"].join()
-    assert accepted(gateway, calls, timeout=200) == 2
-    run(cluster)
-    assert [each.error for each in gateway.take()] == ["wamp.error.timeout"] * 2
-    assert accepted(gateway, 1, timeout=timeout) == 1
-    assert gateway.take() == []
-
-
-def test_a_result_makes_room_for_a_call_with_a_short_timeout() -> None:
-    cluster = Cluster("a")
-    callee = serve(cluster, "a")
-    fill(cluster, callee)
-    caller = cluster["a"].join()
+    caller = expire_transfer(cluster, callee)
     assert accepted(caller, 10, timeout=1000) == 2
     callee.result(callee.take()[0].request)
     assert accepted(caller, 10, timeout=1000) == 1
 
 
-def test_a_transfer_of_expired_calls_is_forgotten_after_its_turn() -> None:
+def test_a_transfer_of_expired_calls_is_soon_forgotten() -> None:
     """Otherwise it would keep its session in memory."""
     cluster = Cluster("a")
     fill(cluster, serve(cluster, "a"))
@@ -587,7 +588,7 @@ def test_a_transfer_of_expired_calls_is_forgotten_after_its_turn() -> None:
 
     run(cluster, 1)
     assert has_transfer()
-    run(cluster, 1.5)
+    run(cluster, 3.5)
     assert not has_transfer()
 
 

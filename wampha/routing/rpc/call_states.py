@@ -57,8 +57,8 @@ class Tally(Protocol):
 class Charge(Protocol):
     """The bytes that a call counts for (`flow/call_bytes.py` and `flow/transfers.py`)."""
 
-    def settle(self, pending: PendingCall) -> None:
-        """Stop counting the call, because it has ended."""
+    def settle(self, pending: PendingCall, *, is_answered: bool) -> None:
+        """Stop counting the call, because it has ended. `is_answered` is True if its callee has ended it."""
 
 
 # ---- the states; a `Struct` is the cheapest object to create
@@ -274,7 +274,7 @@ class PendingCall(BaseCall):
             self.tally.end(answer, caller.authid, clock.now())
             self.tally = None
         if self.charge is not None:
-            self.charge.settle(self)
+            self.charge.settle(self, is_answered=answer is not None)
         if type(former) is InRouter and former.step is not None:  # `isinstance` is slow for a `Struct`
             former.step.finish()
 

@@ -58,8 +58,8 @@ class _Charge:
     waits: WaitPolicy  # of its realm
     is_nested: bool  # its session owed an answer when it made the call
 
-    def settle(self, pending: PendingCall) -> None:
-        self.in_transfer.settle(pending)
+    def settle(self, pending: PendingCall, *, is_answered: bool) -> None:
+        self.in_transfer.settle(pending, is_answered=is_answered)
         self.account.remove(pending, self.size)
 
 

@@ -36,7 +36,7 @@ class Transfer:
     pending_bytes: int = 0
     turn_ends_at: float = 0.0
     turn_bytes: int = 0  # of the calls in its latest turn
-    expired_bytes: int = 0  # of its latest calls that have timed out in a row
+    expired_bytes: int = 0  # of the sent calls with a timeout that have ended since a callee's last answer
 
     def add_to_turn(self, size: int, now: float) -> None:
         if now >= self.turn_ends_at:
@@ -53,12 +53,12 @@ class TransferCharge:
     key: _Key
     size: int
 
-    def settle(self, pending: PendingCall) -> None:
-        self.account.remove(self, pending)
+    def settle(self, pending: PendingCall, *, is_answered: bool) -> None:
+        self.account.remove(self, pending, is_answered=is_answered)
 
 
 class Transfers(Part):
-    """The transfers of this node's sessions. Each ends with its last pending call, or a little later if that times out."""
+    """The transfers of this node's sessions. Each ends with its last call, or a little later if that expires."""
 
     def __init__(self, clock: Clock) -> None:
         self._transfers: Final[dict[_Key, Transfer]] = {}
@@ -81,14 +81,14 @@ class Transfers(Part):
             transfer.add_to_turn(size, self._clock.now())
         return TransferCharge(self, key, size)
 
-    def remove(self, charge: TransferCharge, pending: PendingCall) -> None:
+    def remove(self, charge: TransferCharge, pending: PendingCall, *, is_answered: bool) -> None:
         transfer = self._transfers[charge.key]
         transfer.calls -= 1
         transfer.pending_bytes -= charge.size
-        if pending.timeout is not None and pending.timeout.deadline <= self._clock.now():
-            transfer.expired_bytes += charge.size
-        else:
+        if is_answered:
             transfer.expired_bytes = 0
+        elif pending.timeout is not None and pending.target is not None:  # the caller's own timer may have canceled it
+            transfer.expired_bytes += charge.size
         if transfer.calls:
             return
         if transfer.expired_bytes:

@@ -566,6 +566,16 @@ def test_expired_calls_prolong_a_wait(expired: int, calls: int, timeout: int, pa
     assert caller.take() == []
 
 
+def test_calls_that_the_caller_s_own_timer_cancels_count_as_expired() -> None:
+    cluster = Cluster("a")
+    caller = expire_transfer(cluster, serve(cluster, "a"), 30)
+    assert accepted(caller, 10, timeout=1000) == 2
+    for request in list(caller.client_handler.session.calls):
+        caller.cancel(request, mode="killnowait")
+    assert [each.error for each in caller.take()] == ["wamp.error.canceled"] * 2
+    assert accepted(caller, 1, timeout=1000) == 0
+
+
 def test_a_result_makes_a_transfer_forget_its_expired_calls() -> None:
     cluster = Cluster("a")
     callee = serve(cluster, "a")
@@ -759,3 +769,25 @@ def test_the_parts_of_a_progressive_call_wait_for_a_full_callee(home: str) -> No
     caller.call_on(request, "work", PIECE)
     cluster.settle()
     assert ["progress" in each.details for each in callee.take()] == [True, True, False]
+
+
+def test_a_transfer_that_goes_on_after_a_timeout_is_not_forgotten() -> None:
+    cluster = Cluster("a")
+    callee = serve(cluster, "a")
+    caller = expire_transfer(cluster, callee)
+    assert accepted(caller, 10, timeout=60_000) == 2
+    run(cluster, 5)
+    assert accepted(caller, 10, timeout=60_000) == 1
+    for invocation in callee.take():
+        callee.result(invocation.request)
+    assert len(caller.take()) == 3
+
+
+def test_a_transfer_s_pending_calls_help_its_expired_ones_to_fill_the_connection() -> None:
+    cluster = Cluster("a")
+    caller = expire_transfer(cluster, serve(cluster, "a"), 30)
+    assert accepted(caller, 1, timeout=60_000) == 1
+    assert accepted(caller, 2, timeout=200) == 1
+    run(cluster)
+    assert caller.one().error == "wamp.error.timeout"
+    assert accepted(caller, 1, timeout=500) == 0

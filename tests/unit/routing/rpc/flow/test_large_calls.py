@@ -791,3 +791,41 @@ def test_a_transfer_s_pending_calls_help_its_expired_ones_to_fill_the_connection
     run(cluster)
     assert caller.one().error == "wamp.error.timeout"
     assert accepted(caller, 1, timeout=500) == 0
+
+
+@PLACES
+def test_a_callee_s_error_makes_a_transfer_forget_its_expired_calls(home: str) -> None:
+    cluster = Cluster("a", "b")
+    callee = serve(cluster, home)
+    caller = expire_transfer(cluster, callee)
+    assert accepted(caller, 10, timeout=1000) == 2
+    cluster.settle()
+    callee.error(callee.take()[0].request, "app.already_exists")
+    cluster.settle()
+    assert caller.one().error == "app.already_exists"
+    assert accepted(caller, 10, timeout=1000) == 1
+
+
+def has_prolonged_wait(cluster: Cluster, caller: Peer) -> bool:
+    """Return True if a caller keeps waiting at a full connection after its pending calls have timed out."""
+    assert accepted(caller, 3, timeout=200) == 2
+    run(cluster)
+    assert [each.error for each in caller.take()] == ["wamp.error.timeout"] * 2
+    return accepted(caller, 1, timeout=500) == 0
+
+
+def test_a_canceled_call_without_a_timeout_does_not_count_as_expired() -> None:
+    cluster = Cluster("a")
+    caller = expire_transfer(cluster, serve(cluster, "a"), 29)
+    caller.cancel(caller.call("work", PIECE), mode="killnowait")
+    assert caller.one().error == "wamp.error.canceled"
+    assert not has_prolonged_wait(cluster, caller)
+
+
+def test_calls_that_time_out_before_they_are_sent_do_not_count_as_expired() -> None:
+    cluster = Cluster("a", call_queue_max=100)
+    callees = [serve(cluster, "a", invoke="roundrobin", concurrency=1) for _ in range(2)]
+    assert accepted(cluster["a"].join(), 2, payload=SMALL) == 2
+    fill(cluster, callees[0])
+    caller = expire_transfer(cluster, callees[1])
+    assert not has_prolonged_wait(cluster, caller)

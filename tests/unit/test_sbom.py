@@ -98,6 +98,17 @@ def test_a_finding_is_distinguished_from_an_unreachable_service(
     assert ("NOT CHECKED" in capsys.readouterr().err) is (result == UNKNOWN)
 
 
+def test_a_package_that_the_service_does_not_know_counts_as_not_checked(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Like pip-audit, the fake skips that package and succeeds, unless it gets `--strict`."""
+    program = pretending(tmp_path, 1, "attrs: Dependency not found on PyPI and could not be audited")
+    lenient = '#!/bin/sh\ncase "$*" in *--strict*) ;; *) exit 0 ;; esac\n'
+    program.write_text(lenient + program.read_text())
+    assert audit(program, LOCKS[0]) == UNKNOWN
+    assert "attrs: Dependency not found" in capsys.readouterr().err
+
+
 def test_a_missing_pip_audit_counts_as_not_checked(tmp_path: Path) -> None:
     assert audit(tmp_path / "nowhere", LOCKS[0]) == UNKNOWN
 

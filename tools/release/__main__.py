@@ -25,7 +25,9 @@ _FOUND: Final = re.compile(r"^Found \d+ known vulnerabilit", re.M)  # pip-audit'
 
 def audit(program: Path, lock: Path) -> int:
     """Audit a lock file and print the result. Return 0 (clean), KNOWN (vulnerable) or UNKNOWN (not checked)."""
-    command = [str(program), "--require-hashes", "--disable-pip", "--progress-spinner", "off", "-r", str(lock)]
+    # Without --strict, pip-audit skips each package that the service does not know, and still succeeds.
+    options = ["--strict", "--require-hashes", "--disable-pip", "--progress-spinner", "off"]
+    command = [str(program), *options, "-r", str(lock)]
     environment = {**os.environ, "PYTHONWARNINGS": "ignore"}
     try:
         done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=_TIMEOUT_S, env=environment)

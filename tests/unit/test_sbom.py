@@ -109,6 +109,22 @@ def test_a_package_that_the_service_does_not_know_counts_as_not_checked(
     assert "attrs: Dependency not found" in capsys.readouterr().err
 
 
+@pytest.mark.parametrize(("vulnerable", "result"), [("1.0", KNOWN), ("2.0", KNOWN), ("3.0", 0)])
+def test_the_pins_for_all_python_versions_are_audited(tmp_path: Path, vulnerable: str, result: int) -> None:
+    """The fake sees only pins without a marker. Like pip-audit, it refuses two versions of one package."""
+    lock = tmp_path / "requirements.lock"
+    pins = ("attrs==1.0 ; python_full_version < '3'", "attrs==2.0 ; python_full_version >= '4'")
+    lock.write_text("".join(f"{pin} \\\n    --hash=sha256:{'0' * 64}\n" for pin in pins))
+    program = pretending(tmp_path, 1, "Found 1 known vulnerability in 1 package")
+    search = f"""#!/bin/sh
+        for file; do :; done
+        [ "$(grep -c attrs "$file")" = 1 ] || exit 2
+        grep -qx attrs=={vulnerable} "$file" || exit 0
+    """
+    program.write_text(search + program.read_text())
+    assert audit(program, lock) == result
+
+
 def test_a_missing_pip_audit_counts_as_not_checked(tmp_path: Path) -> None:
     assert audit(tmp_path / "nowhere", LOCKS[0]) == UNKNOWN
 

@@ -1,7 +1,8 @@
 """Check the dependencies: `python -m tools.release` (or `make release-check ONLY=vulnerabilities`).
 
 Writes the bill of materials to `dist/`, and checks both lock files for known vulnerabilities with pip-audit.
-Exit status 1: a vulnerability was found. Exit status 2: the vulnerability service did not answer.
+Exit status 1: a vulnerability was found. Exit status 2: the vulnerability service did not answer, or does not know a
+package.
 """
 
 from __future__ import annotations
@@ -11,7 +12,10 @@ import os
 import re
 import subprocess
 import sys
+import tempfile
+from collections import defaultdict
 from collections.abc import Sequence
+from itertools import zip_longest
 from pathlib import Path
 from typing import Final
 
@@ -25,9 +29,31 @@ _FOUND: Final = re.compile(r"^Found \d+ known vulnerabilit", re.M)  # pip-audit'
 
 def audit(program: Path, lock: Path) -> int:
     """Audit a lock file and print the result. Return 0 (clean), KNOWN (vulnerable) or UNKNOWN (not checked)."""
+    with tempfile.TemporaryDirectory() as folder:
+        pins = Path(folder) / "requirements.txt"
+        for text in _pin_lists(lock):
+            pins.write_text(text)
+            if status := _audit_pins(program, lock, pins):
+                return status
+    print(f"{lock.name}: no known vulnerabilities in its {len(locked(lock))} packages")
+    return 0
+
+
+def _pin_lists(lock: Path) -> list[str]:
+    """Return all pins of a lock file without their markers, in lists that name each package only once.
+
+    pip-audit ignores a pin for another Python version or platform, and refuses two versions of a package in one file.
+    """
+    by_name: defaultdict[str, list[str]] = defaultdict(list)
+    for package in locked(lock):
+        by_name[package.name].append(f"{package.name}=={package.version}\n")
+    return ["".join(pins) for pins in zip_longest(*by_name.values(), fillvalue="")]
+
+
+def _audit_pins(program: Path, lock: Path, pins: Path) -> int:
     # Without --strict, pip-audit skips each package that the service does not know, and still succeeds.
-    options = ["--strict", "--require-hashes", "--disable-pip", "--progress-spinner", "off"]
-    command = [str(program), *options, "-r", str(lock)]
+    options = ["--strict", "--no-deps", "--disable-pip", "--progress-spinner", "off"]
+    command = [str(program), *options, "-r", str(pins)]
     environment = {**os.environ, "PYTHONWARNINGS": "ignore"}
     try:
         done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=_TIMEOUT_S, env=environment)
@@ -36,7 +62,6 @@ def audit(program: Path, lock: Path) -> int:
     except subprocess.TimeoutExpired:
         return unknown(lock, f"the service did not answer within {_TIMEOUT_S} s")
     if done.returncode == 0:
-        print(f"{lock.name}: no known vulnerabilities in its {len(locked(lock))} packages")
         return 0
     if _FOUND.search(done.stderr):
         print(f"{lock.name}: {done.stderr.strip()}\n{done.stdout.strip()}")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 import subprocess
 from pathlib import Path
 from typing import Final
@@ -49,6 +50,13 @@ def unpacked(commit: str, folder: Path) -> Path:
     return folder
 
 
+def require_history() -> None:
+    """Skip the test unless git has the whole history, which a source archive and a shallow clone lack."""
+    is_shallow = _git("rev-parse", "--is-shallow-repository").stdout.strip() == b"true"
+    if is_shallow or short_id(LAST) is None:
+        pytest.skip("this test needs git and a clone with the whole history")
+
+
 def reported_version(commit: str) -> str:
     """Return the version that a commit's code reports. Some releases got another number later."""
     return re.findall(rb'__version__ = "(.*)"', file_at(commit, "wampha/__init__.py"))[0].decode()
@@ -72,8 +80,14 @@ def file_at(commit: str, path: str) -> bytes | None:
 
 
 def commits_of(path: str, *options: str) -> list[str]:
-    """Return the commits that changed a file or directory, newest first. `options` are those of `git log`."""
-    return _git("log", "--format=%h", *options, "--", path).stdout.decode().split()
+    """Return the commits that changed a file or directory, newest first. `options` are those of `git log`.
+
+    Skips the test if the history is incomplete.
+    """
+    require_history()
+    found = _git("log", "--format=%h", *options, "--", path)
+    found.check_returncode()
+    return found.stdout.decode().split()
 
 
 def short_id(revision: str) -> str | None:
@@ -82,4 +96,7 @@ def short_id(revision: str) -> str | None:
 
 
 def _git(*arguments: str) -> subprocess.CompletedProcess[bytes]:
-    return subprocess.run(["git", "-C", str(ROOT), *arguments], capture_output=True, check=False)
+    command = ["git", "-C", str(ROOT), *arguments]
+    if shutil.which("git") is None:
+        return subprocess.CompletedProcess(command, 127, b"", b"git is not installed")
+    return subprocess.run(command, capture_output=True, check=False)

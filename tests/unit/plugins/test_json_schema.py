@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import pytest
 
-from tests.support.releases import COMMITS, file_at
+from tests.support.releases import COMMITS, file_at, require_history
 from tests.unit.plugins.models import generated
 from wampha.config.load import Loaded, examine
 from wampha.config.plugins import PluginSettings
@@ -178,14 +178,18 @@ def test_a_refusal_names_the_schema_and_the_cause(tmp_path: Path, schema: Any, m
 
 def test_the_digest_of_each_released_module_stays_valid(tmp_path: Path) -> None:
     """After a change of the module, add its last released digest to wampha/config/plugins.py."""
+    require_history()
     schemas = {"com.order": each_argument(PRICE)}
     for module in filter(None, (file_at(each, "wampha/plugins/json-schema.wasm") for each in COMMITS.values())):
         digest = hashlib.sha256(module).hexdigest()
         loaded = configured(tmp_path, schemas, sha256=digest)
         is_former = digest != loaded.settings.plugins[0].sha256
         assert any("earlier release" in line for line in loaded.warnings) is is_former
+
+
+def test_the_digest_of_an_unknown_module_is_refused(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="differs from the file's digest"):
-        configured(tmp_path, schemas, sha256="0" * 64)
+        configured(tmp_path, {"com.order": each_argument(PRICE)}, sha256="0" * 64)
 
 
 @pytest.mark.parametrize(

@@ -23,7 +23,7 @@ def check() -> None:
 def add(revision: str, folder: Path) -> None:
     """Append a commit's interfaces to the record and store its samples, unless it breaks an earlier release."""
     from tests.released.observed import Observer
-    from tests.released.stored import DELAYS, DURABLE, QUEUES, SAMPLES, STANDALONE, VOTER, write_sample
+    from tests.released.stored import KINDS, SAMPLES, write_sample
 
     releases = record.parse(record.FILE.read_text())
     commit = short_id(revision) or sys.exit(f"{revision} is not a commit; name the release's commit, such as HEAD.")
@@ -35,7 +35,7 @@ def add(revision: str, folder: Path) -> None:
     surface = declared | Observer(checkout, declared, record.keys(releases), folder).run()
     if found := record.breaks(releases, surface):
         sys.exit(record.report(found))
-    for kind in (STANDALONE, VOTER, DURABLE, QUEUES, DELAYS):
+    for kind in KINDS:
         write_sample(kind, checkout, folder / kind, folder / "samples" / f"{commit}-{kind}")
     shutil.copytree(folder / "samples", SAMPLES, dirs_exist_ok=True)
     with record.FILE.open("a") as file:

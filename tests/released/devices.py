@@ -8,6 +8,7 @@ from tests.support.mqtt import PUBCOMP, PUBREC, PUBREL, Client, Message, connect
 
 _NEVER_S: Final = 2**32 - 1
 SETTINGS: Final = {"durable_sessions": True, "session_expiry_max_s": _NEVER_S}
+REFUSAL: Final = {"uri": "contested.*", "allow": {"subscribe": False}}
 _DEVICES: Final = {"old": (4, 1, ""), "new": (5, 2, ""), "member": (5, 1, "$share/group/")}  # version, QoS, prefix
 
 
@@ -43,6 +44,42 @@ def continue_sessions(port: int, batch: str) -> dict[str, Any]:
                 for each in messages
             ]
     return found
+
+
+def leave_withheld(refusing: int, permitting: int, batch: str) -> None:
+    """Leave a session whose state lists two withheld messages as `(serial, 0, 0)` (protocol rule 177).
+
+    `refusing` is the port of a node with the permission `REFUSAL`, and `permitting` that of a node without it.
+    """
+    with connect_durably(permitting, f"{batch}-reader") as device:
+        for level in ("contested", "open"):
+            assert device.subscribe(f"{level}/{batch}", options=1) == (1,)
+        device.disconnect()
+    with connect(permitting, "sender", 5) as sender:
+        for number in (1, 2):
+            sender.publish(f"contested/{batch}", f"withheld {number}", 1)
+            sender.publish(f"open/{batch}", f"delivered {number}", 1)
+    assert _empty_queue(refusing, batch) == ["delivered 1", "delivered 2"]
+
+
+def read_withheld(refusing: int, permitting: int, batch: str) -> dict[str, Any]:
+    """Return the messages that the session of `leave_withheld` gets at each of the two ports."""
+    return {
+        f"messages at the refusing node of {batch}": _empty_queue(refusing, batch),
+        f"messages at the permitting node of {batch}": _empty_queue(permitting, batch),
+    }
+
+
+def _empty_queue(port: int, batch: str) -> list[str]:
+    """Acknowledge and return the queued messages that this node delivers."""
+    with connect(port, "sender", 5) as sender:
+        sender.publish(f"open/{batch}", "end", 1)
+    with connect_durably(port, f"{batch}-reader") as device:
+        texts = []
+        while (text := device.message().payload.decode()) != "end":
+            texts.append(text)
+        device.disconnect()
+    return texts
 
 
 def _unreleased(batch: str) -> Message:

@@ -16,6 +16,7 @@ DELETE: Final = "wampha.history.delete"
 _AUTHENTICATE: Final = 5
 _JOBS: Final = ("finished", "failed", "waiting", "also waiting")  # each is the job's argument and its key
 _DELAY_S: Final = 366 * 86400  # the maximum
+_FALSE_NOTE: Final = ' {"attempts":3}'  # it has the format of the router's notes
 
 
 def job_queue(batch: str) -> dict[str, Any]:
@@ -74,6 +75,49 @@ def read_delays(node: NodeProcess, batch: str) -> dict[str, Any]:
     return {f"delayed and retried jobs of {batch}": {str(job["id"]): [job["attempts"], job["error"]] for job in jobs}}
 
 
+def leave_marks(node: NodeProcess, batch: str) -> None:
+    """Leave a lasting and an expiring key, and two jobs whose publisher has set `_error` (protocol rules 321, 329).
+
+    One of these jobs fails once. The node's stop then replaces its `_error` with a real note, and keeps `x_error_crc`.
+    """
+    with node.session() as worker:
+        registration = worker.register(f"work.{batch}")
+        _publish_job(node, batch, "lasting")
+        worker.answer_invocation(timeout_s=START_S)
+        _publish_job(node, batch, "expiring", x_key_expires=True)
+        worker.answer_invocation(timeout_s=START_S)
+        eventually(lambda: _listed(node, batch)["waiting"] == 0, START_S, "the end of both jobs")
+        worker.publish(f"jobs.{batch}", ["retried"], _error=_FALSE_NOTE)
+        request = worker.next(INVOCATION, START_S)[1]
+        worker.unregister(registration)
+        worker.connection.send([ERROR, INVOCATION, request, {}, "com.example.error"])
+        worker.publish(f"jobs.{batch}", ["new"], _error=_FALSE_NOTE)
+        worker.leave()
+
+
+def read_marks(node: NodeProcess, batch: str) -> dict[str, Any]:
+    """Run the jobs of `leave_marks`, and check that only the expiring key expires. The node needs `short_keys.py`."""
+    attempts = {}
+    with node.session() as worker:
+        worker.register(f"work.{batch}")
+        for _ in range(2):
+            job, name = worker.answer_invocation(timeout_s=START_S)[4]
+            attempts[name] = [job["attempt"], job["details"]]
+        eventually(lambda: _listed(node, batch)["waiting"] == 0, START_S, "the end of both jobs")
+        worker.leave()
+
+    def accepts_key_again() -> bool:
+        _publish_job(node, batch, "expiring")
+        return _listed(node, batch)["waiting"] == 1
+
+    eventually(accepts_key_again, START_S, "the expiry of the marked key")
+    return {
+        f"attempts and details of jobs of {batch}": attempts,
+        f"id of the lasting key of {batch}": _publish_job(node, batch, "lasting"),
+        f"new jobs from both keys of {batch}": _listed(node, batch)["waiting"],
+    }
+
+
 def _leave_jobs(node: NodeProcess, batch: str) -> None:
     with node.session() as worker:
         registration = worker.register(f"work.{batch}")
@@ -87,14 +131,15 @@ def _leave_jobs(node: NodeProcess, batch: str) -> None:
         _publish_job(node, batch, job)
 
 
-def _publish_job(node: NodeProcess, batch: str, job: str) -> int:
+def _publish_job(node: NodeProcess, batch: str, job: str, **options: Any) -> int:
     """Return the job's id. The publisher logs in, because a key belongs to a name."""
     with connect(node.port, "websocket", "cbor") as publisher:
         publisher.send([HELLO, REALM, {"roles": ROLES, "authmethods": ["ticket"], "authid": "plain"}])
         publisher.receive()
         publisher.send([_AUTHENTICATE, "password", {}])
         publisher.receive()
-        publisher.send([PUBLISH, 1, {"acknowledge": True, "_key": job}, f"jobs.{batch}", [job], {"file": b"\x00\xff"}])
+        options |= {"acknowledge": True, "_key": job}
+        publisher.send([PUBLISH, 1, options, f"jobs.{batch}", [job], {"file": b"\x00\xff"}])
         _, _, publication = publisher.receive(START_S)
     return publication
 

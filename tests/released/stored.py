@@ -9,6 +9,7 @@ import json
 import re
 import shutil
 import socket
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -46,6 +47,9 @@ STANDALONE, VOTER = "standalone", "voter"
 DURABLE: Final = "durable"  # a voter that also has durable MQTT sessions
 QUEUES: Final = "queues"  # a voter that also has jobs, an extended queue and single deletions
 DELAYS: Final = "delays"  # a standalone node that also has delayed and retried jobs
+MARKS: Final = "marks"  # a standalone node that also has an expiring job key, and jobs with a publisher's `_error`
+WITHHELD: Final = "withheld"  # a voter that has also withheld messages from a durable MQTT session
+KINDS: Final = (STANDALONE, VOTER, DURABLE, QUEUES, DELAYS, MARKS, WITHHELD)
 EXPECTED: Final = "expected.json"  # the browsers' cookies, and the answers of the nodes that wrote the sample
 HISTORY_FILE: Final = "status-history"
 
@@ -56,7 +60,7 @@ _METHODS: Final = ("ticket", "wampcra", "scram", "wamp-scram", "cryptosign")  # 
 _SECTIONS: Final = {method: method.removeprefix("wamp-") for method in _METHODS}  # their keys in the configuration
 _COOKIE_S: Final = 315_360_000  # ten years, the maximum
 _SERIALIZERS: Final = ("json", "msgpack", "cbor")
-_ALONE: Final = (STANDALONE, DELAYS)
+_ALONE: Final = (STANDALONE, DELAYS, MARKS)
 _BATCHES: Final = ("first", "second")
 _CHALLENGE, _AUTHENTICATE = 4, 5
 _UNREADABLE: Final = re.compile(r".*(?:damaged|cannot read|cannot be read|Cannot store|incomplete write).*")
@@ -96,6 +100,7 @@ class Site:
 
     def __init__(self, kind: str, checkout: Checkout, folder: Path) -> None:
         folder.mkdir(exist_ok=True)
+        self._kind: Final = kind
         self.data: Final = folder / "a"
         self.cluster: Final = Cluster(folder, 1 if kind in _ALONE else 3)
         self.node: Final[NodeProcess] = self.cluster["a"]
@@ -108,13 +113,16 @@ class Site:
             node.settings["node"]["data_dir"] = str(folder / node.name)
             node.settings["realms"] = [{"name": REALM, "roles": roles, "history": [HISTORY]}]
             node.settings["listeners"] = [_listener("static", node.port)]
-            if kind == DURABLE:
+            if kind in (DURABLE, WITHHELD):
                 accept_mqtt(node, **devices.SETTINGS)
             if kind == QUEUES:
                 accept_mqtt(node, **devices.SETTINGS, extended_queues=True)
                 node.settings["realms"][0]["queues"] = [queues.job_queue(batch) for batch in _BATCHES]
-            if kind == DELAYS:
+            if kind in (DELAYS, MARKS):
                 node.settings["realms"][0]["queues"] = [queues.delay_queue(batch) for batch in _BATCHES]
+        if kind == WITHHELD:
+            refusing = [{**role, "permissions": [*permissions, devices.REFUSAL]} for role in roles]
+            self.node.settings["realms"][0]["roles"] = refusing
         self.node.settings["listeners"].append(_listener("dynamic", dynamic))
         self.node.settings["monitoring"] = {"endpoint": f"tcp:{self.monitoring}:interface=127.0.0.1"}
         if kind in _ALONE:
@@ -191,6 +199,38 @@ class Site:
                 found["salt of an unknown name"] = challenge[2]["salt"]
         return found
 
+    def fill_queues(self, batch: str) -> None:
+        """Store the jobs and MQTT sessions of this kind of sample."""
+        if self._kind == DURABLE:
+            devices.leave_sessions(self.node.port, batch)
+        if self._kind == QUEUES:
+            queues.leave(self.node, batch)
+        if self._kind == DELAYS:
+            queues.leave_delays(self.node, batch)
+        if self._kind == MARKS:
+            queues.leave_marks(self.node, batch)
+        if self._kind == WITHHELD:
+            devices.leave_withheld(self.node.port, self.cluster["b"].port, batch)
+
+    def read_queues(self, batch: str) -> dict[str, Any]:
+        """Return the data of `fill_queues`, as clients see it. This changes the data."""
+        if self._kind == DURABLE:
+            return devices.continue_sessions(self.node.port, batch)
+        if self._kind == QUEUES:
+            return queues.read(self.node, batch)
+        if self._kind == DELAYS:
+            return queues.read_delays(self.node, batch)
+        if self._kind == MARKS:
+            return queues.read_marks(self.node, batch)
+        if self._kind == WITHHELD:
+            return devices.read_withheld(self.node.port, self.cluster["b"].port, batch)
+        return {}
+
+    def shorten_key_lifetime(self) -> None:
+        """Let the sample's expiring job keys, if it has any, expire soon after the next start."""
+        if self._kind == MARKS:
+            self.node.prefix[:] = [sys.executable, str(Path(__file__).with_name("short_keys.py"))]
+
     def add_history(self) -> None:
         """Wait until the dashboard has chart values. In a cluster, also give it a dead node and a problem."""
         eventually(lambda: any(ask(self.monitoring, "/history").json["nodes"].values()), START_S, "chart values")
@@ -209,12 +249,7 @@ def write_sample(kind: str, checkout: Checkout, folder: Path, sample: Path, *, q
     batches = _BATCHES[:1] if quick else _BATCHES
     for batch in batches:
         with site.running():
-            if kind == DURABLE:
-                devices.leave_sessions(site.node.port, batch)
-            if kind == QUEUES:
-                queues.leave(site.node, batch)
-            if kind == DELAYS:
-                queues.leave_delays(site.node, batch)
+            site.fill_queues(batch)
             cookies |= site.add_data(batch)
             answers = site.answers(cookies)
             if batch == "second" and any((checkout.root / "wampha" / "observe").rglob("history_file.py")):
@@ -222,18 +257,11 @@ def write_sample(kind: str, checkout: Checkout, folder: Path, sample: Path, *, q
     refused = [login for login in cookies if answers[f"cookie of {login}"] is None]
     assert refused == [login for login in cookies if login.endswith("logged out")], refused
     shutil.copytree(site.data, sample, ignore=shutil.ignore_patterns("lock"))
-    if kind == DURABLE:  # reading changes the sessions, so it follows the copy
+    if kind not in (STANDALONE, VOTER):  # reading changes the queues, so it follows the copy
+        site.shorten_key_lifetime()
         with site.running():
             for batch in batches:
-                answers |= devices.continue_sessions(site.node.port, batch)
-    if kind == QUEUES:
-        with site.running():
-            for batch in batches:
-                answers |= queues.read(site.node, batch)
-    if kind == DELAYS:
-        with site.running():
-            for batch in batches:
-                answers |= queues.read_delays(site.node, batch)
+                answers |= site.read_queues(batch)
     parts = (f'"{name}": {{\n{_lines(part)}\n}}' for name, part in (("cookies", cookies), ("answers", answers)))
     (sample / EXPECTED).write_text("{\n" + ",\n".join(parts) + "\n}\n")
 
@@ -247,15 +275,12 @@ def check_sample(kind: str, checkout: Checkout, folder: Path, sample: Path) -> N
             shutil.copytree(sample, folder / name, ignore=shutil.ignore_patterns(EXPECTED, "*.voters", "status-*"))
             voter = folder / name / "voter.json"
             voter.write_text(json.dumps({**json.loads(voter.read_text()), "node": name}))
+    site.shorten_key_lifetime()
     with site.running():
         answers = site.answers(expected["cookies"])
         for batch in _BATCHES:
-            if f"messages of {batch}-new" in expected["answers"]:
-                answers |= devices.continue_sessions(site.node.port, batch)
-            if f"list of jobs of {batch}" in expected["answers"]:
-                answers |= queues.read(site.node, batch)
-            if f"delayed and retried jobs of {batch}" in expected["answers"]:
-                answers |= queues.read_delays(site.node, batch)
+            if any(login.endswith(batch) for login in expected["cookies"]):
+                answers |= site.read_queues(batch)
     differences = {name: answers.get(name) for name, each in expected["answers"].items() if answers.get(name) != each}
     assert not differences, f"these answers differ from {sample / EXPECTED}: {differences}"
 

@@ -14,10 +14,12 @@ from tests.released.stored import (
     DELAYS,
     DURABLE,
     HISTORY_FILE,
+    MARKS,
     QUEUES,
     SAMPLES,
     STANDALONE,
     VOTER,
+    WITHHELD,
     check_sample,
     write_sample,
 )
@@ -42,7 +44,15 @@ def test_cookies_events_and_decoys_of_a_release_survive_an_upgrade(sample: str, 
 
 @pytest.mark.integration
 @pytest.mark.parametrize(
-    ("kind", "file"), [(STANDALONE, "decoy.key"), (DURABLE, "voter.json"), (QUEUES, "journal"), (DELAYS, "journal")]
+    ("kind", "file"),
+    [
+        (STANDALONE, "decoy.key"),
+        (DURABLE, "voter.json"),
+        (QUEUES, "journal"),
+        (DELAYS, "journal"),
+        (MARKS, "journal"),
+        (WITHHELD, "journal"),
+    ],
 )
 def test_todays_files_survive_a_rollback(kind: str, file: str, last_release: Checkout, tmp_path: Path) -> None:
     write_sample(kind, Checkout(), tmp_path / "today", tmp_path / "sample", quick=True)
@@ -80,6 +90,22 @@ def test_the_last_sample_of_queues_has_jobs_a_gap_and_deletions(batch: str) -> N
     assert answers[f"queue with a gap of {batch}"] == ["before", "after"]
     assert answers[f"events after deletions of {batch}"] == [["kept"]]
     assert b"deleted by its id" in (sample / "journal").read_bytes()
+
+
+@pytest.mark.parametrize("batch", ["first", "second"])
+def test_the_last_sample_of_marks_has_a_publishers_error_and_one_expiring_key(batch: str) -> None:
+    sample = SAMPLES / f"{LAST}-{MARKS}"
+    answers = msgspec.json.decode((sample / "expected.json").read_bytes())["answers"]
+    assert answers[f"attempts and details of jobs of {batch}"] == {"new": [1, {}], "retried": [2, {}]}
+    assert answers[f"new jobs from both keys of {batch}"] == 1
+    assert b"x_error_crc" in (sample / "journal").read_bytes()
+
+
+@pytest.mark.parametrize("batch", ["first", "second"])
+def test_the_last_sample_of_withheld_messages_delivers_them_only_where_permitted(batch: str) -> None:
+    answers = msgspec.json.decode((SAMPLES / f"{LAST}-{WITHHELD}" / "expected.json").read_bytes())["answers"]
+    assert answers[f"messages at the refusing node of {batch}"] == []
+    assert answers[f"messages at the permitting node of {batch}"] == ["withheld 1", "withheld 2"]
 
 
 def test_no_sample_was_changed_or_removed() -> None:

@@ -23,6 +23,7 @@ COMMITS: Final = {
     "0.9.0": "5351f02e",
     "0.10.0": "d10ae96d",
     "0.11.0": "f1497095",
+    "0.12.0": "ae6e7242",
 }
 FIRST: Final = COMMITS["0.1.0"]  # docs/development/decisions.md, 30
 V0_2: Final = COMMITS["0.2.0"]  # the last one whose `wampha certs` made one CA for clients and nodes
@@ -33,6 +34,18 @@ V0_8: Final = COMMITS["0.8.0"]  # the last one whose links today's code refuses
 V0_10: Final = COMMITS["0.10.0"]  # it links with 0.7.0 and with today's code
 LAST: Final = list(COMMITS.values())[-1]
 ROOT: Final = Path(__file__).parents[2]
+
+
+def since(version: str) -> dict[str, str]:
+    """Return the part of `COMMITS` that begins with this release."""
+    start = list(COMMITS).index(version)
+    return dict(list(COMMITS.items())[start:])
+
+
+def marks_for(*commits: str) -> list[pytest.MarkDecorator]:
+    """Return the markers of a case that runs these commits: `release` if one is a release before the last."""
+    older = set(COMMITS.values()) - {LAST}
+    return [pytest.mark.release] if older.intersection(commits) else []
 
 
 def unpacked(commit: str, folder: Path) -> Path:

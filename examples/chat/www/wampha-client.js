@@ -1,4 +1,4 @@
-/*! @wampha/client 0.12.0
+/*! @wampha/client 0.13.0
 
 MIT License
 

@@ -38,5 +38,5 @@ async function visit({ args: [peer, word] }) {
 
 client.subscribe(`done.${name}`, ({ args }) => done.emit(args.join(" ")));
 client.register(`${name}.echo`, ({ args }) => args[0]);
-for (const handler of [refuse, count, work, visit]) client.register(`${name}.${handler.name}`, handler, { concurrency: 10 });
+for (const handler of [refuse, count, work, visit]) client.register(`${name}.${handler.name}`, handler, { concurrency: 100 });
 await client.closed();

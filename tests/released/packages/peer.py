@@ -51,7 +51,7 @@ async def main():
         client.subscribe(f"done.{NAME}", lambda event: done[tuple(event.args)].set())
         client.register(f"{NAME}.echo", lambda call: call.args[0])
         for handler in (refuse, count, work, visit):
-            client.register(f"{NAME}.{handler.__name__}", handler, concurrency=10)
+            client.register(f"{NAME}.{handler.__name__}", handler, concurrency=100)
         await client.closed()
 
 

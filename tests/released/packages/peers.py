@@ -5,21 +5,23 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from collections.abc import Collection
 from pathlib import Path
 from typing import Any, Final
 
 from tests.released.packages.versions import BUNDLE, NEW, PYTHON, copy
 from tests.support.nodes import ALL_RIGHTS, REALM, START_S, NodeProcess, eventually
-from tests.support.releases import COMMITS
+from tests.support.releases import LAST, since
 from tests.support.wampclient import CALL
 
 HERE: Final = Path(__file__).parent
-VERSIONS: Final = {"0.10.0": COMMITS["0.10.0"], "0.11.0": COMMITS["0.11.0"], "today": NEW}
+VERSIONS: Final = {**since("0.10.0"), "today": NEW}
 PEERS: Final = {
     f"{language}_{version.replace('.', '_')}": commit
     for language in ("python", "javascript")
     for version, commit in VERSIONS.items()
 }
+NEWEST_PEERS: Final = {name: commit for name, commit in PEERS.items() if commit in (LAST, NEW)}
 
 
 def settings_for(port: int, folder: Path) -> dict[str, Any]:
@@ -42,15 +44,15 @@ def start_peer(name: str, urls: str, folder: Path) -> subprocess.Popen[bytes]:
     return subprocess.Popen([*command, urls, name], env=os.environ | {"PYTHONPATH": str(root / PYTHON)})
 
 
-def check_all_pairs(node: NodeProcess, word: str) -> None:
+def check_all_pairs(node: NodeProcess, peers: Collection[str], word: str) -> None:
     """Let each peer use the procedures and the job queue of each peer. It answers once its job has run."""
     expected = {"echo": word, "error": ["app.error", word], "parts": [1, 2]}
     with node.session() as session:
 
         def have_registered() -> bool:
-            return all(session.call("wamp.registration.match", [f"{peer}.visit"])[0][0] for peer in PEERS)
+            return all(session.call("wamp.registration.match", [f"{peer}.visit"])[0][0] for peer in peers)
 
         eventually(have_registered, START_S, "all peers")
-        calls = {(a, b): session.start(CALL, {}, f"{a}.visit", [b, word]) for a in PEERS for b in PEERS}
+        calls = {(a, b): session.start(CALL, {}, f"{a}.visit", [b, word]) for a in peers for b in peers}
         outcomes = {pair: session.answer(call, START_S)[3] for pair, call in calls.items()}
     assert outcomes == {pair: [expected] for pair in calls}

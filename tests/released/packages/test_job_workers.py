@@ -17,13 +17,18 @@ import pytest
 from tests.released.packages.versions import BUNDLE, PYTHON, copy
 from tests.support.nodes import ALL_RIGHTS, REALM, START_S, NodeProcess, eventually
 from tests.support.ports import free_ports
-from tests.support.releases import COMMITS, ROOT, unpacked
+from tests.support.releases import ROOT, marks_for, since, unpacked
 from tests.support.wampclient import EVENT, Session
 
 pytestmark = [pytest.mark.integration, pytest.mark.javascript]
 
-RELEASES: Final = {"v10": COMMITS["0.10.0"], "v11": COMMITS["0.11.0"], "today": ""}
-WORKERS: Final = [f"{release}.{language}" for release in RELEASES for language in ("py", "mjs")]
+RELEASES: Final = {
+    f"v{number.removeprefix('0.').removesuffix('.0')}": commit for number, commit in since("0.10.0").items()
+} | {"today": ""}
+NEWEST: Final = list(RELEASES)[-2:]
+# Each case has the release of the router, and those of the workers.
+WITH_ALL: Final = [pytest.param((each, RELEASES), id=each, marks=marks_for(*RELEASES.values())) for each in RELEASES]
+WITH_NEWEST: Final = [pytest.param((each, NEWEST), id=f"{each}-newest") for each in NEWEST]
 PROGRAM: Final = "tests/chaos/programs/timed_worker"
 ROLE: Final = ALL_RIGHTS | {"permissions": [*ALL_RIGHTS["permissions"], {"uri": "wamp.*", "allow": {"call": True}}]}
 LONG, HANGING = 100, 101  # the numbers of two jobs
@@ -48,13 +53,14 @@ def commands(tmp_path_factory: pytest.TempPathFactory) -> dict[str, list[str]]:
 class Site:
     """A router with two queues for each worker. The attempts of the second time out quickly."""
 
-    def __init__(self, release: str, session: Session, records: Path) -> None:
+    def __init__(self, release: str, workers: list[str], session: Session, records: Path) -> None:
         self.release: Final = release
+        self.workers: Final = workers
         self.session: Final = session
         self._records: Final = records
 
     def publish(self, queue: str, number: int, seconds: float) -> None:
-        for worker in WORKERS:
+        for worker in self.workers:
             self.session.publish(f"{queue}.{worker}", [number, seconds])
 
     def count(self, what: str, number: int) -> Counter[str]:
@@ -62,17 +68,21 @@ class Site:
         return Counter(worker for _, worker, *event in records if event == [what, number])
 
     def wait_for(self, what: str, number: int) -> None:
-        eventually(lambda: len(self.count(what, number)) == len(WORKERS), 2 * START_S, what, self._records.read_text)
+        eventually(
+            lambda: len(self.count(what, number)) == len(self.workers), 2 * START_S, what, self._records.read_text
+        )
 
 
-@pytest.fixture(params=RELEASES)
+@pytest.fixture(params=WITH_ALL + WITH_NEWEST)
 def site(request: pytest.FixtureRequest, commands: dict[str, list[str]], tmp_path: Path) -> Iterator[Site]:
+    router, packages = request.param
+    workers = [f"{release}.{language}" for release in packages for language in ("py", "mjs")]
     (port,) = free_ports(1)
-    attempts = 2 if request.param == "v11" else 4  # release 0.11.0 keeps a slot for each attempt that hangs
+    attempts = 2 if router == "v11" else 4  # release 0.11.0 keeps a slot for each attempt that hangs
     hasty = {"timeout_s": 0.5, "retry_s": 0.1, "attempts": attempts, "failed": "failed"}
     queues = [
         {"name": f"{kind}.{worker}", "uri": f"{kind}.{worker}", "call": f"work.{worker}", **more}
-        for worker in WORKERS
+        for worker in workers
         for kind, more in (("patient", {}), ("hasty", hasty))
     ]
     settings = {
@@ -82,16 +92,16 @@ def site(request: pytest.FixtureRequest, commands: dict[str, list[str]], tmp_pat
         "realms": [{"name": REALM, "roles": [ROLE], "queues": queues}],
     }
     node = NodeProcess(tmp_path, "node", port, settings)
-    if commit := RELEASES[request.param]:
+    if commit := RELEASES[router]:
         node.environment["PYTHONPATH"] = str(unpacked(commit, tmp_path / "release"))
     records = tmp_path / "records.jsonl"
     records.touch()
     shared = {"file": str(records), "urls": [node.url], "realm": REALM, "concurrency": 3, "behaviour": "healthy"}
     with node.serving(), node.session() as session, ExitStack() as stack:
-        for worker, command in commands.items():
+        for worker in workers:
             plan = shared | {"name": worker, "procedure": f"work.{worker}", "is_autobahn": False}
-            stack.callback(stack.enter_context(subprocess.Popen([*command, json.dumps(plan)])).kill)
-        yield Site(request.param, session, records)
+            stack.callback(stack.enter_context(subprocess.Popen([*commands[worker], json.dumps(plan)])).kill)
+        yield Site(router, workers, session, records)
 
 
 def test_jobs_end_despite_a_reconnect_and_a_job_that_hangs(site: Site) -> None:
@@ -103,14 +113,14 @@ def test_jobs_end_despite_a_reconnect_and_a_job_that_hangs(site: Site) -> None:
 
     site.session.subscribe("failed")
     site.publish("hasty", HANGING, 3600)
-    for _ in WORKERS:
+    for _ in site.workers:
         site.session.next(EVENT, timeout_s=START_S)
     for number in range(10):
         site.publish("patient", number, 0)
     for number in range(10):
         site.wait_for("ended", number)
 
-    for worker in WORKERS:
+    for worker in site.workers:
         knows_runs = site.release != "v10" and not worker.startswith("v10")
         if knows_runs:
             assert site.count("started", LONG)[worker] == 1, worker

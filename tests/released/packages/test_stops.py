@@ -3,64 +3,77 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Collection
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
 import pytest
 
-from tests.released.packages.peers import PEERS, check_all_pairs, settings_for, start_peer
+from tests.released.packages.peers import NEWEST_PEERS, PEERS, check_all_pairs, settings_for, start_peer
 from tests.support.nodes import Cluster, NodeProcess
-from tests.support.releases import COMMITS, unpacked
+from tests.support.releases import COMMITS, LAST, unpacked
 
 pytestmark = pytest.mark.long(".venv/bin/pytest tests/released/packages/test_stops.py")
 
+WITHOUT_MOVES: Final = (COMMITS["0.10.0"], COMMITS["0.11.0"])
 NOISE_S: Final = 1.5  # half the time for which an unanswered offer would delay the stop
 
 
-def sessions_of_peers(node: NodeProcess) -> dict[str, int]:
+def sessions_of_peers(node: NodeProcess, peers: Collection[str]) -> dict[str, int]:
     found = {}
     with node.session() as session:
-        for peer in PEERS:
+        for peer in peers:
             registration = session.call("wamp.registration.match", [f"{peer}.visit"])[0][0]
             (found[peer],) = session.call("wamp.registration.list_callees", [registration])[0][0]
     return found
 
 
-def stop_first_node(folder: Path, old_code: Path, new_nodes: str) -> tuple[float, set[str]]:
+def stop_first_node(folder: Path, release: str, new_nodes: str, peers: Collection[str]) -> tuple[float, set[str]]:
     """Return the seconds that the node of all peers needs to stop, and the peers that have kept their sessions."""
     folder.mkdir()
+    old_code = unpacked(release, folder / "router")
     cluster = Cluster(folder, patient=True)
     for node in cluster:
         node.settings["realms"] = settings_for(node.port, folder)["realms"]
-        if node.name in new_nodes:
+        if node.name in new_nodes or release not in WITHOUT_MOVES:
             node.settings["node"]["drain"] = {"move_sessions": True}
-        else:
+        if node.name not in new_nodes:
             node.environment["PYTHONPATH"] = str(old_code)
     with ExitStack() as stack:
         stack.callback(cluster.tear_down)
         cluster.start()
         urls = " ".join(node.url for node in cluster)
-        for name in PEERS:
+        for name in peers:
             stack.callback(stack.enter_context(start_peer(name, urls, folder)).kill)
-        check_all_pairs(cluster["c"], "before")
-        before = sessions_of_peers(cluster["c"])
+        check_all_pairs(cluster["c"], peers, "before")
+        before = sessions_of_peers(cluster["c"], peers)
         began = time.monotonic()
         cluster["a"].ask_to_end()
         cluster["a"].wait_for_end()
         stop_s = time.monotonic() - began
-        check_all_pairs(cluster["c"], "after")
-        after = sessions_of_peers(cluster["c"])
+        check_all_pairs(cluster["c"], peers, "after")
+        after = sessions_of_peers(cluster["c"], peers)
     print(f"With the new nodes {list(new_nodes)}, the stop takes {stop_s:.1f} s.")
-    return stop_s, {peer for peer in PEERS if before[peer] == after[peer]}
+    return stop_s, {peer for peer in peers if before[peer] == after[peer]}
 
 
+@pytest.mark.release
 def test_only_new_packages_move_between_new_nodes_and_no_stop_waits_for_the_others(tmp_path: Path) -> None:
-    old_code = unpacked(COMMITS["0.11.0"], tmp_path / "router")
-    usual_s, moved = stop_first_node(tmp_path / "old", old_code, "")
+    release = COMMITS["0.11.0"]
+    usual_s, moved = stop_first_node(tmp_path / "old", release, "", PEERS)
     assert not moved
-    movable = {"python_today", "javascript_today"}
+    movable = {peer for peer, commit in PEERS.items() if commit not in WITHOUT_MOVES}
     for new_nodes, expected in (("a", set()), ("ac", movable), ("abc", movable)):
-        stop_s, moved = stop_first_node(tmp_path / new_nodes, old_code, new_nodes)
+        stop_s, moved = stop_first_node(tmp_path / new_nodes, release, new_nodes, PEERS)
         assert moved == expected
+        assert stop_s < usual_s + NOISE_S
+
+
+def test_sessions_move_from_and_to_the_last_release_without_a_longer_stop(tmp_path: Path) -> None:
+    usual_s, moved = stop_first_node(tmp_path / "old", LAST, "", NEWEST_PEERS)
+    assert moved == set(NEWEST_PEERS)
+    for new_nodes in ("a", "bc"):
+        stop_s, moved = stop_first_node(tmp_path / new_nodes, LAST, new_nodes, NEWEST_PEERS)
+        assert moved == set(NEWEST_PEERS)
         assert stop_s < usual_s + NOISE_S

@@ -37,7 +37,7 @@ from tests.support import warm
 from tests.support.commands import commands
 from tests.support.nodes import META_REALM, QUEUED_REALM, START_S, Cluster, NodeProcess, eventually
 from tests.support.ports import free_ports
-from tests.support.releases import LAST, V0_2, V0_7, V0_8, V0_10, reported_version, unpacked
+from tests.support.releases import LAST, V0_2, V0_7, V0_8, reported_version, since, unpacked
 from tests.support.wampclient import CALL, EVENT, GOODBYE, INVOCATION, YIELD, AnsweredError, Session
 from wampha import __version__
 from wampha.cluster.handshake import Refusal
@@ -247,7 +247,8 @@ def test_a_cluster_that_has_turned_on_data_dir_is_rolled_back_to_the_last_releas
             if reported_version(V0_2) not in watch.versions.values():
                 eventually(lambda: len(digests(cluster["a"])) == 1, START_S, "equal configurations", node.log)
 
-    for between in (V0_7, V0_10):  # each links with the one before
+    *before_last, _ = since("0.10.0").values()
+    for between in (V0_7, *before_last):  # each links with the one before
         roll(reported_version(between), unpacked(between, tmp_path / between))
     last = unpacked(LAST, tmp_path / "last")
     roll(reported_version(LAST), last)

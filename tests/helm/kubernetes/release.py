@@ -168,11 +168,7 @@ class Release:
 
     def errors_of(self, pod: str, container: str) -> list[str]:
         """Return the errors in a node's log."""
-        lines = error_lines(self.kubectl("logs", pod, "--container", container))
-        if f"{IMAGE}-earlier" in self.kubectl("get", "pod", pod, "--output=jsonpath={.spec..image}").split():
-            # In 0.11.0, the warning about an unreachable peer can contain the word "Traceback".
-            return [line for line in lines if "while connecting: [Failure instance" not in line]
-        return lines
+        return error_lines(self.kubectl("logs", pod, "--container", container))
 
     def addresses(self, listener: str = "wamp") -> list[tuple[str, int]]:
         (port,) = [each["nodePort"] for each in self.get("service", FULL)["spec"]["ports"] if each["name"] == listener]

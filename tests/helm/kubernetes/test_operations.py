@@ -66,10 +66,9 @@ def test_upgrade_from_the_last_release_and_rollback(release: Release) -> None:
     values = {**traffic.values(), **SLOWER_THAN_DNS}
     release.apply({**values, **image("-earlier")}, earlier_chart(release.directory))
     release.settle("the last release is installed")
-    with traffic.running(release) as clients:
-        with clients.repeating_calls():  # a stopping node before 0.12.0 does not say which calls it has taken
-            release.apply(values)
-            release.settle("upgraded")
+    with traffic.running(release):
+        release.apply(values)
+        release.settle("upgraded")
         assert [node["machine"] for node in release.status()["nodes"]] == release.machines()
         release.apply(values)
         release.output("helm", "test", RELEASE)

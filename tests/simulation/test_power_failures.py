@@ -333,6 +333,21 @@ def test_rule_67_a_cluster_without_disks_is_founded_again_too() -> None:
     assert world.until_serving(["v0", "v1"], LONG_WAIT_S + 5) > LONG_WAIT_S - GRACE_S
 
 
+def test_rule_67_a_follower_that_has_not_regained_its_vote_is_no_majority() -> None:
+    world = World(0)
+    world.until_serving()
+    leader = world.leader.name
+    restarted, gone = (host.name for host in world.followers)
+    world.kill(restarted)
+    world.run(0.5)
+    world.start(restarted)
+    world.until_serving([restarted])
+    world.kill(gone)
+    world.run(5)
+    assert not any(host.ledger.serving() for host in world.alive)
+    world.until_serving([leader, restarted], 4 * LONG_WAIT_S)
+
+
 def test_rule_67_a_long_partition_ends_no_cluster() -> None:
     world = World(0)
     world.until_serving()

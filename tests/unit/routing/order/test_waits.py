@@ -59,6 +59,15 @@ def test_messages_pass_when_the_wait_expires(wait_s: float) -> None:
     assert kinds(stalled.peer) == [Subscribed, Subscribed]
 
 
+def test_a_shortened_timeout_expires_only_once() -> None:
+    stalled = Stalled()
+    stalled.peer.call("p", timeout=800)
+    stalled.node.run(0.5)
+    stalled.continue_log()
+    stalled.node.run(2)
+    assert stalled.node.counters["calls_timed_out"] == 1
+
+
 def test_a_slow_request_that_delays_nothing_is_not_counted() -> None:
     stalled = Stalled()
     stalled.node.run(3.0)

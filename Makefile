@@ -1,10 +1,12 @@
 # `make` lists the main targets, which have a `##` comment. Everything runs in .venv. `make run` and `make cluster` install only
-# the router (packaging/requirements/requirements.lock). The other targets also install the development tools (requirements-dev.lock).
+# the router (packaging/requirements/requirements.lock). `make test` adds requirements-test.lock, and the other targets add
+# all development tools (requirements-dev.lock).
 # Only `make tools` and its parts install system packages. The last lines include the other targets.
 # macOS has GNU make 3.81 and BSD tools, so `make run`, `cluster`, `router` and `venv` must need nothing newer.
 PYTHON ?= $(shell python3 tools/python.py || echo python3)
 BIN := .venv/bin
 ROUTER := .venv/.router
+TESTABLE := .venv/.testable
 READY := .venv/.ready
 LOCKS := packaging/requirements
 JS := tests/integration/js
@@ -28,11 +30,11 @@ unexport PYTHONDONTWRITEBYTECODE
 unexport PYTHONUNBUFFERED
 
 .DEFAULT_GOAL := help
-.PHONY: help run cluster inbox test quick lint reference docs format faults bench release clean tools
+.PHONY: help run cluster inbox test test-all quick lint reference docs format faults bench release-check release clean tools
 
 help:
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' Makefile | while IFS='|' read -r name what; do \
-		printf 'make %-10s %s\n' "$$name" "$$what"; done
+		printf 'make %-13s %s\n' "$$name" "$$what"; done
 	@echo "tools/make/rare.mk describes the rarely used targets."
 
 run: $(ROUTER) ## run a failover demo: three nodes, four clients, and the node of two of them is killed; Ctrl-C stops it
@@ -47,15 +49,14 @@ cluster: $(ROUTER) ## start three nodes for the example chat and your clients on
 inbox: new-node $(ROUTER) $(INBOX_PACKAGES) ## start the example with React, FastAPI and token login on three nodes (needs Node.js); Ctrl-C stops it
 	@$(INBOX)/dev/run.sh
 
-test: pure others ## run lint, type checks and the tests except the long ones, and list those that did not run
-	@$(BIN)/python -m tests.support.long_tests
-	@$(BIN)/python -m tests.support.skips $(SKIPPED)
-	@[ -n "$(HAS_NODE)" ] || echo "The lint of JavaScript was skipped too: it needs npm, and Node.js 20.19, 22.12 or newer."
+test: linux lint-python ## run lint, type checks, unit tests, short simulations and a few real clusters (needs only Python)
+	@$(RUN_FIRST_TIER) $(ARGS)
+	@echo "make test-all adds the slower tests; tests/README.md describes them."
 
-quick: linux lint-python ## run Python's lint and type checks, the quick tests and one real cluster (needs only Python)
-	$(BIN)/python -m pytest --quiet --numprocesses 2 --dist worksteal -m "not slow" \
-		"tests/integration/test_client_libraries.py::test_library_across_nodes[autobahn-python-websocket-json]" \
-		tests/unit tests/simulation/test_nodes.py $(ARGS)
+test-all: test ## also run the tests with other real processes, browsers, proxies and containers, and check the manual
+	@$(MAKE) --no-print-directory test-rest
+
+quick: test
 
 lint: lint-python lint-backend lint-js ## check style and types, also of the JavaScript client and the example (needs Node.js)
 
@@ -87,6 +88,9 @@ faults: $(READY) ## list the fault tests on real nodes, or run some (make faults
 bench: $(READY) ## compare speed with Crossbar.io, or run other benchmarks (make bench ONLY=list; make bench ONLY=idle SIZE=small)
 	@$(RUN_PROGRAMS) bench/programs.toml $(patsubst %,'%',$(or $(ONLY),crossbar)) -- $(ARGS)
 
+release-check: $(READY) ## run the long checks that this commit has not passed yet (hours, as root; make release-check ONLY='image leaks')
+	@$(RUN_PROGRAMS) --results build/release-check tools/release/checks.toml $(patsubst %,'%',$(or $(ONLY),all)) -- $(ARGS)
+
 release: $(READY) ## build the wheel, source archive, image, chart, clients, notes and checksums into dist/release (needs npm, and podman or Docker)
 	@$(BIN)/python -m tools.release.files
 
@@ -101,7 +105,7 @@ tools: new-node debian-tools promtool ## install the system packages for all tes
 
 # Virtual environments, npm packages and system packages.
 include tools/make/install.mk
-# The steps of `make test` and `make lint`.
+# The steps of `make test`, `make test-all` and `make lint`.
 include tools/make/test.mk
 # Long tests, generators, and the steps of a release.
 include tools/make/rare.mk

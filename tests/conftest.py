@@ -28,8 +28,10 @@ pytest.register_assert_rewrite(
 from hypothesis import HealthCheck, is_hypothesis_test, settings  # noqa: E402 - txaio comes first
 from twisted.logger import LogEvent, LogLevel, globalLogPublisher  # noqa: E402
 
-from tests.support import huge_pages, long_tests, schedule, seed_search, skips, tls_errors  # noqa: E402
+from tests.support import huge_pages, schedule, seed_search, skips, tiers, tls_errors  # noqa: E402
 from tests.support.cpu_time import CpuTime  # noqa: E402
+from tests.support.early_failures import EarlyFailures  # noqa: E402
+from tests.support.interrupts import Interrupts  # noqa: E402
 from tests.support.time_limit import TimeLimit  # noqa: E402
 
 # A shell ignores SIGINT for background jobs, and `nohup` ignores SIGHUP. Processes that the tests start would inherit
@@ -56,7 +58,7 @@ _STATE: Final = tempfile.TemporaryDirectory(prefix="wampha-state-")
 atexit.register(_STATE.cleanup)
 os.environ["XDG_STATE_HOME"] = _STATE.name
 
-# On two shared cores, the duration of an example is meaningless. `make test` passes a seed, so each run uses the same
+# On two shared cores, the duration of an example is meaningless. pyproject.toml sets a seed, so each run uses the same
 # examples. In CI, hypothesis would otherwise derandomize by itself and warn about the unused seed.
 settings.register_profile(
     "here", deadline=None, derandomize=False, print_blob=True, suppress_health_check=[HealthCheck.too_slow]
@@ -66,6 +68,9 @@ settings.load_profile("here")
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
+        "--tier", type=int, choices=tiers.TIERS, action="append", help="run this tier of tests; may be repeated"
+    )
+    parser.addoption(
         "--three-nodes", action="store_true", help="run only the tests that use `deploy`, on three nodes with workers"
     )
     parser.addoption("--skipped", type=Path, metavar="FILE", help="append the skipped tests and the reasons to FILE")
@@ -74,7 +79,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     """Register our plugins, and let workers that run under `nice` yield to all other processes."""
     config.pluginmanager.register(TimeLimit(config))
-    config.pluginmanager.register(long_tests.OnlyIfNamed())
+    config.pluginmanager.register(Interrupts(config))
+    config.pluginmanager.register(tiers.Tiers(config))
+    if not hasattr(config, "workerinput"):
+        config.pluginmanager.register(EarlyFailures(config))
     config.pluginmanager.register(seed_search.OutdatedSeeds())
     if huge_pages.MAPS.exists():
         config.pluginmanager.register(huge_pages.HugePages())

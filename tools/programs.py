@@ -49,9 +49,11 @@ class Program:
         return shlex.split(f"{self.run} {self.small if size == 'small' and self.small is not None else self.full}")
 
     def source(self) -> Path:
-        """Return the file that runs. For pytest, that is the last argument."""
+        """Return the file that runs. For pytest, that is the last argument, which may be a directory."""
         module, *arguments = self.run.split()
-        path = ROOT / (arguments[-1] if module == "pytest" else module.replace(".", "/"))
+        if module == "pytest":
+            return ROOT / arguments[-1]
+        path = ROOT / module.replace(".", "/")
         return path / "__main__.py" if path.is_dir() else path.with_suffix(".py")
 
     def description(self) -> str:

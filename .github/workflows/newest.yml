@@ -33,4 +33,4 @@ jobs:
         with:
           python-version: "3.x"
           check-latest: true
-      - run: make quick
+      - run: make test

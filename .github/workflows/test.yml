@@ -1,4 +1,4 @@
-# Runs `make tools` and `make test` on each push and pull request. This workflow has never run: see CONTRIBUTING.md.
+# Runs the first two tiers of tests on each push and pull request. This workflow has never run: see CONTRIBUTING.md.
 name: test
 
 on: [push, pull_request]
@@ -34,6 +34,19 @@ jobs:
         with:
           node-version: 20
       - run: .ci/run
+
+  pip: # the usual commands, without make and the lock files
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: pip install -e '.[test]'
+      - run: pytest
 
   macos: # for development only; the other tests need Linux
     runs-on: macos-15

@@ -122,7 +122,8 @@ class Wampha:
 
     def cluster(self, size: int = 3, *, voters_max: int = 5, **realm: Any) -> list[Server]:
         """Return the nodes of a cluster, with as many voters as possible: 1, 3 or 5."""
-        plan = Cluster(new_directory(), max(count for count in (1, 3, 5) if count <= min(size, voters_max)))
+        voters = max(count for count in (1, 3, 5) if count <= min(size, voters_max))
+        plan = Cluster(new_directory(), voters, patient=False)
         for name in ascii_lowercase[len(plan.voters) : size]:
             plan.observer(name)
         return [self._server(each.name, each.port, realm).configure(cluster=each.settings["cluster"]) for each in plan]

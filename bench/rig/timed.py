@@ -34,7 +34,8 @@ class Run:
         self.longest_s = 0.0
         self.took_s: Final[dict[str, float]] = {}  # name of a measured block -> its duration
         (port,) = free_ports(1)
-        self.nodes: Final = list(Cluster(folder, voters)) or [NodeProcess(folder, "a", port, client_settings(port))]
+        cluster = Cluster(folder, voters, patient=False)
+        self.nodes: Final = list(cluster) or [NodeProcess(folder, "a", port, client_settings(port))]
         self._monitoring: Final = dict(zip(self.nodes, free_ports(len(self.nodes)), strict=True))
         for node, monitoring in self._monitoring.items():
             node.prefix[:] = [sys.executable, "-m", "tests.chaos.timed_twistd", str(self._times(node))]

@@ -75,7 +75,7 @@ def build(*, revision: str | None = None, version: str | None = None, target: st
 
 
 def prebuild() -> None:
-    """Build the images that `make test` needs, if containers can run here."""
+    """Build the images that `make test-all` needs, if containers can run here."""
     if why_impossible() is None:
         with alone():
             for target in (None, "plugins", "crossbar"):

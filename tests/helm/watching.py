@@ -49,7 +49,7 @@ class Scene:
     """Three nodes whose certificates expire soon, a Prometheus that scrapes them, and the faults to inject."""
 
     def __init__(self, folder: Path, *, hurry: float, interval_s: int) -> None:
-        self.cluster: Final = Cluster(folder)
+        self.cluster: Final = Cluster(folder, patient=False)  # the scenes wait for leases to expire
         self._watched: Final = Watched(self.cluster, folder)
         self._patience_s: Final = 20 + 900 / hurry
         authority = Authority.new(DAYS)

@@ -113,7 +113,7 @@ def deploy(
 @pytest.fixture(scope="module")
 def _watched(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Watched]:
     folder = tmp_path_factory.mktemp("watched")
-    cluster = Cluster(folder)
+    cluster = Cluster(folder, patient=False)  # the tests wait for leases to expire
     watched = Watched(cluster, folder)
     try:
         cluster.start()
@@ -132,14 +132,17 @@ def watched(_watched: Watched) -> Iterator[Watched]:
 
 
 @pytest.fixture
-def fresh_cluster(tmp_path: Path) -> Iterator[Callable[[], Cluster]]:
-    """Yield a factory for unstarted clusters that the test may break. Afterwards, stop them and check their logs."""
+def fresh_cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Callable[[], Cluster]]:
+    """Yield a factory for unstarted clusters that the test may break. Afterwards, stop them and check their logs.
+
+    The clusters are patient, unless the test has the marker `leases`.
+    """
     made: list[Cluster] = []
 
     def make() -> Cluster:
         folder = tmp_path / f"cluster{len(made)}"
         folder.mkdir()
-        made.append(Cluster(folder))
+        made.append(Cluster(folder, patient=not request.node.get_closest_marker("leases")))
         return made[-1]
 
     yield make

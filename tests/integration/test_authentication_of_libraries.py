@@ -205,7 +205,7 @@ class Listeners:
         write(folder, CA, authority.key, authority.certificate)
         for name in ("server", "joe", "eva"):
             write(folder, name, *authority.sign(name, ["127.0.0.1"], 1))
-        self.cluster: Final = Cluster(folder, patient=True)
+        self.cluster: Final = Cluster(folder)
         self._ports: Final[dict[tuple[str, str, bool], int]] = {}  # keyed by (node, source of principals, TLS)
         for node in self.cluster:
             listeners = [(node.name, kind, secure) for kind in KINDS for secure in (False, True)]

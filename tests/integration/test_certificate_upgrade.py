@@ -19,6 +19,8 @@ from tests.support.releases import V0_2, unpacked
 from tests.support.wampclient import EVENT
 from wampha.cli import main
 
+pytestmark = pytest.mark.release
+
 WARNING: Final = 'cluster.tls.ca: warning: has the CA "wampha CA", which is not a node CA'
 
 

@@ -87,7 +87,6 @@ def plan(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Any]]:
     cluster = Cluster(folder)
     for node in cluster:
         node.settings.update(realms=[REALM], limits={"history_events_answered_max": 5})
-        node.settings["cluster"]["election_timeout_s"] = 2
         node.settings["listeners"][0]["auth"] = {
             **logins(is_outdated=node is cluster["a"]),
             "anonymous": {"role": "user"},

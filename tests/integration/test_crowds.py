@@ -47,6 +47,7 @@ def test_existing_clients_are_served_while_many_new_ones_connect(node: NodeProce
         assert sessions < CROWD / 2
 
 
+@pytest.mark.leases
 @pytest.mark.limit("descriptors_reserved")
 @pytest.mark.fault(15)
 def test_running_out_of_descriptors_disturbs_neither_sessions_nor_links(

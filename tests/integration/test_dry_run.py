@@ -22,7 +22,7 @@ SESSIONS = 16  # enough to reach both workers, except once in 30,000 runs
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    nodes = Cluster(tmp_path_factory.mktemp("dry"), 1, patient=True)
+    nodes = Cluster(tmp_path_factory.mktemp("dry"), 1)
     nodes.peer_ports["a"] = free_ports(2)[0]  # the second worker takes the next port
     nodes["a"].settings["cluster"] = nodes.cluster_settings("a")
     nodes.observer("b")

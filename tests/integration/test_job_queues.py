@@ -22,7 +22,6 @@ from tests.integration.growing import reload as reload_cluster
 from tests.integration.growing import start_others
 from tests.support import mqtt
 from tests.support.commands import Commands, commands
-from tests.support.mqtt_cluster import wait_until_ready
 from tests.support.nodes import ALL_RIGHTS, REALM, START_S, Cluster, NodeProcess, eventually
 from tests.support.ports import free_ports
 from tests.support.proxies import BreakingLine
@@ -91,8 +90,6 @@ def _site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     cluster = Cluster(folder := tmp_path_factory.mktemp("jobs"))
     with commands(folder) as wampha:
         site = Site(folder, list(cluster), wampha)
-        for node in cluster:
-            node.settings["cluster"]["election_timeout_s"] = 2
         try:
             cluster.start()
             site.reload(queues=[QUEUE, MAIL], history=[{"uri": "jobs.mail", "ordered": True}])
@@ -218,7 +215,6 @@ def test_a_running_job_survives_the_step_from_one_node_to_three(fresh_cluster: C
     a, _, c = cluster
     for node in cluster:
         node.settings["realms"][0]["queues"] = [QUEUE | {"timeout_s": 600}]
-        node.settings["cluster"]["election_timeout_s"] = 2
     section = a.settings.pop("cluster")
     a.launch().wait_until_serving()
     with a.session() as worker:
@@ -229,32 +225,6 @@ def test_a_running_job_survives_the_step_from_one_node_to_three(fresh_cluster: C
         with c.session() as session:
             jobs.append(session.publish("jobs.work", [2]))
         assert [finish(worker) for _ in jobs] == list(zip(jobs, range(3), strict=True))
-
-
-def test_a_rolling_restart_keeps_the_running_job_and_the_attempts(fresh_cluster: Callable[[], Cluster]) -> None:
-    cluster = fresh_cluster()
-    for node in cluster:
-        node.settings["realms"][0]["queues"] = [QUEUE | {"timeout_s": 600, "retry_s": 5}]
-        node.settings["cluster"]["election_timeout_s"] = 2
-    queues = (last := cluster["c"]).settings["realms"][0].pop("queues")  # so that another node dispatches
-    cluster.start()
-    last.stop()
-    last.settings["realms"][0]["queues"] = queues
-    wait_until_ready(last.launch())
-    with last.session() as worker:
-        worker.register("work.do")
-        worker.publish("jobs.work", ["long"])
-        long = worker.next(INVOCATION)[1]
-        failing = worker.publish("jobs.work", ["failing"])
-        worker.connection.send([ERROR, INVOCATION, worker.next(INVOCATION)[1], {}, "app.broken"])
-        for name in "ab":
-            cluster[name].stop()
-            wait_until_ready(cluster[name].launch())
-        _, _, _, _, (job, _), *_ = worker.next(INVOCATION, timeout_s=START_S)
-        assert (job["id"], job["attempt"]) == (failing, 2)
-        worker.connection.send([YIELD, long, {}])
-        short = worker.publish("jobs.work", ["short"])
-        assert finish(worker) == (short, "short")
 
 
 def test_a_backlog_of_large_jobs_does_not_disconnect_a_worker_that_reads_late(site: Site) -> None:

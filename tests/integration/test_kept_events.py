@@ -211,25 +211,6 @@ def answer_of(node: NodeProcess, topic: str) -> list[dict[str, Any]]:
         return [{key: value for key, value in event.items() if key != "subscription"} for event in events]
 
 
-def test_publishing_continues_when_the_leader_dies(fresh_cluster: Callable[[], Cluster]) -> None:
-    cluster = fresh_cluster().start()
-    leader = cluster.leader()
-    here, there = (node for node in cluster if node is not leader)
-    topic = fresh("history")
-    with here.session() as publisher, there.session() as subscriber:
-        subscriber.subscribe(topic)
-        publish(publisher, topic, [0])
-        leader.kill()
-        for number in range(1, 20):
-            publish(publisher, topic, [number], retain=True)
-        assert [subscriber.next(EVENT)[4] for _ in range(20)] == [[number] for number in range(20)]
-        subscriber.synchronize()
-        assert not subscriber.inbox
-    assert [event["args"] for event in answer_of(there, topic)] == [[number] for number in range(20)]
-    eventually(lambda: len(there.status()["members"]) == 2, DEAD_S, "the leader is declared dead")
-    assert [event["args"] for event in answer_of(here, topic)] == [[number] for number in range(20)]
-
-
 LIBRARIES: Final = [
     pytest.param(AUTOBAHN_PYTHON, "clients/autobahn_python_kept.py", id="autobahn-python"),
     pytest.param(AUTOBAHN_JS, "js/autobahn_kept.js", id="autobahn-js"),

@@ -25,7 +25,7 @@ LIMITS: Final = {
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    cluster = Cluster(tmp_path_factory.mktemp("large_calls"), patient=True)
+    cluster = Cluster(tmp_path_factory.mktemp("large_calls"))
     for node in cluster:
         node.settings["limits"] = LIMITS
         node.settings["listeners"][0]["paths"] = [

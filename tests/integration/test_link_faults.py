@@ -27,7 +27,7 @@ from tests.support.wampclient import (
     Session,
 )
 
-pytestmark = pytest.mark.alone
+pytestmark = [pytest.mark.alone, pytest.mark.leases]
 MIB: Final = 1024 * 1024
 FLOOD: Final = 1500
 FEEDERS: Final = 6

@@ -39,7 +39,7 @@ def answer_one(backends):
 
 
 def test_calls_stay_on_their_node_beside_an_older_one_and_leave_a_stuck_backend(tmp_path):
-    cluster = Cluster(tmp_path, 1, patient=True)
+    cluster = Cluster(tmp_path, 1)
     new = cluster["a"]
     old = cluster.observer("b")
     new.settings["realms"][0]["procedures"] = LOCAL

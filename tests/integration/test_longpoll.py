@@ -94,7 +94,7 @@ def site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
     shutil.copy(LIBRARY, folder / "www")
     with ExitStack() as stack:
         if request.param == "across-nodes":
-            cluster = Cluster(folder, patient=True)
+            cluster = Cluster(folder)
             for node in cluster:
                 node.settings["listeners"][0] |= {"paths": PATHS}
             stack.callback(cluster.end)
@@ -198,7 +198,6 @@ def test_a_session_continues_while_its_node_has_no_lease(tmp_path: Path) -> None
     cluster = Cluster(tmp_path)
     for node in cluster:
         node.settings["listeners"][0] |= {"paths": [{"path": "/lp", "type": "longpoll", "request_timeout_s": 0.1}]}
-        node.settings["cluster"]["election_timeout_s"] = 2.0
     with ExitStack() as stack:
         stack.callback(cluster.tear_down)
         port = cluster.start()["a"].port

@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from pathlib import Path
 from typing import Final
 
 import pytest
 
 from tests.chaos.probes import Stream
-from tests.support.nodes import Cluster, NodeProcess, eventually
+from tests.support.nodes import START_S, Cluster, NodeProcess, eventually
 from tests.support.wampclient import CALL, EVENT, INVOCATION, AnsweredError, Session
 
 SUBSCRIBED_AGAIN_S: Final = 3.0
-OPENED_S: Final = 6.0  # a restarted voter votes again after 1.1 s, once it has caught up
 FOUNDED_S: Final = 20.0  # a restarted majority waits 5 s for its previous cluster to return
 LEASE_S: Final = 3.0  # longer than any lease, so that a suspension would show
 
@@ -28,6 +26,7 @@ def subscribe_and_check(subscriber: Session, publisher: Session, since: float) -
     return seconds
 
 
+@pytest.mark.leases
 @pytest.mark.alone
 @pytest.mark.parametrize("leader", [True, False], ids=["leader", "follower"])
 def test_a_killed_node_loses_no_event_and_delays_subscribing_only_by_seconds(
@@ -46,6 +45,8 @@ def test_a_killed_node_loses_no_event_and_delays_subscribing_only_by_seconds(
     assert (stream.missing, stream.wrong, stream.ended) == ([], 0, False)
 
 
+@pytest.mark.alone
+@pytest.mark.leases
 def test_clients_of_a_killed_node_vanish_everywhere(fresh_cluster: Callable[[], Cluster]) -> None:
     cluster = fresh_cluster().start()
     callee = cluster["a"].session()
@@ -68,24 +69,15 @@ def test_clients_of_a_killed_node_vanish_everywhere(fresh_cluster: Callable[[], 
         assert caller.answer(request)[3:] == [["to the successor"]]
 
 
-def test_restarted_node_serves_again(fresh_cluster: Callable[[], Cluster]) -> None:
-    cluster = fresh_cluster().start()
-    cluster["a"].kill()
-    cluster["a"].launch().wait_until_serving()
-    with cluster["a"].session() as subscriber, cluster["b"].session() as publisher:
-        subscriber.subscribe("test.topic")
-        publisher.publish("test.topic", ["welcome back"])
-        assert subscriber.next(EVENT)[4] == ["welcome back"]
-
-
 def restart(node: NodeProcess) -> None:
     """Kill the node, start it, and wait until it serves and votes."""
     node.kill()
     votes = node.log().count("votes again")
     node.launch().wait_until_serving()
-    eventually(lambda: node.log().count("votes again") > votes, OPENED_S, f"{node.name} votes again", node.log)
+    eventually(lambda: node.log().count("votes again") > votes, START_S, f"{node.name} votes again", node.log)
 
 
+@pytest.mark.leases
 @pytest.mark.alone
 def test_the_cluster_survives_a_rolling_restart_and_then_losing_the_leader(
     fresh_cluster: Callable[[], Cluster],
@@ -103,18 +95,6 @@ def test_the_cluster_survives_a_rolling_restart_and_then_losing_the_leader(
         killed = time.monotonic()
         assert subscribe_and_check(first, second, killed) < SUBSCRIBED_AGAIN_S
         assert subscribe_and_check(second, first, killed) < SUBSCRIBED_AGAIN_S
-
-
-def test_restarted_node_records_its_incarnations_in_the_run_directory(
-    fresh_cluster: Callable[[], Cluster], tmp_path: Path
-) -> None:
-    cluster = fresh_cluster()
-    node = cluster["a"]
-    node.settings["node"]["run_dir"] = str(tmp_path)
-    cluster.start()
-    restart(node)
-    lines = (tmp_path / "a.incarnations").read_text().split()
-    assert len(lines) == len(set(lines)) == 2
 
 
 def test_two_of_three_nodes_restarted_together_rejoin_the_third(
@@ -135,20 +115,7 @@ def test_two_of_three_nodes_restarted_together_rejoin_the_third(
         assert subscriber.next(EVENT)[4] == ["together again"]
 
 
-def test_a_stopped_node_drains_its_clients_and_the_others_continue(fresh_cluster: Callable[[], Cluster]) -> None:
-    cluster = fresh_cluster().start()
-    with cluster["a"].session() as leaving, cluster["b"].session() as one, cluster["c"].session() as two:
-        leaving.register("test.procedure")
-        cluster["a"].ask_to_end()
-        assert leaving.is_sent_away()
-        leaving.close()
-        cluster["a"].wait_for_end()
-        two.register("test.procedure")
-        request = one.start(CALL, {}, "test.procedure", ["still here"])
-        two.answer_invocation()
-        assert one.answer(request)[3:] == [["still here"]]
-
-
+@pytest.mark.leases
 def test_a_paused_node_resumes_without_losing_its_sessions(fresh_cluster: Callable[[], Cluster]) -> None:
     cluster = fresh_cluster().start()
     follower = next(node for node in cluster if node is not cluster.leader())

@@ -28,8 +28,6 @@ def configure(nodes: Iterable[NodeProcess], history: dict[str, Any], folder: Pat
         node.settings["listeners"][0]["auth"]["ticket"] = {"principals": {"joe": {"ticket": "t", "role": "anonymous"}}}
         if folder:
             node.settings["node"]["data_dir"] = str(folder / f"data-{node.name}")
-        if "cluster" in node.settings:
-            node.settings["cluster"]["election_timeout_s"] = 2
 
 
 def publish_as_joe(node: NodeProcess, value: Any, key: str) -> int:

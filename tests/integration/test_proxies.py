@@ -111,7 +111,7 @@ def place(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Place]:
     haproxy = program("haproxy")
     folder = tmp_path_factory.mktemp("proxies")
     write_certificate(folder)
-    cluster = Cluster(folder, patient=True)
+    cluster = Cluster(folder)
     forwarded, told, encrypted = (dict(zip("abc", free_ports(3), strict=True)) for _ in range(3))
     for node in cluster:
         ports = (forwarded[node.name], told[node.name], encrypted[node.name])

@@ -230,6 +230,7 @@ def test_a_cluster_of_an_earlier_release_is_upgraded_and_rolled_back(
     assert len(outcome.lives) >= 2 * CLIENTS
 
 
+@pytest.mark.release
 def test_a_cluster_that_has_turned_on_data_dir_is_rolled_back_to_the_last_release_and_upgraded(
     fresh_cluster: Callable[[], Cluster], tmp_path: Path
 ) -> None:
@@ -266,6 +267,7 @@ def test_a_cluster_that_has_turned_on_data_dir_is_rolled_back_to_the_last_releas
     watch.look()
 
 
+@pytest.mark.release
 def test_an_outdated_release_is_refused_and_keeps_its_cluster_and_data(
     fresh_cluster: Callable[[], Cluster], tmp_path: Path
 ) -> None:

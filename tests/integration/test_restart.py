@@ -10,6 +10,7 @@ from tests.support.nodes import START_S, Cluster, NodeProcess, eventually
 from tests.support.wampclient import EVENT
 
 
+@pytest.mark.leases
 @pytest.mark.alone  # a node is paused for nearly the longest tolerated time
 def test_a_node_accepts_clients_once_it_reaches_every_member(fresh_cluster: Callable[[], Cluster]) -> None:
     # P2: an acknowledged subscriber on a briefly paused node misses no event from the first client of a restarted node.

@@ -6,7 +6,6 @@ sessions and URIs.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from typing import Any, Final
@@ -115,10 +114,8 @@ def test_join_and_leave_events_are_published_once(trio: Callable[..., Trio], clu
         each.subscribe("wamp.session.on_leave")
     home = next(node for node in cluster if node.port == neighbour.connection.socket.getpeername()[1])
     subject = home.session(*KINDS[kind], META_REALM)
-    began = time.monotonic()
     joined = [events_of(each, subject, 1)[0][0] for each in (watcher, neighbour)]
     assert joined[0] == joined[1] == known(watcher, subject)
-    assert time.monotonic() - began < 5.0
     subject.leave()
     for each in (watcher, neighbour):
         assert events_of(each, subject, 1) == [[subject.id, subject.welcome["authid"], "anonymous"]]

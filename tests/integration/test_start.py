@@ -175,10 +175,22 @@ def test_cluster_forms_when_unreachable_peers_start(fresh_cluster: Callable[[], 
         node.wait_until_serving()
 
 
-def test_observer_serves_clients_like_any_other_node(fresh_cluster: Callable[[], Cluster]) -> None:
-    cluster = fresh_cluster()
-    cluster.observer("d")
-    check_undisturbed(cluster.start(), "d", "a")
+@contextmanager
+def observing(cluster: Cluster, name: str, changes: dict[str, Any]) -> Iterator[NodeProcess]:
+    """Run an observer beside the shared cluster. `changes` override its `cluster` section."""
+    observer = cluster.observer(name, changes).launch()
+    try:
+        yield observer
+    finally:
+        del cluster.nodes[name]
+        observer.end()
+    observer.check_log()
+
+
+def test_observer_serves_clients_like_any_other_node(cluster: Cluster) -> None:
+    with observing(cluster, "d", {}) as observer:
+        observer.wait_until_serving()
+        check_undisturbed(cluster, "d", "a")
 
 
 @pytest.mark.parametrize(
@@ -191,18 +203,18 @@ def test_observer_serves_clients_like_any_other_node(fresh_cluster: Callable[[],
     ids=["secret", "cluster", "voters"],
 )
 def test_a_foreign_node_is_refused_without_affecting_the_cluster(
-    fresh_cluster: Callable[[], Cluster], difference: dict[str, Any], word: str
+    cluster: Cluster, difference: dict[str, Any], word: str
 ) -> None:
-    cluster = fresh_cluster().start()
     if "voters" in difference:
         others = [{"name": "x", "address": "127.0.0.1:1"}, {"name": "y", "address": "127.0.0.1:2"}]
         difference = {"voters": [cluster.cluster_settings("a")["voters"][0], *others]}
-    stranger = cluster.observer("d", difference).launch()
-    for name in "a" if word == "voters" else "abc":
-        cluster[name].wait_for_log(rf"#warn\] a peer from .* is refused.*{word}")
-    stranger.wait_for_log(rf"#warn\].*{word}")
-    check_undisturbed(cluster, "a", "b")
-    assert not serves(stranger.port)
+    offsets = {node.name: node.log_path.stat().st_size for node in cluster}
+    with observing(cluster, f"stranger{len(cluster.peer_ports)}", difference) as stranger:
+        for name in "a" if word == "voters" else "abc":
+            cluster[name].wait_for_log(rf"#warn\] a peer from .* is refused.*{word}", offset=offsets[name])
+        stranger.wait_for_log(rf"#warn\].*{word}")
+        check_undisturbed(cluster, "a", "b")
+        assert not serves(stranger.port)
 
 
 def test_a_voter_whose_list_shares_no_majority_is_refused_and_the_others_log_the_difference(

@@ -177,6 +177,7 @@ def test_queued_data_reaches_a_slow_client_before_the_close(fresh_node: Callable
         assert [message[4][0] for message in slow.inbox] == list(range(80))
 
 
+@pytest.mark.leases
 def test_without_a_quorum_it_stops_within_its_deadline(fresh_cluster: Callable[[], Cluster]) -> None:
     cluster = fresh_cluster()
     node = draining(cluster["c"], spread_s=1.0, answer_s=1.0, deadline_s=8.0)

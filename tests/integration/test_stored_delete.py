@@ -143,6 +143,7 @@ def test_deleted_data_leaves_every_voter_even_one_that_was_absent(
     site.await_files("stays")
 
 
+@pytest.mark.release
 def test_a_removed_realm_returns_and_an_earlier_release_reads_the_journal_after_a_deletion(
     tmp_path: Path, wampha: Commands
 ) -> None:

@@ -25,6 +25,8 @@ from tests.support.wampclient import (
     ConnectionEndedError,
 )
 
+pytestmark = pytest.mark.leases
+
 SUSPENDED_S: Final = 4.0  # a lease lasts 1.5 s
 TURNED_AWAY_S: Final = 4.0  # refusals start 1.5 s later
 FENCED_S: Final = 10.0  # the node fences itself after another 3.5 s
@@ -59,6 +61,7 @@ def at_end(client: socket.socket, within_s: float = REFUSED_S) -> bool:
         return True
 
 
+@pytest.mark.alone
 def test_a_suspended_node_keeps_its_sessions_and_soon_rejects_new_clients(
     fresh_cluster: Callable[[], Cluster],
 ) -> None:

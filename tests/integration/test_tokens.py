@@ -91,7 +91,6 @@ def test_a_node_that_starts_during_an_outage_gets_the_keys_from_the_others(
 ) -> None:
     cluster = fresh_cluster()
     for node in cluster:
-        node.settings["cluster"]["election_timeout_s"] = 2.0
         take_tokens(node, users={"issuer": provider.url}).expect_log("cannot fetch the keys")
     a, _, late = cluster.start()
     assert outcome(a, provider.token()) == "ann"

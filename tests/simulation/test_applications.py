@@ -24,6 +24,8 @@ from wampha.limits import Limits
 from wampha.messages.model import Result
 from wampha.routing.rpc.calls import Calls
 
+pytestmark = pytest.mark.slow
+
 SEEDS = ("0..9", "10..19 108", "bad-inputs slow-logins 120502")  # 108 and 120502 have large calls
 SHARED_QUEUE = 220
 HUNG_JOB = 321
@@ -97,6 +99,7 @@ def test_no_application_is_worse_than_on_the_last_release(cache: Path, seeds: st
     assert status == 0, "look at a seed with `python -m tests.simulation compare SEED --details`"
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("seed", "kind"), REGRESSIONS_OF_0_11)
 def test_regression_of_0_11_is_gone(regressed: tuple[Tree, Tree], checkout: Tree, seed: int, kind: str) -> None:
     _, old = regressed
@@ -128,6 +131,7 @@ def test_regression_of_0_11_is_noticed(regressed_again: tuple[Tree, Tree], seed:
     assert kind in [difference.kind for difference in differences if difference.is_loss]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("seed", "limits", "kind"),
     [
@@ -154,6 +158,7 @@ def test_expired_calls_stay_within_the_budget(checkout: Tree) -> None:
     assert not record.violations
 
 
+@pytest.mark.release
 def test_worse_seed_fails_the_command(cache: Path, capsys: pytest.CaptureFixture[str]) -> None:
     sides = ["--against", "0.9.0", "--against", "0.10.0", "--new", "0.10.0"]
     assert _command("2077", *sides, "--cache", str(cache)) == 1
@@ -219,6 +224,7 @@ def test_seed_that_cannot_run_fails(capfd: pytest.CaptureFixture[str]) -> None:
     assert "call_queue_max" in capfd.readouterr().err
 
 
+@pytest.mark.release
 def test_second_answer_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     answer = Calls.result
 
@@ -231,12 +237,14 @@ def test_second_answer_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     assert any(violation.startswith("second answer") for violation in run(SMALL, 0, UNCHANGED).violations)
 
 
+@pytest.mark.release
 @pytest.mark.logs_errors
 def test_error_in_a_node_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Calls, "result", Mock(side_effect=ZeroDivisionError))
     assert any("ZeroDivisionError" in violation for violation in run(SMALL, 0, UNCHANGED).violations)
 
 
+@pytest.mark.release
 def test_commit_runs_each_repetition_once(
     regressed: tuple[Tree, Tree], cache: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

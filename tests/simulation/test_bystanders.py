@@ -69,11 +69,13 @@ def past(member: Member, topic: str) -> list[Any]:
 # ---- another realm
 
 
+@pytest.mark.slow
 def test_two_realms_use_the_same_names_and_keys(shops: tuple[Shop, Shop]) -> None:
     for each in shops:
         each.assert_untouched()
 
 
+@pytest.mark.slow
 def test_kills_stay_in_their_realm(shops: tuple[Shop, Shop]) -> None:
     own, other = shops
     assert own.admin.results("wamp.session.kill_by_authrole", "user", durable=True) == [1]
@@ -83,6 +85,7 @@ def test_kills_stay_in_their_realm(shops: tuple[Shop, Shop]) -> None:
     other.assert_untouched()
 
 
+@pytest.mark.slow
 def test_deleting_a_users_durable_sessions_spares_its_namesake(site: Tenants, shops: tuple[Shop, Shop]) -> None:
     own, other = shops
     response = site.operator("root")(f"POST /kill-durable?which=all&realm={own.realm}&user=ann")
@@ -106,6 +109,7 @@ def test_deletions_stay_in_their_realm(shops: tuple[Shop, Shop]) -> None:
     other.assert_untouched()
 
 
+@pytest.mark.slow
 def test_takeovers_and_revocations_stay_in_their_realm(site: Tenants, shops: tuple[Shop, Shop]) -> None:
     own, other = shops
     assert own.admin.results("wampha.authorizer.purge") == [1]
@@ -122,6 +126,7 @@ def test_takeovers_and_revocations_stay_in_their_realm(site: Tenants, shops: tup
     other.assert_untouched()
 
 
+@pytest.mark.slow
 def test_the_ids_of_another_realm_are_unknown(site: Tenants, shops: tuple[Shop, Shop]) -> None:
     own, other = shops
     site.member(*other.user).subscribe("t.plain.ann")  # the tables index a route with several nodes differently
@@ -181,6 +186,7 @@ def test_credentials_work_only_for_their_realm_and_session(site: Tenants, shops:
     other.assert_untouched()
 
 
+@pytest.mark.slow
 def test_the_sessions_of_a_dead_node_keep_their_realm(site: Tenants) -> None:
     realms = site.twins()
     admins = [site.member(realm, "backend", "admin") for realm in realms]
@@ -259,6 +265,7 @@ def test_a_user_cannot_use_the_names_of_another(site: Tenants) -> None:
     assert ann.take() == []
 
 
+@pytest.mark.slow
 def test_a_permission_for_everything_allows_no_kill_deletion_or_takeover(site: Tenants, shop: Shop) -> None:
     calls = [
         ("wamp.session.kill", shop.ann.id),
@@ -291,6 +298,7 @@ def test_a_permission_for_everything_allows_no_kill_deletion_or_takeover(site: T
     shop.assert_untouched()
 
 
+@pytest.mark.slow
 def test_the_removal_of_a_user_spares_similar_names(site: Tenants, shop: Shop) -> None:
     for name in ("an", "anna", "Ann", "staff"):
         victim = site.member(shop.realm, name, "guest", "v1")

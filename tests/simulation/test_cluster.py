@@ -275,6 +275,7 @@ class TestMinority:
         world.until_serving()
         assert (host.ledger.incarnation, host.fences) == (incarnation, [])
 
+    @pytest.mark.slow
     @pytest.mark.parametrize(("voters", "observers"), [(3, 1), (1, 2)])
     def test_rule_26_a_pause_of_all_nodes_declares_none_dead(self, voters: int, observers: int) -> None:
         """The machine that runs the whole cluster sleeps, so the leader could not have heard any node."""

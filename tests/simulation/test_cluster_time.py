@@ -37,6 +37,7 @@ def errors_s(world: World, lifetime_s: float = 0) -> set[int]:
     return {round((each - 10**12) / 1000 - world.clock.time) for each in times}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error_s", [WEEK_S, -600])
 def test_one_wrong_clock_changes_no_time_and_only_its_node_reports_it(ahead: dict[str, int], error_s: int) -> None:
     world = started()
@@ -65,6 +66,7 @@ def test_no_node_of_a_new_cluster_ever_serves_by_a_fast_clock(ahead: dict[str, i
     assert errors_s(world) == {0}
 
 
+@pytest.mark.slow
 def test_a_jump_of_all_clocks_ends_no_lifetime_early_even_after_a_rolling_restart(ahead: dict[str, int]) -> None:
     world = started()
     ahead.update(dict.fromkeys(world.hosts, WEEK_S))

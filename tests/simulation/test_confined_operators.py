@@ -61,6 +61,7 @@ def actions_on(shop: Shop) -> list[str]:
     ]
 
 
+@pytest.mark.slow
 def test_a_confined_operator_acts_only_in_its_realm(site: Tenants) -> None:
     own = Shop(site, OWN)
     other = Shop(site, f"{OWN}.twin")
@@ -90,6 +91,7 @@ def test_without_the_setting_a_realm_limits_only_the_role() -> None:
             assert ask(f"POST /{action}").status == 200
 
 
+@pytest.mark.slow
 def test_traces_watches_lists_and_jobs_show_nothing_of_another_realm(site: Tenants) -> None:
     acme, support, root = map(site.operator, ("acme", "support", "root"))
     own = Shop(site, OWN)
@@ -121,6 +123,7 @@ def test_traces_watches_lists_and_jobs_show_nothing_of_another_realm(site: Tenan
             assert (b'"args"' in shown) == (b"cause in" in shown) == (shop in readable), shown
 
 
+@pytest.mark.slow
 def test_no_operator_learns_the_path_of_a_bridge(site: Tenants) -> None:
     root = site.operator("root")
     trace = read(root, "POST /trace?match=prefix")["trace"]
@@ -137,6 +140,7 @@ def test_no_operator_learns_the_path_of_a_bridge(site: Tenants) -> None:
     assert b"/about" not in site.operator("acme")("GET /settings").body
 
 
+@pytest.mark.slow
 def test_the_sessions_of_a_silent_node_show_no_path_either(site: Tenants) -> None:
     site.line("v1").sendall(b"POST /hidden-1 HTTP/1.1\r\nHost: v1\r\nContent-Length: 0\r\n\r\n")
     root = site.operator("root")

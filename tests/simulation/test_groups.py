@@ -11,6 +11,7 @@ from tests.simulation.world import Host
 from wampha.ledger.frames import Forwarded, Raft, decode
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [2, 4])
 def test_faults_while_commands_come_in_groups(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     operate, send, groups = Chaos._operate, Network.send, list[Forwarded]()

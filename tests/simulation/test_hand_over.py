@@ -40,6 +40,7 @@ def told_to_campaign(world: World, lost: int = 0) -> list[str]:
     return told
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("voters", [3, 5])
 @pytest.mark.parametrize("delay_s", [0.001, 0.02])
 def test_the_leader_leaves_without_delaying_the_others(voters: int, delay_s: float) -> None:
@@ -64,6 +65,7 @@ def test_the_leader_leaves_without_delaying_the_others(voters: int, delay_s: flo
         world.check_equal_tables()
 
 
+@pytest.mark.slow
 def test_commands_that_come_meanwhile_wait_and_are_applied() -> None:
     world = a_cluster(voters=5, observers=1)
     world.network.delays = (0.01, 0.02)

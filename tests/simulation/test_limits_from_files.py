@@ -284,6 +284,7 @@ def test_a_query_does_not_wait_for_a_silent_node(timeout_s: float) -> None:
         assert site.timeline.time - began == pytest.approx(timeout_s, abs=0.15)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("limit", "is_complete"), [(KIB, False), (4 * KIB, True)])
 def test_a_large_answer_of_another_node_is_left_out(limit: int, is_complete: bool) -> None:
     with FileSite(3, limits={"gather_answer_bytes_max": limit}) as site:
@@ -305,6 +306,7 @@ def ask_twice_at_once(site: FileSite) -> None:
         session.answer(request)
 
 
+@pytest.mark.slow
 def test_further_queries_to_other_nodes_fail() -> None:
     assert not succeeds(ask_twice_at_once, 3, limits={"gathers_max": 1})
     assert succeeds(ask_twice_at_once, 3, limits={"gathers_max": 2})

@@ -32,6 +32,13 @@ def _first_finding(mutant: Mutant) -> int | None:
     return None
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("name", MUTANTS)
+def test_the_product_passes_the_seed_of_each_wrong_variant(name: str) -> None:
+    _passes(MUTANTS[name].seed, MUTANTS[name].setting)
+
+
+@pytest.mark.release
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_seed_finds_the_wrong_variant_and_passes_without_it(name: str) -> None:
     mutant = MUTANTS[name]
@@ -47,6 +54,7 @@ def _passes(seed: int, setting: Setting) -> None:
     run(seed, dataclasses.replace(setting, recovery=Setting.recovery, durable=0))
 
 
+@pytest.mark.slow
 def test_a_lost_answer_a_second_answer_and_a_second_run_are_noticed() -> None:
     with Cluster(1, voters=3, observers=0, doubled=0, election_timeout_s=0.5, stores=False) as world:
         world.start_all(certified=False)
@@ -73,6 +81,7 @@ def test_a_frozen_copy_excuses_only_calls_that_came_back(may_return: int, has_st
     assert bool(findings) == is_stuck
 
 
+@pytest.mark.slow
 def test_a_seed_with_two_lasting_faults_passes_and_always_gives_the_same_run() -> None:
     setting = Setting(
         voters=3, observers=0, doubled=1, seconds=2.0, watch=1.0, lasting=("slow_disk", "one_way"), steady=0
@@ -82,6 +91,7 @@ def test_a_seed_with_two_lasting_faults_passes_and_always_gives_the_same_run() -
         assert run(1, setting).digest() == first
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("between", ["voter", "observer"])
 def test_an_observer_that_starts_joins_only_through_a_voter_and_names_the_missing_link(between: str) -> None:
     with Cluster(1, voters=3, observers=2, doubled=0, election_timeout_s=0.5, stores=False) as world:

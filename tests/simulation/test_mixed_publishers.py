@@ -10,6 +10,8 @@ from tests.simulation.liveness.cluster import Cluster
 from tests.simulation.liveness.steady import Load, round_trips_max
 from wampha.routing.storage.event_store_writer import EventStoreWriter
 
+pytestmark = pytest.mark.slow
+
 ROUND_TRIP_S = 0.05
 
 

@@ -203,6 +203,7 @@ def test_the_document_explains_each_undetected_mutant() -> None:
     assert set(re.findall(r"^\* \*\*`([^`]+)`\*\*", text, re.MULTILINE)) == ARGUED
 
 
+@pytest.mark.release
 @pytest.mark.logs_errors
 @pytest.mark.parametrize("name", NOTICED)
 def test_it_is_noticed(name: str) -> None:

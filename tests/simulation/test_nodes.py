@@ -8,6 +8,8 @@ from tests.checkers import history as h
 from tests.simulation.nodes.wire import SPEECHES, Speech
 from tests.simulation.nodes.world import World
 
+pytestmark = pytest.mark.slow
+
 
 def serve_and_stop(seed: int, speeches: list[Speech]) -> World:
     with World(seed) as world:

@@ -14,6 +14,8 @@ from wampha.routing.pubsub.subscription import Subscription
 from wampha.routing.sessions.receiver_filter import ReceiverFilter
 from wampha.transport.output.delivery import Delivery
 
+pytestmark = pytest.mark.slow
+
 # The functions that select receivers, or rely on an earlier selection. Add each new fast path.
 PATHS = {
     Broker: ("_deliver", "_deliver_to_all", "_targets", "send_late", "publish_here"),
@@ -46,6 +48,7 @@ def test_a_standalone_node_keeps_users_apart() -> None:
     run(1, Setting(bystanders=True, voters=1))
 
 
+@pytest.mark.release
 def test_an_unfiltered_pattern_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(subscription, "_permitted", lambda sessions, _: tuple(sessions))
     with pytest.raises(FoundViolationsError, match="got events that are not for it"):

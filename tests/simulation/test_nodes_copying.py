@@ -12,6 +12,8 @@ from wampha.ledger.consensus import snapshots
 from wampha.ledger.consensus.pysyncobj_adapter import Options
 from wampha.state import snapshot
 
+pytestmark = pytest.mark.slow
+
 ROWS = 800
 FAR_S = (0.15, 0.15)
 COPIES = {"snapshot": Options(log_entries_max=400), "log": Options(batch_bytes_max=100)}

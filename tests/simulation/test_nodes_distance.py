@@ -25,6 +25,7 @@ def test_a_far_node_gets_its_lease_back_while_the_log_grows(round_trip_s: float)
         assert world.run(1.0, world.hosts["v2"].serves)
 
 
+@pytest.mark.slow
 def test_three_regions_keep_their_leases_and_restart_in_turn_under_load() -> None:
     with Regions(1, 2.0, (0.25, 0.25, 0.25)) as world:
         lost = world.count("leases_lost")
@@ -40,6 +41,7 @@ def test_three_regions_keep_their_leases_and_restart_in_turn_under_load() -> Non
         assert (world.count("fences"), world.count("link_gaps")) == (0, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_three_regions_replace_a_killed_leader_in_one_election(seed: int) -> None:
     with Regions(seed, 2.0, (0.25, 0.25, 0.25)) as world:
@@ -51,6 +53,7 @@ def test_three_regions_replace_a_killed_leader_in_one_election(seed: int) -> Non
         assert all(world.hosts[name].serves() for name in others)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("who", ["leader", "follower"])
 @pytest.mark.parametrize(("timeout_s", "seconds"), [(0.5, 4.7), (0.5, 5.3), (0.5, 7.0), (2.0, 7.5), (2.0, 10.0)])
 def test_a_paused_node_gets_every_event_or_is_declared_dead(who: str, timeout_s: float, seconds: float) -> None:
@@ -68,6 +71,7 @@ def test_a_paused_node_gets_every_event_or_is_declared_dead(who: str, timeout_s:
         assert world.count("link_gaps") == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("power", [False, True])
 def test_a_death_is_no_gap_with_a_long_election_timeout(power: bool) -> None:
     with Regions(1, 2.0) as world:

@@ -20,17 +20,20 @@ def reporting(cluster: Cluster) -> list[str]:
     return [host.name for host in cluster.running if DROPPED in cluster.problems(host.name)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_acknowledged_data_vanishes_only_as_an_exception_of_g7_says(seed: int) -> None:
     assert run(seed, DURABILITY).counts.total()
 
 
+@pytest.mark.release
 def test_the_seeds_notice_a_voter_that_discards_its_tables() -> None:
     with patch.object(Storage, "offer_tables", lambda *_: None):
         found = first_found(DURABILITY, 1, range(100))
     assert {violation.rule for violation in found.world.violations} <= {"G7", "silent loss"}
 
 
+@pytest.mark.slow
 def test_voters_on_slow_links_keep_their_cluster_and_name_the_cause() -> None:
     with Cluster() as cluster:
         assert cluster.put("v0", 1)
@@ -44,6 +47,7 @@ def test_voters_on_slow_links_keep_their_cluster_and_name_the_cause() -> None:
         assert not cluster.logged("discards its")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("voters", [3, 5])
 def test_one_restart_during_a_partition_loses_nothing(voters: int) -> None:
     with Cluster(voters=voters) as cluster:
@@ -61,6 +65,7 @@ def test_one_restart_during_a_partition_loses_nothing(voters: int) -> None:
         assert not any(map(cluster.problems, cluster.voters))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("voters", "gone"), [(3, 0), (5, 0), (5, 1)])
 @pytest.mark.parametrize("leads", [True, False])
 def test_a_majority_that_restarts_at_once_gets_the_last_voters_data(voters: int, gone: int, leads: bool) -> None:
@@ -77,6 +82,7 @@ def test_a_majority_that_restarts_at_once_gets_the_last_voters_data(voters: int,
         assert not reporting(cluster)
 
 
+@pytest.mark.slow
 def test_the_last_voters_data_counts_even_if_it_was_fenced_meanwhile() -> None:
     with Cluster() as cluster:
         assert cluster.put("v2", 1)
@@ -85,6 +91,7 @@ def test_the_last_voters_data_counts_even_if_it_was_fenced_meanwhile() -> None:
         assert cluster.read("v0") == ({1}, {1})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_disk", [True, False])
 def test_the_last_voters_data_counts_if_only_some_have_a_disk(has_disk: bool) -> None:
     with Cluster(storage=MIXED) as cluster:
@@ -97,6 +104,7 @@ def test_the_last_voters_data_counts_if_only_some_have_a_disk(has_disk: bool) ->
         assert cluster.read("v0") == ({1}, {1})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_paused", [False, True])
 def test_a_lagging_voter_brings_no_deleted_event_back_and_says_what_it_dropped(is_paused: bool) -> None:
     with Cluster() as cluster:
@@ -116,6 +124,7 @@ def test_a_lagging_voter_brings_no_deleted_event_back_and_says_what_it_dropped(i
         assert "1 retained topic(s), 1 history event(s)" in cluster.problems("v0")[DROPPED]
 
 
+@pytest.mark.slow
 def test_a_voter_that_returns_with_newer_data_says_what_it_dropped() -> None:
     with Cluster() as cluster:
         assert cluster.put("v0", 1)
@@ -131,6 +140,7 @@ def test_a_voter_that_returns_with_newer_data_says_what_it_dropped() -> None:
         assert reporting(cluster) == ["v0"]
 
 
+@pytest.mark.slow
 def test_unrelated_copies_in_memory_need_no_operator() -> None:
     with Cluster() as cluster:
         assert cluster.put("v0", 1)
@@ -145,6 +155,7 @@ def test_unrelated_copies_in_memory_need_no_operator() -> None:
         assert reporting(cluster) == ["v0"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("voters", "storage"), [(3, SYNCED), (5, MEMORY)])
 def test_a_replaced_process_forms_no_second_majority(voters: int, storage: str) -> None:
     with Cluster(voters=voters, storage=storage) as cluster:
@@ -160,6 +171,7 @@ def test_a_replaced_process_forms_no_second_majority(voters: int, storage: str) 
         assert "has taken its vote" in cluster.hosts[old].node.lifecycle.waits_for()
 
 
+@pytest.mark.slow
 def test_a_replaced_process_learns_that_before_any_raft_message() -> None:
     with Cluster() as cluster:
         cluster.replace("v2")
@@ -171,6 +183,7 @@ def test_a_replaced_process_learns_that_before_any_raft_message() -> None:
         assert "v2" in first.regained
 
 
+@pytest.mark.slow
 def test_a_replaced_process_rejoins_like_a_restarted_one_once_its_successor_is_gone() -> None:
     with Cluster() as cluster:
         cluster.replace("v2")
@@ -184,6 +197,7 @@ def test_a_replaced_process_rejoins_like_a_restarted_one_once_its_successor_is_g
         assert cluster.read("v0") == ({1}, {1})
 
 
+@pytest.mark.slow
 def test_a_voter_that_was_just_rejoining_waits_for_the_one_with_the_newer_data() -> None:
     with Cluster() as cluster:
         assert cluster.put("v0", 1)

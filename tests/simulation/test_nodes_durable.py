@@ -34,6 +34,7 @@ def taken(device: mqtt.Client, count: int) -> list[bytes]:
     return found
 
 
+@pytest.mark.slow
 def test_a_move_between_living_nodes_repeats_no_acknowledged_message(site: DurableSite) -> None:
     device = site.subscriber(site.x, "device")
     for number, node in enumerate((site.y, site.z, site.x)):
@@ -45,6 +46,7 @@ def test_a_move_between_living_nodes_repeats_no_acknowledged_message(site: Durab
         assert device.connack.present and taken(device, 0) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["kill", "pause", "stop"])
 def test_sessions_and_groups_lose_nothing_with_their_node(site: DurableSite, fault: Any) -> None:
     site.subscriber(site.z, "asleep", 2).disconnect()

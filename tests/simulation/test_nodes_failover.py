@@ -98,6 +98,7 @@ def judge(calls: list[Operation], invocations: list[Invocation], noticed_at: flo
         latest[each.caller, each.session] = each.number
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", UNNOTICED_S)
 @pytest.mark.parametrize("hits_leader", [False, True], ids=["follower", "leader"])
 def test_only_calls_that_were_sent_to_the_lost_node_fail(kind: str, hits_leader: bool) -> None:
@@ -112,6 +113,7 @@ class RepeatableLoad(Load):
         self._procedures = ("p.a", "p.b", f"{REPEATABLE}a", f"{REPEATABLE}b")
 
 
+@pytest.mark.slow
 def test_repeatable_calls_keep_the_promises_under_random_faults() -> None:
     run(1, Setting(seconds=8.0, kinds=(*faults.LINKS, *faults.PROCESSES), faults=0.8), RepeatableLoad)
 
@@ -124,6 +126,7 @@ def _nothing(*_: Any) -> None:
     return None
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("owner", "name", "wrong", "kind", "noticed"),
     [
@@ -143,6 +146,7 @@ def test_a_broken_failover_is_noticed(
     assert any(line.startswith(noticed) for line in fail_over(1, kind))
 
 
+@pytest.mark.slow
 def test_a_running_backend_gets_a_waiting_call_after_later_calls_of_its_other_procedure() -> None:
     """Show the order of G10d without a fault: the call waits because its callee has left (rules 124 and 129)."""
     restarting, other = PROCEDURES

@@ -105,6 +105,7 @@ def role(world: World, who: str) -> str:
 # ---- rows 4 and 27
 
 
+@pytest.mark.slow
 @pytest.mark.fault(4)
 @pytest.mark.parametrize("who", ["leader", "follower"])
 def test_a_stopped_process_that_goes_on_within_5_s_costs_no_session(world: World, who: str) -> None:
@@ -117,6 +118,7 @@ def test_a_stopped_process_that_goes_on_within_5_s_costs_no_session(world: World
     assert scene.interrupted() == set()
 
 
+@pytest.mark.slow
 @pytest.mark.fault(4)
 @pytest.mark.parametrize("who", ["leader", "follower"])
 @pytest.mark.parametrize("seconds", [7.0, 30.0])
@@ -131,6 +133,7 @@ def test_a_stopped_process_is_followed_by_others_and_serves_nobody_by_its_old_ta
     assert scene.interrupted() == {name}
 
 
+@pytest.mark.slow
 @pytest.mark.fault(27)
 def test_a_frozen_machine_is_like_a_stopped_process(world: World) -> None:
     scene = Scene(world, rate=20.0)
@@ -147,6 +150,7 @@ def test_a_frozen_machine_is_like_a_stopped_process(world: World) -> None:
 # ---- rows 6 to 9, 19
 
 
+@pytest.mark.slow
 @pytest.mark.fault(6)
 @pytest.mark.parametrize("who", ["leader", "follower", "observer"])
 def test_a_minority_serves_no_longer_than_its_lease_and_the_tables_are_equal_within_5_s(world: World, who: str) -> None:
@@ -161,6 +165,7 @@ def test_a_minority_serves_no_longer_than_its_lease_and_the_tables_are_equal_wit
     assert scene.interrupted() <= isolated
 
 
+@pytest.mark.slow
 @pytest.mark.fault(7)
 @pytest.mark.parametrize("direction", ["from the leader", "to the leader"])
 def test_a_one_way_cut_moves_the_leader_once_at_most(world: World, direction: str) -> None:
@@ -173,6 +178,7 @@ def test_a_one_way_cut_moves_the_leader_once_at_most(world: World, direction: st
     scene.check()
 
 
+@pytest.mark.slow
 @pytest.mark.fault(8)
 @pytest.mark.parametrize("who", ["leader", "follower"])
 @pytest.mark.parametrize("both", [False, True], ids=["one way", "both ways"])
@@ -191,6 +197,7 @@ def test_a_cut_link_costs_no_message_call_or_session(world: World, who: str, bot
     assert not [gap for gap in world.history.gaps if gap.end > scene.began] and not scene.interrupted()
 
 
+@pytest.mark.slow
 def test_nodes_without_a_common_neighbour_lose_nothing_in_silence(world: World) -> None:
     scene = Scene(world)
     (one, other), two = world.followers, "w0"
@@ -204,6 +211,7 @@ def test_nodes_without_a_common_neighbour_lose_nothing_in_silence(world: World) 
     assert all(math.isfinite(gap.end) for gap in world.history.gaps)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seconds", [1.0, 6.0])
 def test_a_node_that_restarts_behind_a_bridge_loses_nothing_in_silence(world: World, seconds: float) -> None:
     scene = Scene(world)
@@ -221,6 +229,7 @@ def test_a_node_that_restarts_behind_a_bridge_loses_nothing_in_silence(world: Wo
     scene.check()
 
 
+@pytest.mark.slow
 def test_a_death_that_a_node_learns_by_a_snapshot_is_no_gap() -> None:
     with World(1, log_entries_max=20) as world:
         world.start_all(certified=True)
@@ -253,6 +262,7 @@ def test_a_death_that_a_node_learns_by_a_snapshot_is_no_gap() -> None:
         world.check()
 
 
+@pytest.mark.slow
 @pytest.mark.fault(9)
 def test_a_flapping_link_doubles_nothing_and_reorders_nothing(world: World) -> None:
     scene = Scene(world)
@@ -264,6 +274,7 @@ def test_a_flapping_link_doubles_nothing_and_reorders_nothing(world: World) -> N
     scene.check()
 
 
+@pytest.mark.slow
 @pytest.mark.fault(19)
 def test_a_half_open_link_is_noticed_within_3_s(world: World) -> None:
     scene = Scene(world)
@@ -277,6 +288,7 @@ def test_a_half_open_link_is_noticed_within_3_s(world: World) -> None:
 # ---- rows 24 and 25
 
 
+@pytest.mark.slow
 @pytest.mark.fault(24)
 @pytest.mark.parametrize("world", range(1, 5), indirect=True)
 def test_after_the_death_of_all_a_quorum_forms_within_5_s(world: World) -> None:
@@ -298,6 +310,7 @@ def test_after_the_death_of_all_a_quorum_forms_within_5_s(world: World) -> None:
     scene.check()
 
 
+@pytest.mark.slow
 @pytest.mark.fault(25)
 @pytest.mark.parametrize("name", ["v0", "w0"])
 def test_a_node_may_come_back_with_another_address(world: World, name: str) -> None:
@@ -311,6 +324,7 @@ def test_a_node_may_come_back_with_another_address(world: World, name: str) -> N
     scene.check()
 
 
+@pytest.mark.slow
 @pytest.mark.fault(25)
 def test_an_observer_joins_and_leaves_a_cluster_under_load(world: World) -> None:
     scene = Scene(world)
@@ -327,6 +341,7 @@ def test_an_observer_joins_and_leaves_a_cluster_under_load(world: World) -> None
     scene.check()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cut_s", [0.3, 1.5])
 def test_the_last_events_of_a_node_that_leaves_arrive_though_their_link_was_cut(world: World, cut_s: float) -> None:
     world.start_all()
@@ -353,6 +368,7 @@ def test_the_last_events_of_a_node_that_leaves_arrive_though_their_link_was_cut(
 # ---- row 40
 
 
+@pytest.mark.slow
 @pytest.mark.fault(40)
 @pytest.mark.parametrize("how", ["killed", "left", "without power"])
 def test_calls_to_a_killed_node_end_once_when_the_link_is_given_up(world: World, how: str) -> None:
@@ -380,6 +396,7 @@ def test_calls_to_a_killed_node_end_once_when_the_link_is_given_up(world: World,
     assert {(call.error, call.answers) for call in calls} == {("wamp.error.canceled", 1)}
 
 
+@pytest.mark.slow
 @pytest.mark.fault(43)
 @pytest.mark.parametrize("power", [False, True], ids=["kill", "power"])
 @pytest.mark.parametrize("whose", ["leader", "follower", "observer"])

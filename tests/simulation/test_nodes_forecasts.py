@@ -93,6 +93,7 @@ def test_the_dry_run_counts_messages_jobs_and_subscribers(site):
     assert site.forecast(history=({"uri": "chat.a", "ordered": True},)) == {"subscribers_disconnected": 1}
 
 
+@pytest.mark.slow
 def test_one_node_names_each_store_that_exceeds_a_lowered_limit(site):
     device = site.device("v0")
     for topic in (*4 * ["chat/a"], "chat/b"):

@@ -40,6 +40,7 @@ def payloads(device: mqtt.Client) -> list[bytes]:
     return [each.payload for each in device.pending()]
 
 
+@pytest.mark.slow
 def test_a_kept_session_leaves_and_enters_a_node_with_a_broken_link(sites: Any) -> None:
     site = sites()
     site.subscriber(site.x, "leaves").disconnect()
@@ -52,6 +53,7 @@ def test_a_kept_session_leaves_and_enters_a_node_with_a_broken_link(sites: Any) 
     assert payloads(leaves) == payloads(enters) == [b"queued", b"later"]
 
 
+@pytest.mark.slow
 def test_a_resumable_session_leaves_a_node_with_a_broken_link_and_learns_of_the_gap(sites: Any) -> None:
     site = sites()
     line, got = site.session(site.x)
@@ -68,6 +70,7 @@ def test_a_resumable_session_leaves_a_node_with_a_broken_link_and_learns_of_the_
     assert (events[0], events[-1]) == (["queued"], [site.y, site.x])
 
 
+@pytest.mark.slow
 def test_a_stopping_node_hands_over_although_a_link_has_just_broken(sites: Any) -> None:
     """The link waits longer than `decide_timeout_s`, so only a second offer succeeds."""
     site = sites(2.0)
@@ -81,6 +84,7 @@ def test_a_stopping_node_hands_over_although_a_link_has_just_broken(sites: Any) 
     assert site.logged("could not") == []
 
 
+@pytest.mark.slow
 def test_sessions_that_cannot_be_handed_over_are_logged_with_their_number_and_cause(sites: Any) -> None:
     site = sites()
     for name in "ab":
@@ -95,6 +99,7 @@ def test_sessions_that_cannot_be_handed_over_are_logged_with_their_number_and_ca
     assert f"{site.z} refused" in line
 
 
+@pytest.mark.slow
 def test_after_a_gap_only_subscribers_that_rely_on_delivery_reconnect_and_they_keep_their_queues(sites: Any) -> None:
     site = sites()
     site.subscriber(site.x, "sleeper").disconnect()
@@ -113,6 +118,7 @@ def test_after_a_gap_only_subscribers_that_rely_on_delivery_reconnect_and_they_k
         assert site.device(site.z, name, **KEPT).connack.present, "a gap is reported once"
 
 
+@pytest.mark.slow
 def test_a_wamp_subscriber_that_asks_for_it_gets_a_notice_of_a_gap(sites: Any) -> None:
     site, roles = sites(), {"subscriber": {"features": {"x_gap_notices": True}}}
     clients = [site.session(site.x, roles=roles), site.session(site.x), site.session(site.z, roles=roles)]
@@ -138,6 +144,7 @@ def test_a_hand_over_keeps_the_mark_of_a_gap(sites: Any) -> None:
     assert site.logged("could not") == []
 
 
+@pytest.mark.slow
 def test_subscribers_learn_of_an_outage_that_lasts_and_again_when_the_other_node_dies(sites: Any) -> None:
     site = sites()
     device = site.subscriber(site.x, "online")
@@ -152,6 +159,7 @@ def test_subscribers_learn_of_an_outage_that_lasts_and_again_when_the_other_node
     assert not site.device(site.x, "online", **KEPT).connack.present
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["death", "short break", "gap in a realm that drops"])
 def test_subscribers_stay_connected_after(sites: Any, fault: str) -> None:
     site = sites(slow_clients="drop_oldest") if "drops" in fault else sites()
@@ -174,6 +182,7 @@ def test_a_third_node_that_restarts_during_a_move_is_no_gap(sites: Any) -> None:
     assert site.device(site.z, "mover", **KEPT).connack.present
 
 
+@pytest.mark.slow
 def test_a_long_queue_moves_between_distant_nodes(sites: Any) -> None:
     site = sites(2.0)
     site.subscriber(site.x, "hoarder").disconnect()

@@ -9,6 +9,8 @@ from tests.simulation.nodes.load import Load
 from tests.simulation.nodes.world import World
 from wampha.config.schema import Settings
 
+pytestmark = pytest.mark.slow
+
 FIRST, *OTHERS = "v0", "v1", "v2"
 
 

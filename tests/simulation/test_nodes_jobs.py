@@ -32,12 +32,14 @@ QUEUE = Queue("mail", timeout_s=8.0)
 
 
 # After the dispatcher's crash, two workers claim one job in seed 117, and a second node dies in seed 172.
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [*range(5), 117, 172])
 def test_jobs_end_despite_faults_and_bad_workers(seed: int) -> None:
     counts = run(seed, JOBS).counts
     assert counts["runs"] > counts["finished"] > 0
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", FIRST_SEEDS)
 def test_a_wrong_variant_is_noticed(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     mutant = MUTANTS[name]
@@ -63,6 +65,7 @@ def world() -> Iterator[JobCluster]:
         yield cluster
 
 
+@pytest.mark.slow
 def test_a_cluster_with_a_delayed_job_becomes_quiet(world: JobCluster) -> None:
     oracle = Oracle(world, Scope.PLANNED)
     publisher = Publisher(world, "publisher")
@@ -105,6 +108,7 @@ def test_the_end_of_a_job_survives_the_death_of_the_leader(world: JobCluster) ->
     assert has_left_after_a_lost_entry(world)
 
 
+@pytest.mark.release
 def test_that_scene_notices_an_unknown_outcome_that_counts_as_stored(
     world: JobCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

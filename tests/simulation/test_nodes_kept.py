@@ -16,6 +16,7 @@ def retained(world: World) -> int:
     return sum(event.retained for event in world.history.events)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 3])
 def test_with_faults_nobody_gets_an_event_twice_or_an_older_one(seed: int) -> None:
     world = run(seed, Setting(keeps=True))

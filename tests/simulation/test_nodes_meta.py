@@ -13,6 +13,8 @@ from tests.simulation.nodes.meta import Told, Watcher, answers, check_lives, exp
 from tests.simulation.nodes.run import run
 from tests.simulation.nodes.world import World
 
+pytestmark = pytest.mark.slow
+
 DEATHS = 3
 CALM_S = 12.0
 

@@ -15,11 +15,13 @@ from wampha.routing.resume.takeover import Takeovers
 MOVES = Setting(moves=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [18, 27, 48, 72, 93, 111])
 def test_a_seed_with_each_fault(seed: int) -> None:
     run(seed, MOVES)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("owner", "name", "replacement", "seed", "symptom"),
     [

@@ -138,6 +138,7 @@ _TOO_MANY = [sha256(b"%d" % number).hexdigest() for number in range(600)]  # to 
 _IN_MEMORY = {"durable_sessions": False}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("current", "outdated", "wanted"),
     [
@@ -235,6 +236,7 @@ def test_a_client_can_unsubscribe_from_a_contested_filter():
         assert not site.table().inboxes["device"].filters
 
 
+@pytest.mark.slow
 @pytest.mark.limit("LISTED_MAX")
 @pytest.mark.parametrize(("is_extended", "qos", "is_limited"), [(False, 1, True), (True, 2, True), (True, 1, False)])
 def test_a_session_lists_a_limited_number_of_withheld_messages(is_extended, qos, is_limited, monkeypatch):
@@ -272,6 +274,7 @@ def test_an_unacknowledged_message_behind_a_withheld_one_is_repeated_once(is_ext
         assert sorted(site.taken("v0", 2)) == [b"begun", b"withheld"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_extended", [False, True])
 def test_a_filter_keeps_queueing_while_only_an_absent_voter_permits_it(is_extended):
     with MixedSite(File(options={"extended_queues": is_extended}), **_OLD) as site:
@@ -287,6 +290,7 @@ def test_a_filter_keeps_queueing_while_only_an_absent_voter_permits_it(is_extend
         assert site.taken("v0", 3) == [b"earlier", b"meanwhile", b"later"]
 
 
+@pytest.mark.slow
 def test_an_anonymous_session_waits_for_the_absent_voter_that_gives_it_its_role():
     with MixedSite(File(), anonymous_role="former") as site:
         site.subscriber("v0", "device").disconnect()
@@ -298,6 +302,7 @@ def test_an_anonymous_session_waits_for_the_absent_voter_that_gives_it_its_role(
         assert site.device("v0", "device", **KEPT).message().payload == b"1"
 
 
+@pytest.mark.slow
 def test_a_message_without_its_encoder_waits_for_an_absent_voter():
     with MixedSite(File(), options={"payloads": [_ABSENT_CODEC]}) as site:
         site.leave("new/#")
@@ -340,6 +345,7 @@ def test_a_message_that_the_encoder_rejects_does_not_block_the_queue():
         assert device.message().payload == b"1" and site.logged("codec.invalid")
 
 
+@pytest.mark.slow
 def test_a_revocation_stops_the_delivery_at_once_and_deletes_with_the_last_reload():
     with MixedSite(File()) as site:
         site.leave("old/#", "new/#", GROUP)
@@ -393,6 +399,7 @@ def test_a_publisher_follows_the_role_that_replaces_the_sessions_on_another_node
 # ---- limits
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "outdated", [{"limits": {"client_queue_bytes_max": 64 * KIB}}, {"options": {"queues_bytes_max": 64 * KIB}}]
 )
@@ -426,6 +433,7 @@ def test_an_outdated_node_keeps_sessions_as_the_current_one_does():
         assert site.taken("v2", 1) == [b"1"]
 
 
+@pytest.mark.slow
 def test_a_listener_that_keeps_no_sessions_creates_none_and_shortens_none():
     with MixedSite(File(), options={**_IN_MEMORY, "session_expiry_max_s": 0}) as site:
         stranger = site.reader("v1", "stranger")
@@ -442,6 +450,7 @@ def test_a_listener_that_keeps_no_sessions_creates_none_and_shortens_none():
         assert site.reader("v1").connack.properties["session_expiry"] == 0
 
 
+@pytest.mark.slow
 def test_a_leader_without_mqtt_applies_a_raised_limit():
     with MixedSite(File(limits={"client_queue_bytes_max": 64 * KIB}), protocols=("rawsocket",)) as site:
         site.leave("new/#")
@@ -477,6 +486,7 @@ def test_withheld_messages_stay_until_a_slow_reload_has_checked_the_login(monkey
         assert site.taken("v1", 1) == [b"1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("qos", [1, 2])
 def test_a_begun_delivery_is_withheld_unless_it_needs_its_packet_identifier(qos):
     with MixedSite(File(), readable=("old.*",)) as site:

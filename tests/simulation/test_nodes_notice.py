@@ -212,6 +212,7 @@ CALM = Setting(seconds=5.0, kinds=(), faults=1e-9)  # needs no time to recover
 BRIEF = replace(CALM, seconds=2.0)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("broken", "rules", "setting", "first"),
     [

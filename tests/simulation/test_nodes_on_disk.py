@@ -22,6 +22,7 @@ def kinds(got: list[Any]) -> list[int]:
     return [each[0] for each in got[1:]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 1], ids=["cluster", "standalone"])
 @pytest.mark.parametrize("on_disk", [True, False])
 def test_only_the_default_loses_acknowledged_events_with_the_power(seed: int, on_disk: bool) -> None:
@@ -30,6 +31,7 @@ def test_only_the_default_loses_acknowledged_events_with_the_power(seed: int, on
     assert bool(lost) is not on_disk
 
 
+@pytest.mark.slow
 @pytest.mark.limit("acknowledge_on_disk")
 @pytest.mark.parametrize(("fault", "cause"), [("full", "No space left"), ("hanging", "the disk does not respond")])
 def test_failed_disks_stop_only_their_publishers(fault: str, cause: str) -> None:
@@ -115,6 +117,7 @@ def test_the_setting_needs_a_directory(tmp_path: Path) -> None:
         load(str(path))
 
 
+@pytest.mark.slow
 def test_a_publishers_window_does_not_grow_since_disks_can_hang() -> None:
     with DiskSite() as site:
         site.serve()

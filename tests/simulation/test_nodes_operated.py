@@ -27,6 +27,8 @@ from wampha.routing.realms.realm import Realm
 from wampha.routing.realms.realms import Realms
 from wampha.routing.rules.rate_limit import RateLimiter
 
+pytestmark = pytest.mark.slow
+
 Patch = pytest.MonkeyPatch
 CALM = Setting(operated=True, faults=1e-9, seconds=10.0)
 DRAINS = Setting(operated=True, kinds=("restart_clean",), faults=0.4, seconds=15.0)
@@ -142,6 +144,7 @@ def is_ready_while_it_stops(patch: Patch) -> None:
     patch.setattr(Lifecycle, "ready", property(lambda self: True))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("broken", "rule", "setting", "first"),
     [

@@ -16,6 +16,8 @@ from tests.simulation.outdated.run import Trial
 from tests.simulation.outdated.stores import INBOX, LARGE_BYTES, Store
 from wampha.routing.storage import settings_exchange
 
+pytestmark = pytest.mark.slow
+
 OUTDATED = Setting(outdated=True)
 SEEDS = range(60)  # searched if a change to the router's timing makes the named seed miss its mutant
 # Fewer seeds notice the other mutants, so those get a scene.
@@ -55,6 +57,7 @@ def test_nodes_change_their_files_among_faults(seed: int) -> None:
     assert counts["acknowledged"] > 50 and counts["deletions"] > 0
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", FIRST_SEEDS)
 def test_a_wrong_variant_is_noticed(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     mutant = MUTANTS[name]
@@ -134,6 +137,7 @@ def test_the_file_of_one_voter_protects_all_data(trial: Trial) -> None:
     assert not not_grown(trial, before)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", [name for name in MUTANTS if name not in FIRST_SEEDS])
 def test_a_scene_notices_a_wrong_variant(name: str, trial: Trial, monkeypatch: pytest.MonkeyPatch) -> None:
     mutant = MUTANTS[name]

@@ -176,6 +176,7 @@ CASES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CASES)
 def test_every_call_runs_once_and_in_order(name: str) -> None:
     assert list(judge(*play(1, CASES[name]))) == []
@@ -185,6 +186,7 @@ def _nothing(*_: Any) -> None:
     return None
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("owner", "attribute", "wrong", "name"),
     [

@@ -18,6 +18,8 @@ from tests.simulation.nodes.run import FoundViolationsError, Setting, run
 from tests.simulation.nodes.world import World
 from tests.simulation.soak import CONFIGURATIONS, FIRST, main, next_seed
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 
 

@@ -46,6 +46,7 @@ def voters(*names: str, **addresses: str) -> dict[str, Any]:
     return {"voters": [{"name": name, "address": f"{addresses.get(name, name)}:8071"} for name in names]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("new", [("a0", "a1"), ("x0", "x1")], ids=["they are dialled", "they dial"])
 def test_two_new_voters_found_no_second_cluster(world: MistakenWorld, new: tuple[str, str]) -> None:
     world.start_all()
@@ -80,6 +81,7 @@ def test_a_first_start_waits_until_the_setting_is_corrected(
     world.until_serving(seconds=4.0)
 
 
+@pytest.mark.slow
 def test_the_wait_lasts_until_the_refusing_voter_stops(world: MistakenWorld) -> None:
     world.mistakes["v2"] = OTHER_SECRET
     world.start_all()

@@ -15,6 +15,8 @@ from tests.simulation.nodes.world import World
 from wampha.routing.rpc.choice import invocation_policy
 from wampha.routing.rpc.dealer import Dealer
 
+pytestmark = pytest.mark.slow
+
 Patch = pytest.MonkeyPatch
 QUIET = Setting(shares=True, faults=1e-9, seconds=10.0, rate=60.0)
 LOST_CALLEES = Setting(shares=True, kinds=("client_unread", "restart_observer"), seconds=4.0)
@@ -67,6 +69,7 @@ def repeats_what_may_have_been_done(patch: Patch) -> None:
     patch.setattr(Dealer, "declined", declined)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("broken", "rule", "setting"),
     [

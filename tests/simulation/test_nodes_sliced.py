@@ -14,6 +14,8 @@ from wampha.routing.runtime.work import SLICE_S, in_steps
 from wampha.routing.sessions import kill
 from wampha.state import retained_table
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(autouse=True)
 def _sliced(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.checkers import history as h
 from tests.simulation.nodes.client import Client
 from tests.simulation.nodes.world import World
+
+pytestmark = pytest.mark.slow
 
 
 def clients_on(world: World, *names: str) -> list[Client]:

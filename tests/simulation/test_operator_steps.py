@@ -52,6 +52,7 @@ def test_without_journals_and_voter_files_a_majority_starts_empty_after_the_long
     assert unused(world) == ["v2"]
 
 
+@pytest.mark.slow
 def test_moving_the_wrong_journal_away_ends_the_wait() -> None:
     world = started()
     world.cut_power()

@@ -205,12 +205,14 @@ NOTICED: Final[dict[str, tuple[Callable[[], None], str]]] = {  # mutant -> the s
 }
 
 
+@pytest.mark.slow
 @pytest.mark.logs_errors
 @pytest.mark.parametrize("scene", {scene: None for scene, _ in NOTICED.values()})
 def test_the_promise_holds(scene: Callable[[], None]) -> None:
     scene()
 
 
+@pytest.mark.release
 @pytest.mark.logs_errors
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_broken_rule_is_noticed(name: str) -> None:
@@ -222,6 +224,7 @@ def test_a_broken_rule_is_noticed(name: str) -> None:
 # ---- further scenes
 
 
+@pytest.mark.slow
 @pytest.mark.logs_errors
 @pytest.mark.parametrize("seed", [0, 3])
 def test_the_promise_holds_in_a_random_schedule(seed: int) -> None:

@@ -6,6 +6,8 @@ import pytest
 
 from tests.simulation.programs.run import AUTHORIZED, first_failure, runs, shrink
 
+pytestmark = pytest.mark.slow
+
 SEEDS = 40
 SEEDS_PER_TEST = 10
 

@@ -88,6 +88,7 @@ def passes(seed: int, timing: type[Cluster]) -> bool:
     return first_failure([seed], [timing]) is None
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", FIRST_SEEDS)
 def test_a_missing_wait_is_noticed(name: str) -> None:
     with pytest.MonkeyPatch.context() as patch:

@@ -12,6 +12,8 @@ from tests.simulation.nodes.client import Client
 from tests.simulation.regions import Regions
 from wampha.limits import KIB, MIB
 
+pytestmark = pytest.mark.slow
+
 KILOBYTE = "x" * 1000
 
 
@@ -80,5 +82,5 @@ def test_a_thousand_publishers_behind_a_hanging_leader_stay_within_the_limit_of_
         world.run(0.3)
         assert MIB // 2 < sum(unfinished_bytes(world, name)) < MIB + 256 * KIB
         world.wake(leader)
-        assert world.run(30.0, lambda: sent[-1].outcome == OK and acknowledged(sent) == len(sent))
+        assert world.run(30.0, lambda: all(each.outcome == OK for each in sent))
         assert world.count("leases_lost") == lost

@@ -11,6 +11,8 @@ import pytest
 
 from tests.simulation.runs import SEEDS, SNAPSHOTS, repeat
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 SNAPSHOT_SEED = 1  # this seed runs in the test of snapshots
 

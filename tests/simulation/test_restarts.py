@@ -47,6 +47,7 @@ class TestOpening:
         world.check_equal_tables()
         assert acknowledge(world, new, "a.topic") < 0.1
 
+    @pytest.mark.slow
     @pytest.mark.parametrize("voters", [3, 5])
     def test_a_cluster_survives_the_restart_of_every_voter_one_after_another(self, voters: int) -> None:
         world = a_cluster(voters=voters)

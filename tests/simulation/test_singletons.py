@@ -54,6 +54,7 @@ class Owned(World):
         super()._look()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_at_most_one_node_holds_the_name_under_faults_and_one_does_afterwards(seed: int) -> None:
     with Owned(seed) as world:

@@ -255,12 +255,14 @@ NOTICED: Final[dict[str, tuple[Callable[[], None], str]]] = {  # mutant -> the s
 }
 
 
+@pytest.mark.slow
 @pytest.mark.logs_errors
 @pytest.mark.parametrize("scene", {scene: None for scene, _ in NOTICED.values()})
 def test_the_rule_holds(scene: Callable[[], None]) -> None:
     scene()
 
 
+@pytest.mark.release
 @pytest.mark.logs_errors
 @pytest.mark.parametrize("name", SLIP_MUTANTS)
 def test_a_broken_rule_is_noticed(name: str) -> None:
@@ -285,6 +287,7 @@ def test_a_backup_that_is_restored_on_a_future_voter_gets_advice() -> None:
     assert "restore the backup on one of v0, v1, v2 instead" in world.reasons()
 
 
+@pytest.mark.slow
 @pytest.mark.logs_errors
 @pytest.mark.parametrize("seed", [0, 1, 2])
 def test_the_rule_holds_in_a_random_schedule(seed: int) -> None:
@@ -308,6 +311,7 @@ def test_two_standalone_starts_at_the_same_moment_have_different_lineages() -> N
     assert unused(world) == ["v1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("order", list(permutations(["v0", "v1", "v2"], 2)))
 def test_a_restore_wins_over_empty_disks_if_any_two_start_long_before_the_third(order: tuple[str, str]) -> None:
     world, backup = with_backup()
@@ -321,6 +325,7 @@ def test_a_restore_wins_over_empty_disks_if_any_two_start_long_before_the_third(
     assert not unused(world)
 
 
+@pytest.mark.slow
 def test_a_cluster_that_was_not_stopped_for_a_restore_goes_on_and_says_what_to_do() -> None:
     world = started()
     backup = world.disks["v0"].synced_content("journal")
@@ -349,6 +354,7 @@ def test_the_later_of_two_restores_wins(late: bool) -> None:
     assert not any("restored" in disk.synced_files for disk in world.disks.values())
 
 
+@pytest.mark.slow
 def test_a_restore_survives_the_death_of_its_founder_before_go() -> None:
     world, backup = with_backup()
     world.restore("v2", backup)

@@ -60,6 +60,7 @@ def healthy(world: World) -> None:
     assert all(len(host.engine.entries()) <= LOG_TIMES_MAX * LOG for host in world.alive)
 
 
+@pytest.mark.slow
 def test_a_late_node_catches_up_within_a_second_without_delaying_others() -> None:
     world = a_full_cluster()
     pieces = pieces_to(world, "w0")
@@ -75,6 +76,7 @@ def test_a_late_node_catches_up_within_a_second_without_delaying_others() -> Non
     healthy(world)
 
 
+@pytest.mark.slow
 def test_nodes_that_join_during_a_transfer_share_its_snapshot() -> None:
     world = a_full_cluster(observers=1)
     leader = world.leader
@@ -91,6 +93,7 @@ def test_nodes_that_join_during_a_transfer_share_its_snapshot() -> None:
     healthy(world)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_a_new_leader_restarts_the_transfer_with_its_own_snapshot(seed: int) -> None:
     world = a_full_cluster(seed)
@@ -107,6 +110,7 @@ def test_a_new_leader_restarts_the_transfer_with_its_own_snapshot(seed: int) -> 
     healthy(world)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_a_deposed_leader_sends_no_more(seed: int) -> None:
     world = a_full_cluster(seed)
@@ -122,6 +126,7 @@ def test_a_deposed_leader_sends_no_more(seed: int) -> None:
     healthy(world)
 
 
+@pytest.mark.slow
 def test_a_slow_receiver_keeps_the_log_within_its_bound_and_arrives() -> None:
     world = a_full_cluster()
     late = world.start("w0")
@@ -140,6 +145,7 @@ def test_a_slow_receiver_keeps_the_log_within_its_bound_and_arrives() -> None:
     healthy(world)
 
 
+@pytest.mark.slow
 def test_a_slow_receiver_needs_one_transfer_if_the_publishers_obey_the_leader() -> None:
     world = a_full_cluster()
     late, leader, reasons = world.start("w0"), world.leader, set()
@@ -153,6 +159,7 @@ def test_a_slow_receiver_needs_one_transfer_if_the_publishers_obey_the_leader() 
     assert world.run(0.5, lambda: not leader.ledger.throttles)
 
 
+@pytest.mark.slow
 def test_a_lagging_follower_gets_no_lease_until_its_snapshot_is_complete() -> None:
     world = a_full_cluster()
     away = world.followers[0]
@@ -187,6 +194,7 @@ def test_a_piece_that_gets_lost_is_sent_again() -> None:
     healthy(world)
 
 
+@pytest.mark.slow
 @pytest.mark.fault(3)
 @pytest.mark.parametrize("seed", range(3))
 def test_under_random_faults(seed: int) -> None:

@@ -12,6 +12,8 @@ from tests.simulation.stored.run import Setting, links_of, run
 from tests.support.seed_search import search
 from tests.support.wampclient import EVENT, PUBLISH, SUBSCRIBE
 
+pytestmark = pytest.mark.slow
+
 SEEDS = range(60)  # searched if a change to the router's timing makes the named seed miss its mutant
 DIRECTED = "move-ignores-the-log"  # few seeds notice this mutant, so it has its own scene
 FIRST_SEEDS = {  # 0 for the others
@@ -36,6 +38,7 @@ def test_testaments_keep_an_ordered_history_complete() -> None:
     assert run(0, TESTAMENTS).counts["live"] > 100
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", [name for name in MUTANTS if name != DIRECTED])
 def test_a_wrong_variant_is_noticed(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     mutant = MUTANTS[name]

@@ -91,6 +91,7 @@ def test_an_older_voter_counts_while_it_restarts(old: set[str], end: str, monkey
     world.check_equal_tables()
 
 
+@pytest.mark.slow
 def test_rule_217_no_node_serves_beside_an_outdated_member(old: set[str], monkeypatch: pytest.MonkeyPatch) -> None:
     """A leader of a release in between can admit that member, although this release refuses its links."""
     monkeypatch.setattr(member_module, "_READS_MIN", 2)
@@ -123,6 +124,7 @@ def test_a_command_proposed_before_an_older_node_joined_is_refused_everywhere(ol
     world.check_equal_tables()
 
 
+@pytest.mark.slow
 @pytest.mark.fault(23)
 @pytest.mark.logs_errors
 @pytest.mark.parametrize("by", ["log", "snapshot"])
@@ -160,6 +162,7 @@ def test_a_node_that_is_too_old_for_the_log_serves_nobody_and_disturbs_nobody(
     world.check_equal_tables()
 
 
+@pytest.mark.slow
 @pytest.mark.logs_errors
 def test_the_voters_await_no_election_with_one_that_has_left_as_too_old() -> None:
     world = a_cluster()
@@ -174,6 +177,7 @@ def test_the_voters_await_no_election_with_one_that_has_left_as_too_old() -> Non
     assert world.run(LONG_WAIT_S, restarted.ledger.serving), world.hosts["v0"].ledger.status()["founding"]
 
 
+@pytest.mark.slow
 @pytest.mark.logs_errors
 @pytest.mark.parametrize("what", ["applied", "contradiction", "claim"])
 @pytest.mark.parametrize("name", EITHER)

@@ -34,6 +34,7 @@ def complete(world: World, voters: tuple[str, ...]) -> None:
     assert problems(world) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("before", "after"), [(THREE, FIVE), (FIVE, THREE), (THREE, REPLACED), (FIVE, OTHER_FIVE)])
 def test_no_node_loses_its_lease_or_its_rows(before, after):
     world = a_cluster(voters=len(before), observers=1)
@@ -207,6 +208,7 @@ def test_rule_90_a_list_without_a_common_majority_changes_nothing():
     assert problems(world)[0].endswith("so change fewer voters at a time")
 
 
+@pytest.mark.slow
 def test_rule_93_new_voters_and_a_restarted_one_form_no_second_cluster():
     world = a_cluster()
     world.network.partition(["v0", "v1"], ["v2", "v3", "v4"])
@@ -222,6 +224,7 @@ def test_rule_93_new_voters_and_a_restarted_one_form_no_second_cluster():
     complete(world, FIVE)
 
 
+@pytest.mark.slow
 def test_rule_93_two_restarted_voters_of_a_shorter_list_form_no_second_cluster():
     world = a_cluster(voters=5)
     world.network.partition(["v0", "v1"], ["v2", "v3", "v4"])
@@ -311,6 +314,7 @@ def test_rule_96_a_step_waits_until_the_remaining_voters_have_the_log():
     assert len(world.hosts["v0"].voter_list.voters) == 4
 
 
+@pytest.mark.slow
 def test_rule_95_a_list_that_a_former_leader_left_behind_cannot_win_later():
     world = a_cluster()
     change(world, FIVE)
@@ -420,6 +424,7 @@ WRONG_VARIANTS = {
 }
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", WRONG_VARIANTS)
 def test_a_wrong_variant_is_noticed(name, monkeypatch):
     *replacement, run = WRONG_VARIANTS[name]
@@ -428,6 +433,7 @@ def test_a_wrong_variant_is_noticed(name, monkeypatch):
         run()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_random_faults_during_changes(seed):
     voter_changes.run(seed)

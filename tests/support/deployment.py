@@ -16,7 +16,6 @@ from tests.support.plugins import reload
 from tests.support.ports import free_ports
 
 _WORKERS: Final = 2
-_ELECTION_TIMEOUT_S: Final = 2.0  # nine processes may share two cores with other tests
 
 
 class Deployment:
@@ -64,7 +63,7 @@ def deployment(folder: Path, configure: Callable[[NodeProcess], object], *, thre
     everything, and an anonymous listener for WAMP and MQTT at the node's `port`.
     """
     if three_nodes:
-        with mqtt_cluster(folder, workers=_WORKERS, election_timeout_s=_ELECTION_TIMEOUT_S) as cluster:
+        with mqtt_cluster(folder, workers=_WORKERS) as cluster:
             yield Deployment(folder, list(cluster)).start(configure)
         return
     (port,) = free_ports(1)

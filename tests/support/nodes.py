@@ -259,10 +259,10 @@ class NodeProcess:
             file.seek(offset)
             return file.read()
 
-    def wait_for_log(self, pattern: str, within_s: float = START_S) -> str:
-        """Wait for a matching log line and return it."""
+    def wait_for_log(self, pattern: str, within_s: float = START_S, *, offset: int = 0) -> str:
+        """Wait for a matching log line from the byte `offset` on, and return it."""
         found = eventually(
-            lambda: re.search(f"^.*(?:{pattern}).*$", self.log(), re.MULTILINE),
+            lambda: re.search(f"^.*(?:{pattern}).*$", self.log(offset), re.MULTILINE),
             within_s,
             f"a line like {pattern!r} in the log of {self.name}",
             self.log,
@@ -365,7 +365,7 @@ class Nodes(Generic[Kind]):
 class Cluster(Nodes[NodeProcess]):
     """A cluster on loopback: voters `a`, `b`, `c`, ... and any added observers."""
 
-    def __init__(self, folder: Path, size: int = 3, *, patient: bool = False) -> None:
+    def __init__(self, folder: Path, size: int = 3, *, patient: bool = True) -> None:
         """A `patient` cluster keeps its leader if a node gets no CPU time for a second or two.
 
         Its leader is still suspended after half a second. So a test that allows no lost lease needs the marker `alone`.

@@ -8,6 +8,8 @@ from xdist.scheduler import LoadFileScheduling
 
 # One worker runs the files of a lane in sequence. The lanes start first, so that none runs on alone at the end.
 LANES: Final = (
+    # The first tier has only this lane. Its workers take tests from the end of each other's lists.
+    ("tests/smoke/",),
     # These clusters are under load. If they all ran at once, their nodes would wait for a CPU and lose their leases.
     ("tests/chaos/",),
     (

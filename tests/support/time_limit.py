@@ -7,13 +7,13 @@ pytest-timeout cannot replace this: if a test waits for a Deferred, the reactor 
 from __future__ import annotations
 
 import signal
-import traceback
 from collections.abc import Generator
 from types import FrameType
 from typing import Final
 
-import greenlet
 import pytest
+
+from tests.support.interrupts import RunningTest
 
 
 class TimeLimit:
@@ -21,8 +21,7 @@ class TimeLimit:
 
     def __init__(self, config: pytest.Config) -> None:
         self._limit_s = 2 * float(config.getini("faulthandler_timeout") or 0)
-        self._tests: Final = str(config.rootpath / "tests")
-        self._pytest: Final = greenlet.getcurrent()
+        self._test: Final = RunningTest(config)
 
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, None, None]:
@@ -45,6 +44,4 @@ class TimeLimit:
 
     def _interrupt(self, _number: int, frame: FrameType | None) -> None:
         failure = pytest.fail.Exception(f"the test hangs: it has not ended after {self._limit_s:g} s")
-        if any(each.f_code.co_filename.startswith(self._tests) for each, _ in traceback.walk_stack(frame)):
-            raise failure
-        self._pytest.throw(failure)  # the test waits for a Deferred, and the reactor would only log an exception
+        self._test.throw(failure, frame)

@@ -40,7 +40,7 @@ _TWISTD: Final = (
     "twisted.words.iwords",
     "wampha.tap",
 )
-# A node imports these only when it starts, or when its configuration needs them. Earlier releases lack some.
+# A node imports these only when it starts, or when its configuration needs them.
 _NODE: Final = (
     *_TWISTD,
     *("wampha.node", "wampha.node.node", "wampha.node.runner", "wampha.node.workers.service"),
@@ -56,10 +56,12 @@ _COMMANDS: Final = (
     *(f"wampha.cli.configure.{name}" for name in ("check", "convert", "keys", "may")),
     *("wampha.config.load", "encodings.idna"),
 )
+# Earlier releases lack some of our modules, and `make test` installs no client library but Autobahn.
+_OPTIONAL: Final = ("wampha.", "swampyer", "xconn.")
 _BIN: Final = Path(sys.executable).parent
 
 _REQUEST_BYTES_MAX: Final = 1 << 20
-_PR_SET_CHILD_SUBREAPER: Final = 36  # makes a process adopt its orphaned descendants
+_PR_SET_CHILD_SUBREAPER: Final = 36
 _SYS_PIDFD_OPEN: Final = 434
 _CLONE_NEWNET: Final = 0x40000000
 _CLONE_NEWNS: Final = 0x20000
@@ -75,6 +77,11 @@ _ONE_AT_A_TIME: Final = threading.Lock()
 def pidfd_open(pid: int) -> int:
     """Replace `os.pidfd_open`, which the Python of conda-forge lacks."""
     return _call("syscall", _SYS_PIDFD_OPEN, pid, 0)
+
+
+def adopt_orphans(adopts: bool) -> None:
+    """Choose if this process becomes the parent of each descendant whose own parent exits."""
+    _LIBC.prctl(_PR_SET_CHILD_SUBREAPER, int(adopts), 0, 0, 0)
 
 
 class Fork:
@@ -225,12 +232,12 @@ def _fork(
     network = os.open(_NETWORK, os.O_RDONLY)
     try:
         with _ONE_AT_A_TIME:
-            _LIBC.prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+            adopt_orphans(True)
             try:
                 socket.send_fds(server, [json.dumps(request).encode()], [network, *descriptors])
                 return int(server.recv(32))
             finally:
-                _LIBC.prctl(_PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0)
+                adopt_orphans(False)
     finally:
         os.close(network)
 
@@ -271,7 +278,7 @@ def _import(modules: Sequence[str]) -> None:
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")  # ignore warnings from libraries
         for module in modules:
-            with suppress(*([ModuleNotFoundError] if module.startswith("wampha.") else [])):
+            with suppress(*([ModuleNotFoundError] if module.startswith(_OPTIONAL) else [])):
                 importlib.import_module(module)
         if "wampha.tap" in modules:
             _fill_caches()

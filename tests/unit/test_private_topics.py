@@ -225,6 +225,7 @@ def check(seed: int) -> None:
         assert all(reached == own for reached, own in found), f"refusal: {way.__name__}, seed {seed}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(len(LAYOUTS) * len(_ALIKE)))
 def test_each_name_reaches_its_own_topics_and_no_others(seed: int) -> None:
     check(seed)

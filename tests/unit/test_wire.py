@@ -18,6 +18,7 @@ def test_wire_formats_match_the_file() -> None:
     assert not changes, "\n".join([hint, *changes])
 
 
+@pytest.mark.slow
 def test_the_file_format_round_trips() -> None:
     assert read(written(shapes())) == (numbers(), shapes())
 

@@ -6,7 +6,6 @@ router: $(ROUTER) # install only the router into .venv
 
 venv: $(READY) # install the router and the development tools into .venv
 
-# Twisted finds plugins through a path entry, which only setuptools' compat mode creates for an editable install.
 # The locked setuptools builds Wampha and pysyncobj, which has no wheel. If another package lacks a wheel for this Python,
 # pip checks the hash of its source, and downloads the build tools that it names.
 $(ROUTER): $(LOCKS)/requirements.lock $(LOCKS)/requirements-dev.lock setup.cfg pyproject.toml
@@ -21,11 +20,15 @@ $(ROUTER): $(LOCKS)/requirements.lock $(LOCKS)/requirements-dev.lock setup.cfg p
 	@sed -n '/^pysyncobj==/,/# via/p' $(LOCKS)/requirements.lock > .venv/sources.lock
 	@$(INSTALL) --use-pep517 --no-build-isolation -r .venv/sources.lock
 	@$(INSTALL) --use-pep517 -r $(LOCKS)/requirements.lock
-	@PYTHONWARNINGS=ignore $(BIN)/pip install $(QUIETLY) --no-deps --no-index --no-build-isolation \
-		--config-settings editable_mode=compat --editable .
+	@PYTHONWARNINGS=ignore $(BIN)/pip install $(QUIETLY) --no-deps --no-index --no-build-isolation --editable .
 	@touch $@
 
-$(READY): $(ROUTER)
+$(TESTABLE): $(LOCKS)/requirements-test.lock $(ROUTER)
+	@echo "wampha: installing pytest, ruff and mypy into .venv (once)"
+	@$(INSTALL) -r $<
+	@touch $@
+
+$(READY): $(TESTABLE)
 	@echo "wampha: installing the development tools into .venv (once, a few minutes)"
 	@$(INSTALL) -r $(LOCKS)/requirements-dev.lock
 	@touch $@
@@ -77,7 +80,7 @@ $(JS_CLIENT)/dist/node.js: $(JS_CLIENT)/node_modules/.package-lock.json $(wildca
 	npm run --silent --prefix $(JS_CLIENT) prepare
 	touch $@
 
-# Tests are skipped if their tools are missing. In CI, `make test` then fails (tests/support/skips.py).
+# Tests are skipped if their tools are missing. In CI, `make test-all` then fails (tests/support/skips.py).
 .PHONY: debian-tools chaos-tools container-tools browser systemd mosquitto-clients scenario-tools
 debian-tools:
 	@$(DEBIAN) $(DEBIAN_GROUPS)
@@ -103,7 +106,7 @@ has-chaos has-containers has-browser has-postgresql: has-%:
 .PHONY: promtool
 promtool: $(BIN)/prometheus
 
-$(BIN)/prometheus: | $(READY) $(if $(filter tools,$(MAKECMDGOALS)),debian-tools) # apt-get holds a lock
+$(BIN)/prometheus: | $(ROUTER) $(if $(filter tools,$(MAKECMDGOALS)),debian-tools) # apt-get holds a lock
 	@folder=$$(mktemp -d); chmod 755 $$folder; \
 	if cd $$folder && { apt-get download -qq prometheus || { apt-get update -qq && apt-get download -qq prometheus; }; } 2>/dev/null \
 	&& { apt-get download -qq promtool 2>/dev/null || true; } \

@@ -114,7 +114,7 @@ endurance: $(READY) js has-chaos # check the manual's promises with all features
 websocket: $(READY) .venv-websocket/.ready # run the public test cases for WebSocket and its compression (three minutes)
 	@$(BIN)/python -m tests.websocket
 
-.PHONY: fuzz sbom release-check
+.PHONY: fuzz sbom
 FUZZ ?= json
 RUNS ?= 1000000
 fuzz: .venv-fuzz/.ready # run the coverage-guided fuzzer (make fuzz FUZZ=cbor RUNS=10000000)
@@ -122,9 +122,6 @@ fuzz: .venv-fuzz/.ready # run the coverage-guided fuzzer (make fuzz FUZZ=cbor RU
 
 sbom: $(READY) # write the bill of materials, dist/*.cdx.json
 	$(BIN)/python -m tools.release --sbom-only
-
-release-check: $(READY) # run the long checks that this commit has not passed yet (hours, as root; make release-check ONLY='image leaks')
-	@$(RUN_PROGRAMS) --results build/release-check tools/release/checks.toml $(patsubst %,'%',$(or $(ONLY),all)) -- $(ARGS)
 
 wheel: $(ROUTER) # build dist/*.whl
 	@$(BIN)/pip wheel $(QUIETLY) --no-deps --no-index --no-build-isolation --wheel-dir dist .
@@ -134,6 +131,8 @@ lock: $(READY) # update the lock files to the newest allowed versions
 	$(COMPILE) --upgrade --extra plugins --output-file $(LOCKS)/requirements.lock setup.cfg
 	$(COMPILE) --upgrade --extra dev --constraint $(LOCKS)/requirements.lock \
 		--output-file $(LOCKS)/requirements-dev.lock setup.cfg
+	$(COMPILE) --upgrade --extra lint --extra test-core --constraint $(LOCKS)/requirements-dev.lock \
+		--output-file $(LOCKS)/requirements-test.lock setup.cfg
 	for tool in buildbot coverage frameworks fuzz release; do $(COMPILE) --upgrade \
 		--constraint $(LOCKS)/requirements-dev.lock --output-file $(LOCKS)/requirements-$$tool.lock $(LOCKS)/requirements-$$tool.in || exit 1; done
 	$(COMPILE) --no-deps --output-file $(LOCKS)/requirements-websocket.lock $(LOCKS)/requirements-websocket.in

@@ -1,30 +1,27 @@
-# The steps of `make test` and `make lint`. The Makefile includes this file.
+# The steps of `make test`, `make test-all` and `make lint`. The Makefile includes this file.
+# Each run of pytest is a simple command, so that make can pass SIGTERM on to it.
 
-# PURE tests start no cluster. They run with low priority, and their output comes last. The other tests mostly wait, so
-# six run in parallel (tests/support/schedule.py). More would end no sooner on two cores, and their nodes would starve.
-# Tests marked `alone` run first and in sequence, while the PURE tests use the other core.
-PURE := tests/unit tests/model tests/scripts tests/simulation tests/fuzz tests/chaos/test_report.py \
+# Each worker needs up to 1 GB of memory, so a large machine uses only some of its cores.
+CORES ?= $(shell cores=$$(nproc 2>/dev/null || echo 2); echo $$((cores < 4 ? cores : 4)))
+
+# The additional worker starts with the real clusters, which mostly wait (tests/support/schedule.py).
+RUN_FIRST_TIER = $(BIN)/python -m pytest --tier 1 --quiet --numprocesses $(shell expr $(CORES) + 1) --dist worksteal
+
+# In the second tier, PURE tests start no cluster. They run with low priority, beside the others.
+PURE := tests/unit tests/model tests/simulation tests/fuzz tests/manual tests/project tests/chaos/test_report.py \
 	tests/endurance/test_checks.py $(addprefix tests/helm/test_,chart.py check.py upgrades.py)
 OTHERS := $(addprefix --ignore=,$(PURE))
+
+# A test with real nodes needs about a third of a core. With more than two for each core, nodes would lose their leases.
+CLUSTERS = $(shell expr $(CORES) + $(CORES))
 
 # Each run of pytest appends the tests that it skips to this file. In CI, it also lists the slowest tests and files.
 SKIPPED := .pytest_cache/skipped
 RUN_TESTS := $(BIN)/python -m pytest --skipped=$(SKIPPED) $(if $(CI),--durations=15)
 
 # After 40 failures the run stops: shared code is probably broken, and each further test would wait for a timeout.
-RUN_OTHERS := $(RUN_TESTS) --maxfail 40
-
-# In `make tools test`, the tools are installed at the same time as the packages, and only `others` waits for them.
-# With another target, as in `make clean test`, the steps run in sequence.
-# They also do if the system or the Python is unsuitable. Otherwise npm's output would bury the advice.
-CAN_TEST = [ "$$(uname)" = Linux ] && { [ -e $(ROUTER) ] || { $(HAS_NEW_PYTHON) && $(HAS_VENV); }; }
-ifneq ($(filter test tools,$(MAKECMDGOALS)),)
-ifeq ($(filter-out test tools,$(MAKECMDGOALS)),)
-ifneq ($(shell $(CAN_TEST) && echo yes),)
-MAKEFLAGS += --jobs=6
-endif
-endif
-endif
+# Two runs share the terminal, so neither prints a percentage.
+RUN_SECOND_TIER := $(RUN_TESTS) --tier 2 --maxfail 40 --quiet -o console_output_style=classic
 
 .PHONY: linux
 linux:
@@ -32,29 +29,33 @@ linux:
 
 .PHONY: test-plan
 test-plan: # say which system packages are missing, and change nothing
-	@echo "wampha: make test installs Python and npm packages into this checkout, and no system package"
+	@echo "wampha: make test-all installs Python and npm packages into this checkout, and no system package"
 	@$(DEBIAN) --check $(DEBIAN_GROUPS) || true
 
-.PHONY: before-tests test-images pure others
-before-tests: linux lint-python lint-backend docs $(if $(HAS_NODE),lint-js js)
+.PHONY: test-rest before-tests test-images pure others
+test-rest: linux $(TESTABLE) # run the second tier: all of `make test-all` that `make test` leaves out
 	@rm -f $(SKIPPED)
+	@$(MAKE) --no-print-directory --jobs=4 pure others
+	@$(BIN)/python -m tests.support.skips $(SKIPPED)
+	@[ -n "$(HAS_NODE)" ] || echo "The lint of JavaScript was skipped too: it needs npm, and Node.js 20.19, 22.12 or newer."
+	@echo "make release-check runs the long tests, the older releases and the simulator's planted faults."
 
-pure: before-tests
-	@output=$$(nice $(RUN_TESTS) --numprocesses 2 --dist worksteal --hypothesis-seed 0 $(PURE) 2>&1); status=$$?; \
-		printf '\n%s\n' "$$output"; exit $$status
+before-tests: lint-backend docs $(if $(HAS_NODE),lint-js js)
 
-# The images need no Python package, so they are built during the installation, which uses only one core.
+pure: $(READY) $(if $(HAS_NODE),js)
+	@nice $(RUN_SECOND_TIER) --numprocesses $(CORES) --dist worksteal $(PURE)
+
+# The images need no Python package, so they are built during the installation.
 # If this fails, the tests try again and report the error.
-test-images: $(if $(filter tools,$(MAKECMDGOALS)),debian-tools)
+test-images:
 	@$(PYTHON) -S -c 'from tests.helm.images import prebuild; prebuild()' 2>/dev/null || true
 
-others: before-tests test-images .venv-websocket/.ready $(filter tools,$(MAKECMDGOALS))
-	@$(RUN_OTHERS) -m alone $(OTHERS); alone=$$?; \
-	$(RUN_OTHERS) --numprocesses 6 --dist loadfile --no-loadscope-reorder \
-		-m "not alone" $(OTHERS) && exit $$alone
+others: before-tests test-images .venv-websocket/.ready
+	@$(RUN_SECOND_TIER) -m alone $(OTHERS)
+	@$(RUN_SECOND_TIER) -m 'not alone' --numprocesses $(CLUSTERS) --dist loadfile --no-loadscope-reorder $(OTHERS)
 
 .PHONY: lint-python lint-backend lint-js
-lint-python: $(READY)
+lint-python: $(TESTABLE)
 	$(BIN)/ruff check .
 	$(BIN)/mypy
 

@@ -1,4 +1,4 @@
-"""Run `make quick` in a fresh clone, on the newest Python that setup.cfg names.
+"""Run `make test` in a fresh clone, on the newest Python that setup.cfg names.
 
 If that Python is not on the PATH, micromamba installs it into a temporary directory. Other arguments go to pytest.
 """
@@ -43,7 +43,7 @@ def main() -> int:
         clone = Path(scratch, "clone")
         subprocess.run(["git", "clone", "--quiet", ROOT, clone], check=True)
         variables = [f"PYTHON={shlex.quote(str(python))}", f"ARGS={shlex.join(for_pytest)}"]
-        return subprocess.call(["make", "js", "quick", *variables], cwd=clone)
+        return subprocess.call(["make", "test", *variables], cwd=clone)
 
 
 if __name__ == "__main__":

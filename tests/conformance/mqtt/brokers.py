@@ -66,7 +66,6 @@ def _cluster(folder: Path) -> Iterator[Ports]:
     cluster = Cluster(folder)
     for node in cluster:
         _configure(node)
-        node.settings["cluster"]["election_timeout_s"] = 2.0
     try:
         ports = [node.port for node in cluster.start()]
         yield Ports(ports, ports)

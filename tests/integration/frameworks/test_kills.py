@@ -58,7 +58,7 @@ def post(port: int, path: str, document: Any = None) -> Any:
 
 
 def cluster_of_the_page(folder: Path) -> Cluster:
-    cluster, page = Cluster(folder, patient=True), yaml.safe_load(re.findall(r"(?s)```yaml\n(.*?)```", PAGE)[0])
+    cluster, page = Cluster(folder), yaml.safe_load(re.findall(r"(?s)```yaml\n(.*?)```", PAGE)[0])
     page["realms"][0]["roles"].append(ALL_RIGHTS)
     for node in cluster:
         node.settings["realms"] = page["realms"]

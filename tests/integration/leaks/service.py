@@ -112,7 +112,7 @@ class Service:
 
     def __init__(self, folder: Path, voters: int, script: str = "census.py") -> None:
         self.folder: Final = folder
-        self.cluster: Final = Cluster(folder, voters, patient=True)
+        self.cluster: Final = Cluster(folder, voters)
         self.voters: Final = list(self.cluster)
         self.node: Final = self.voters[0]
         self.other: Final = self.voters[1 % voters]

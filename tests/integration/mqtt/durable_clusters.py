@@ -16,7 +16,7 @@ KEPT: dict[str, Any] = {"clean": False, "session_expiry": 3600}
 
 @contextmanager
 def durable_cluster(folder: Path, limits: dict[str, int], **options: Any) -> Iterator[Cluster]:
-    with mqtt_cluster(folder, election_timeout_s=2) as cluster:
+    with mqtt_cluster(folder) as cluster:
         for node in cluster:
             accept_mqtt(node, durable_sessions=True, **options)
             node.settings["node"]["data_dir"] = f"{node.name}.data"

@@ -49,7 +49,6 @@ class Site:
         self.ports = {node.name: self._listen(node) for node in self.cluster}
 
     def _listen(self, node: NodeProcess) -> dict[str, int]:
-        node.settings["cluster"]["election_timeout_s"] = 2.0
         accept_mqtt(node)
         login = {"ticket": {"principals": {USER: {"ticket": PASSWORD, "role": ALL_RIGHTS["name"]}}}}
         node.settings["listeners"][0]["auth"] |= login

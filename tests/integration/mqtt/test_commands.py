@@ -170,7 +170,7 @@ async def exercise(cluster, output, answers, kills):
 @pytest.mark.parametrize(("answers", "kills"), [(100, 1), (1000, 3)], ids=["small", "full"])
 def test_each_request_ends_once_and_no_device_gets_one_after_its_timeout(tmp_path, answers, kills):
     arrivals, output = [], tmp_path / "arrivals"
-    with mqtt_cluster(tmp_path, election_timeout_s=2.0) as cluster, ExitStack() as devices:
+    with mqtt_cluster(tmp_path) as cluster, ExitStack() as devices:
         for node in cluster:
             node.settings["listeners"][0]["mqtt"] = {"durable_sessions": True}
             node.settings["realms"][0]["history"] = [{"uri": "device.*", "ordered": True, "limit": 100_000}]

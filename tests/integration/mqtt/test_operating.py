@@ -29,7 +29,6 @@ def site(tmp_path_factory):
     cluster["c"].settings["monitoring"]["auth"] = {"operators": {"ann": {"ticket": PASSWORD, "access": "act"}}}
     for node in cluster:
         accept_mqtt(node)
-        node.settings["cluster"]["election_timeout_s"] = 2.0
         user = {"ticket": PASSWORD, "role": ALL_RIGHTS["name"]}
         node.settings["listeners"][0]["auth"]["ticket"] = {"principals": {"joe": user}}
     try:

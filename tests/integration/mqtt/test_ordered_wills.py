@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.integration.rolling_restart import use_code
 from tests.support.mqtt import Message, accept_mqtt, connect
 from tests.support.mqtt_cluster import kill, mqtt_cluster, wait_until_ready
@@ -25,8 +27,9 @@ def history(node):
     return [(each["publication"], each["topic"], each["args"][0]) for each in events]
 
 
+@pytest.mark.release
 def test_a_node_of_release_0_10_stores_and_delivers_each_will_once(tmp_path):
-    with mqtt_cluster(tmp_path, election_timeout_s=2.0) as cluster:
+    with mqtt_cluster(tmp_path) as cluster:
         a, b, old = cluster
         use_code([old], unpacked(COMMITS["0.10.0"], tmp_path / "release"))
         for node in cluster:

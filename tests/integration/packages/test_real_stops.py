@@ -95,7 +95,7 @@ def test_a_standalone_node_leaves_no_request_in_doubt(tmp_path: Path, workers: i
 
 @pytest.mark.parametrize("workers", [1, 2])
 def test_sessions_move_twice(tmp_path: Path, workers: int) -> None:
-    cluster = Cluster(tmp_path, patient=True)
+    cluster = Cluster(tmp_path)
     for node in cluster:
         cluster.peer_ports[node.name] = free_ports(workers + 1)[0]  # its workers take the next ports
     with ExitStack() as stack:

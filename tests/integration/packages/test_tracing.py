@@ -130,7 +130,7 @@ def wait_for_services(node: NodeProcess) -> None:
 @pytest.fixture(scope="module")
 def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
     install(folder := tmp_path_factory.mktemp("shop"))
-    cluster = Cluster(folder, patient=True)
+    cluster = Cluster(folder)
     queue, history = {"name": "ship", "uri": "jobs.ship", "call": "ship"}, {"uri": "device.*", "ordered": True}
     for node in cluster:
         mqtt.accept_mqtt(node)

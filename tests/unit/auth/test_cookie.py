@@ -40,6 +40,7 @@ def granted(steps: Steps) -> Grant:
     return grant
 
 
+@pytest.mark.slow
 def test_a_cookie_logs_in_without_a_challenge() -> None:
     by = Cookie({"ticket": ticket(joe=JOE).source})
     grant = granted(by.steps(again(), chance()))

@@ -67,6 +67,7 @@ def test_authextra_is_echoed_unless_it_is_large() -> None:
         assert talking.grant("tom's").authextra == returned
 
 
+@pytest.mark.slow
 def test_an_unknown_name_costs_as_much_as_a_known_one() -> None:
     worked = {authid: talk(authid) for authid in (f"stranger{number}" for number in range(20))}
     for talking in worked.values():

@@ -27,6 +27,7 @@ def _python(script: str, *arguments: str, cwd: Path | None = None) -> subprocess
     return subprocess.run(command, cwd=cwd, capture_output=True, text=True, check=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("commands", "unwanted"),
     [("status problems sessions jobs trace reload kill", _SLOW), ("pub sub call register", _ROUTER)],
@@ -38,6 +39,7 @@ def test_commands_avoid_slow_imports(commands: str, unwanted: set[str]) -> None:
     assert not unwanted.intersection(done.stdout.split())
 
 
+@pytest.mark.slow
 def test_status_reads_a_configuration_without_the_schema(tmp_path: Path) -> None:
     (tmp_path / "a.yaml").write_text("monitoring: {endpoint: 'unix:none.sock'}")
     done = _python(f"{_RUN}print(*sys.modules)", "status -c a.yaml", cwd=tmp_path)
@@ -45,6 +47,7 @@ def test_status_reads_a_configuration_without_the_schema(tmp_path: Path) -> None
     assert not _ROUTER.intersection(done.stdout.split())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("start", "module"),
     [(_RUN, "wampha.cli.operate.status"), ("import wampha.tap", "wampha.config.schema")],

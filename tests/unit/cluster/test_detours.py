@@ -163,6 +163,7 @@ def test_requests_for_a_dead_peer_become_rare(network):
     assert 15 <= len(asks) <= 25
 
 
+@pytest.mark.slow
 def test_a_slow_receiver_pauses_the_sender_and_fills_no_memory_of_the_intermediary(network):
     one, two, three = cluster(network)
     cut(network, two, one, "reset")
@@ -179,6 +180,7 @@ def test_a_slow_receiver_pauses_the_sender_and_fills_no_memory_of_the_intermedia
     assert received(two, one) == list(range(200)) and not one.links.behind
 
 
+@pytest.mark.slow
 def test_a_receiver_that_stops_its_flow_pauses_the_tunnel_until_it_resumes(network):
     links, heard = [], []
 
@@ -266,6 +268,7 @@ def test_a_wrong_frame_goes_nowhere(network, frame, refused):
     assert not one.links._detours._tunnels and not three.links._detours._tunnels and not puppet.closed
 
 
+@pytest.mark.slow
 def test_half_open_tunnels_are_limited_and_end(network):
     one = Peer(network, "n1").start()
     puppet = data_puppet(network)

@@ -46,6 +46,7 @@ def test_a_batch_arrives_as_it_was_gathered(count):
     assert decode_data(body) == Batch(7, 1, messages)
 
 
+@pytest.mark.slow
 @given(st.lists(st.binary(max_size=40), max_size=12), st.data())
 def test_frames_do_not_depend_on_how_the_bytes_are_split(bodies, data):
     stream = b"".join(framed(body) for body in bodies)
@@ -102,6 +103,7 @@ def test_a_frame_that_the_peer_would_refuse_is_not_written():
         encode_message(forward(1, bytes(2 * MIB)), MIB)
 
 
+@pytest.mark.slow
 @given(st.sampled_from(RELAYED), st.data())
 def test_mutated_frames_decode_or_raise_frame_error(relayed, data):
     body = bytearray(encode_batch(7, 1, [relayed])[4:])

@@ -236,6 +236,7 @@ def test_a_malformed_address_is_logged_and_has_no_other_effect(network, clock, l
     assert sum("not of the form host:port" in line for line in logged) == 1
 
 
+@pytest.mark.slow
 def test_a_refusal_needs_no_file_descriptor() -> None:
     """Python loads a codec on first use, which fails if no file descriptor is free."""
     script = "import sys, wampha.cluster.links; sys.exit('encodings.unicode_escape' not in sys.modules)"

@@ -257,6 +257,7 @@ def test_components_on_standby_can_be_removed_and_added_again(host: Host, names:
     assert tuple(host.names.wanted) == names
 
 
+@pytest.mark.slow
 @inlineCallbacks
 def test_a_component_that_keeps_exiting_is_released_for_a_while(host: Host, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("wampha.supervisor.processes.FIRST_PAUSE_S", 0.001)

@@ -196,6 +196,7 @@ def test_stop_kills_descendants_that_ignore_sigterm(children: ChildProcesses, lo
     yield children.stop()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restart", [False, True])
 @pytest.mark.parametrize(("first_s", "second_s"), [(TIMEOUT_S, 0.05), (0.05, TIMEOUT_S)])
 @inlineCallbacks

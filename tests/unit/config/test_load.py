@@ -144,6 +144,7 @@ def test_a_file_that_is_not_a_mapping_is_rejected(files: Files, text: str) -> No
     assert files.problem(text).startswith("1:1: should be a section (keys with values), not ")
 
 
+@pytest.mark.slow
 @pytest.mark.limit("DEPTH_MAX")  # the configuration is refused
 def test_deep_nesting_ends_before_it_exhausts_the_stack(files: Files) -> None:
     assert files.problem("a: " + "[" * 50_000) == f"1:{3 + DEPTH_MAX}: nested more than {DEPTH_MAX} levels deep"
@@ -209,11 +210,13 @@ d: {x: 9, <<: *b}
     assert data["<<"] == 5  # in quotes it is a key like others
 
 
+@pytest.mark.slow
 def test_invalid_merge_keys_are_reported(files: Files) -> None:
     assert files.problem("log: {<<: 5}\n" + SMALLEST) == "1:11: log: << takes a mapping, as in <<: *name"
     assert "once its aliases are followed" in files.problem("log: &a {<<: *a}\n")
 
 
+@pytest.mark.slow
 @pytest.mark.limit("VALUES_MAX")  # the configuration is refused
 def test_an_alias_bomb_is_not_expanded(files: Files) -> None:
     lines = ["a0: &a0 [x, x, x, x, x, x, x, x, x, x]"]
@@ -712,6 +715,7 @@ JUNK = st.recursive(
 )
 
 
+@pytest.mark.slow
 @example("{listeners: [{auth: yes}]}")
 @given(JUNK)
 def test_any_yaml_is_loaded_or_refused_with_places(tmp_path_factory: pytest.TempPathFactory, text: str) -> None:

@@ -214,6 +214,7 @@ def test_a_secret_file_loses_its_byte_order_mark(tmp_path: Path) -> None:
     assert ticket.principals["joe"].ticket == "opensesame"
 
 
+@pytest.mark.slow
 def test_an_invisible_character_never_changes_settings_silently(tmp_path: Path) -> None:
     """An invisible character anywhere gives the same settings, or a message with its name or line."""
     chance, clean = random.Random(20), saved(tmp_path, CLEAN)

@@ -13,10 +13,12 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import pytest
+
 from tests.support.releases import ROOT
 from wampha.config.schema import Settings
 
-PLACES = ("tests/integration", "tests/simulation", "tests/unit", "tests/dropin", "tests/support")
+PLACES = ("tests/integration", "tests/simulation", "tests/smoke", "tests/unit", "tests/dropin", "tests/support")
 OF_FIXTURES = {"listeners", "realms", "paths"}  # most tests leave these sections to a fixture
 
 
@@ -48,6 +50,7 @@ def words_by_file() -> list[set[str]]:
     return [set(re.findall(r"\w[\w-]*", file.read_text())) for file in files if file.parent != Path(__file__).parent]
 
 
+@pytest.mark.slow
 def test_a_test_names_each_setting() -> None:
     paths = paths_of_keys()
     sections = Counter(key.name for key in paths)

@@ -73,6 +73,7 @@ def test_a_list_is_read_as_people_save_it(tmp_path: Path) -> None:
         assert trust(tmp_path, revoked=each).revoked == expected
 
 
+@pytest.mark.slow
 def test_each_list_of_a_joined_file_applies(tmp_path: Path) -> None:
     other = issue("b", by=CA)
     expected = trust(tmp_path, revoked=crl(CA, GOOD, other)).revoked

@@ -42,6 +42,7 @@ def fail_one(world):
     return worker, job
 
 
+@pytest.mark.slow
 def test_jobs_wait_for_a_worker_which_learns_their_id_topic_and_attempt():
     world = World("a", "b", "c")
     publisher = world.client("b")

@@ -123,6 +123,7 @@ def test_expired_events_can_be_erased_from_the_journals_after_their_settings_are
     assert world["b"].ledger.tables.kept.erased
 
 
+@pytest.mark.slow
 def test_only_marked_keys_expire_and_never_early(world: Tenants) -> None:
     world.skip(KEY_LIFETIME_S - 30)
     assert world.run_job("tenant.gone", _key="random", x_key_expires=True)
@@ -168,6 +169,7 @@ def test_the_metrics_of_a_store_outlast_its_realms(world: Tenants) -> None:
     assert router.store_room.stores(router.rules_of) == [store._replace(bytes=0) for store in before]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("topic", ["log.1", "chat.1"])
 def test_a_tenant_that_returns_during_its_removal_loses_nothing(world: Tenants, topic: str) -> None:
     for tenths in range(-2, 10):

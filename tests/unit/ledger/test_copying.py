@@ -117,6 +117,7 @@ def test_the_event_loop_reuses_the_memory_that_a_thread_has_loaded() -> None:
     assert int(printed) < 10**7
 
 
+@pytest.mark.slow
 def test_a_receiver_has_each_event_once_and_reuses_only_equal_ones() -> None:
     machine, pieces = Machine(Counters()), encode(filled())
     assert copies_for(lambda: machine.restore(pieces)) < 1.2

@@ -110,6 +110,7 @@ def test_slow_heartbeats_delay_no_request() -> None:
         assert acknowledge(world, host, f"topic.{number}") < 0.02
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("quiet", "pause_s"), [(False, 0.39), (True, 0.34)])
 def test_all_nodes_keep_their_leases_through_a_short_pause(quiet: bool, pause_s: float) -> None:
     world = a_quiet_cluster() if quiet else a_cluster(observers=1)
@@ -123,6 +124,7 @@ def test_all_nodes_keep_their_leases_through_a_short_pause(quiet: bool, pause_s:
     assert all(host.told == [True] and host.engine.term == term for host in world.alive)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_a_quiet_cluster_survives_random_faults(seed: int) -> None:
     world = a_quiet_cluster(seed, drift=RHO)
@@ -149,6 +151,7 @@ def test_a_silent_follower_is_detected(turns: Counter[str]) -> None:
     assert silent.ledger.incarnation not in world.leader.ledger.tables.up
 
 
+@pytest.mark.slow
 def test_nodes_become_idle_again_after_a_link_is_replaced(turns: Counter[str]) -> None:
     world = a_cluster()
     leader, other = world.leader, world.followers[0]

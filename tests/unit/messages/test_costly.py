@@ -55,6 +55,7 @@ def test_keys_of_the_same_hash_are_refused_and_no_dict_is_built_of_them(family: 
             Wire()[family].parse(holding(family, message, colliding))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("family", [Family.MSGPACK, Family.CBOR])
 def test_many_ordinary_keys_pass(family: Family) -> None:
     for keys in (range(-MANY, MANY), [(x, y) for x in range(100) for y in range(100)], [n / 7 for n in range(MANY)]):

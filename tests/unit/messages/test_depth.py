@@ -30,6 +30,7 @@ def naive_depth(value: Any) -> int:
     return 1 + max(map(naive_depth, value), default=0) if isinstance(value, list) else 0
 
 
+@pytest.mark.slow
 @settings(max_examples=300)
 @given(TREES, st.integers(0, 6), st.booleans())
 def test_json_depth_is_that_of_the_naive_recursion(tree: Any, depth_max: int, spaced: bool) -> None:
@@ -37,12 +38,14 @@ def test_json_depth_is_that_of_the_naive_recursion(tree: Any, depth_max: int, sp
     assert json_exceeds(data, depth_max) == (naive_depth(tree) > depth_max)
 
 
+@pytest.mark.slow
 @settings(max_examples=300)
 @given(TREES, st.integers(0, 6))
 def test_tree_depth_is_that_of_the_naive_recursion(tree: Any, depth_max: int) -> None:
     assert tree_exceeds(tree, depth_max) == (naive_depth(tree) > depth_max)
 
 
+@pytest.mark.slow
 @settings(max_examples=300)
 @given(TREES, st.integers(0, 6))
 def test_the_messagepack_shortcut_never_misses_deep_data(tree: Any, depth_max: int) -> None:

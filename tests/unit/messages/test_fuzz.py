@@ -49,6 +49,7 @@ def test_mutated_messages_are_messages_or_violations(family: Family) -> None:
     assert wire.counters["messages_malformed"] + wire.counters["messages_too_deep"] == MUTATIONS - accepted
 
 
+@pytest.mark.slow
 @settings(max_examples=600, deadline=None)
 @given(family=st.sampled_from(FAMILIES), data=st.binary(max_size=60))
 def test_random_bytes_are_messages_or_violations(family: Family, data: bytes) -> None:

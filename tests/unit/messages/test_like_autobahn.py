@@ -116,6 +116,7 @@ def known(sentence: str | None) -> str | None:
     return next((difference for difference in DIFFERENCES if re.search(difference, sentence)), f"unknown: {sentence}")
 
 
+@pytest.mark.slow
 def test_each_shape_that_autobahn_accepts_is_accepted_or_listed() -> None:
     met = {known(judge(family, shape)) for name in MESSAGES for shape in shapes(name) for family in FAMILIES}
     assert met == {None, *DIFFERENCES}

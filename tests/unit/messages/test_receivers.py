@@ -52,6 +52,7 @@ def forward(family: Family, *elements: bytes, head: list[Any] = HEADS[0]) -> Any
     return message
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tag", TAGS)
 def test_receivers_can_parse_tagged_cbor(tag: int) -> None:
     forms = (cbor2.dumps(cbor2.CBORTag(tag, 0))[:-1], b"\xda" + tag.to_bytes(4), b"\xdb" + tag.to_bytes(8))

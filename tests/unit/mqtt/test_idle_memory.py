@@ -9,6 +9,7 @@ from tests.support.mqtt_node import MqttNode, held_bytes
 from wampha.routing.runtime.empty import NO_ITEMS
 
 
+@pytest.mark.slow
 def test_an_idle_client_with_two_filters_takes_little_memory():
     node, transports = MqttNode(), []
 

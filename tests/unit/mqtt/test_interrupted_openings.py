@@ -55,6 +55,7 @@ def take_over(iterations, interrupt, is_durable):
     return node
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_durable", [False, True])
 @pytest.mark.parametrize("name", INTERRUPTIONS)
 def test_an_interrupted_takeover_causes_no_error_and_loses_no_kept_message(monkeypatch, name, is_durable):

@@ -133,6 +133,7 @@ def test_packets_that_take_long_pause_their_connection():
         assert len(client.socket.taken()) > 4 * 90
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("clients", "filters", "qos"), [(1, [f"+/{number}/#" for number in range(256)], 0), (10, ["a/+"], 1)]
 )

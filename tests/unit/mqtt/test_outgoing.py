@@ -140,6 +140,7 @@ def act(device, chance):
             device.answer()
 
 
+@pytest.mark.slow
 @pytest.mark.limit("mqtt.in_flight_max")
 @pytest.mark.parametrize("policy", SlowPolicy)
 @pytest.mark.parametrize(("total", "size"), [(256 * MIB, 0), (256 * MIB, 8000), (LIMIT, 2000)])

@@ -5,6 +5,8 @@ from __future__ import annotations
 import random
 from datetime import UTC, datetime, timedelta
 
+import pytest
+
 from wampha.names.timestamps import iso
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -19,6 +21,7 @@ def test_an_instant_is_shown_in_utc() -> None:
     assert iso(1_795_662_900_123) == "2026-11-26T03:15:00.123Z"
 
 
+@pytest.mark.slow
 def test_every_day_of_four_centuries_matches_the_calendar() -> None:
     for days in range(365 * 400 + 100):
         assert iso(days * 86_400_000 - 1) == expected(days * 86_400_000 - 1)

@@ -96,6 +96,7 @@ def test_the_cache_of_valid_uris_is_limited(length: int, count_max: int) -> None
     assert len(rules._known) == 1
 
 
+@pytest.mark.slow
 def test_a_loose_uri_may_contain_every_character_except_whitespace_dots_and_hashes() -> None:
     everything = "".join(map(chr, range(sys.maxunicode + 1)))
     assert re.sub(_LOOSE, "", everything) == re.sub(r"[^\s.#]", "", everything)

@@ -30,6 +30,7 @@ def misses(lookups: Iterable[tuple[UriCache[str, None], str]]) -> int:
     return count
 
 
+@pytest.mark.slow
 @pytest.mark.limit("_BUDGET_MAX")
 @pytest.mark.parametrize(("length", "entries_max"), [(20, BUDGET), (200, BUDGET // 5)])
 def test_the_past_names_of_all_realms_stay_within_one_budget(length: int, entries_max: int) -> None:
@@ -39,6 +40,7 @@ def test_the_past_names_of_all_realms_stay_within_one_budget(length: int, entrie
     assert entries_max / 2 < sum(len(cache.entries) for cache in caches) <= entries_max + unchecked
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_shuffled", [False, True])
 @pytest.mark.parametrize(("realms", "topics"), [(25, 4800), (600, 200)])
 def test_busy_topics_stay_cached_far_beyond_the_budget(realms: int, topics: int, is_shuffled: bool) -> None:

@@ -50,6 +50,7 @@ def test_a_standalone_node_keeps_a_random_key_in_a_private_file(tmp_path: Path, 
     assert (file, file.stat().st_mode & 0o777) == (tmp_path / ("data" if has_data_dir else "wampha") / FILE, 0o600)
 
 
+@pytest.mark.slow
 def test_a_cluster_derives_the_key_from_its_secret(tmp_path: Path) -> None:
     one, other = ({**CLUSTER, "secret": letter * 32} for letter in "ab")
     first = started(1, settings(cluster=one), tmp_path)
@@ -57,6 +58,7 @@ def test_a_cluster_derives_the_key_from_its_secret(tmp_path: Path) -> None:
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("secret", [("b" * 32, "a" * 32), None])
 def test_a_reloaded_node_has_the_key_of_a_restarted_one(tmp_path: Path, secret: Any) -> None:
     old, new = (settings(cluster={**CLUSTER, "secret": each}) for each in ("a" * 32, secret))
@@ -68,6 +70,7 @@ def test_a_node_that_needs_no_key_writes_no_file(tmp_path: Path) -> None:
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.slow
 def test_without_a_writable_directory_the_key_comes_from_the_secrets(tmp_path: Path) -> None:
     (file := tmp_path / "file").touch()
     assert started(1, settings(), file) == started(2, settings(), file) != started(1, settings("new"), file)

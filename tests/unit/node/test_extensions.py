@@ -219,6 +219,7 @@ run()
 """
 
 
+@pytest.mark.slow
 def test_settings_that_an_extension_refuses_at_the_start_give_a_message_without_a_traceback(tmp_path: Path) -> None:
     config = tmp_path / "config.yaml"
     config.write_text(

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from tests.support.locks import LOCKS, locked
 from tests.support.nodes import client_settings
-from tests.unit.locks import LOCKS, locked
 from wampha.cli import main
 from wampha.node.libraries import TESTED, explain_incompatibility, version_warnings
 

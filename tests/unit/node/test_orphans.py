@@ -28,6 +28,7 @@ except ChildProcessError:
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("own_id", "said"), [(1, "is reaped"), (2, "is left")])
 def test_process_1_reaps_children_that_twisted_did_not_start(own_id: int, said: str) -> None:
     done = subprocess.run([sys.executable, "-c", _SCRIPT, str(own_id)], capture_output=True, text=True, check=True)

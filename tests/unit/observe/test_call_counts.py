@@ -59,6 +59,7 @@ class WatchedShop(Shop):
         return [each["subject"] for each in cluster_notes(status)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("homes", "invoke"), [("bc", "roundrobin"), ("a", "single"), ("c", "single")])
 def test_a_backlog_is_shown_until_it_ends(homes: str, invoke: str) -> None:
     shop = WatchedShop(homes, invoke=invoke, concurrency=1, queue=20)

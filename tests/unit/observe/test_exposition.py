@@ -12,6 +12,7 @@ from wampha.observe.prometheus import COUNTERS, GAUGES, HISTOGRAMS, LINK_HISTOGR
 OPENMETRICS = "application/openmetrics-text;version=1.0.0,text/plain;version=0.0.4;q=0.5,*/*;q=0.1"
 
 
+@pytest.mark.slow
 def test_it_is_well_formed_and_holds_every_family() -> None:
     counters = Counters()
     for name in CATALOGUE:
@@ -25,6 +26,7 @@ def test_it_is_well_formed_and_holds_every_family() -> None:
     assert all(value(told, f"wampha_{name}_total") == counters[name] >= 3 for name in CATALOGUE)
 
 
+@pytest.mark.slow
 def test_values_and_labels_are_those_of_the_reading() -> None:
     counters = Counters()
     counters.add("events_dropped_oldest", 4)

@@ -129,6 +129,7 @@ def test_an_idle_cluster_sends_nothing_and_a_node_without_presence_is_asked_once
     assert world["old"].counters["gathers_unanswerable"] == 2
 
 
+@pytest.mark.slow
 @pytest.mark.limit("_UPDATE_USERS_MAX")  # further users follow in the next update
 @pytest.mark.limit("_UPDATE_CHARACTERS_MAX")
 @pytest.mark.parametrize(("width", "updates"), [(4, 3), (100, 21)])
@@ -259,6 +260,7 @@ class Run:
             assert not (presence.table.size or presence._feeds.watched or presence.peers._own), "state is left"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [*range(9), 17, 21, 26])
 def test_no_fault_causes_a_false_leave_or_a_lasting_error(seed: int) -> None:
     Run(seed).check()
@@ -302,6 +304,7 @@ VARIANTS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
 SEEDS = {"a death is not passed on": 14, "a lost update is ignored": 28, "changes overtake the list": 1}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("variant", VARIANTS)
 def test_the_random_runs_notice(variant: str, monkeypatch: pytest.MonkeyPatch) -> None:
     VARIANTS[variant](monkeypatch)

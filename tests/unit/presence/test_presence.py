@@ -367,6 +367,7 @@ def test_a_slow_watcher_gets_its_list_later_and_then_the_changes_since(reads_aga
     assert (slow.users(), slow.roster.events) == (names | {"ann"}, 4)
 
 
+@pytest.mark.slow
 def test_many_watchers_share_their_events_and_get_them_in_portions(monkeypatch: pytest.MonkeyPatch) -> None:
     world = World("a")
     watchers = [Tab(world["a"], "watcher") for _ in range(1000)]

@@ -42,6 +42,7 @@ def random_step(cluster: Cluster, rng: random.Random) -> None:
 # ---- a callee is replaced or migrates
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("migrates", [False, True])
 @pytest.mark.parametrize("seed", range(12))
 def test_queued_and_new_calls_reach_the_next_callee_in_order(cluster: Cluster, seed: int, migrates: bool) -> None:

@@ -190,6 +190,7 @@ def test_a_tick_repeats_each_failing_proposal_once_and_at_most_a_window_of_them(
     assert bench.counters["proposals"] == rows + per_tick
 
 
+@pytest.mark.slow
 @pytest.mark.limit("_FLIGHTS_MAX")
 def test_a_burst_of_rows_is_proposed_once_each_and_confirmed(bench: Bench) -> None:
     # The ledger decides 500 proposals per tick and gives up after 20 ticks, so any more would time out.

@@ -136,6 +136,7 @@ def test_clients_can_neither_see_nor_take_the_name() -> None:
     assert node.router._clients.realms.find(REALM) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_two_serving_nodes_never_hold_the_same_name(seed: int) -> None:
     """A node without a lease may believe that it holds the name, but it reaches no client."""

@@ -71,6 +71,7 @@ def limit_dictionaries(monkeypatch: pytest.MonkeyPatch, size: int) -> None:
         monkeypatch.setattr(module, "WHOLE_MAX", size)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_tables_look_the_same_whatever_remains_to_be_removed(disposal: Disposal, seed: int, monkeypatch) -> None:
     rng, eager, lazy, pending = Random(seed), machine(None), machine(), 0

@@ -491,6 +491,7 @@ print(machine.digest().hex(), len(machine.take_changes()))
 """
 
 
+@pytest.mark.slow
 def test_the_same_log_gives_the_same_tables_whatever_the_hash_seed(request: pytest.FixtureRequest) -> None:
     outputs = [
         subprocess.run(

@@ -43,6 +43,7 @@ def check(view: View, model: dict[str, Events], match: str, pattern: str) -> Non
     assert sorted(newest, key=lambda each: each.event.topic) == [model[topic][-1] for topic in expected]
 
 
+@pytest.mark.slow
 @pytest.mark.limit("PART_TOPICS_MAX")
 @pytest.mark.parametrize("seed", range(3))
 def test_the_table_and_its_views_agree_with_a_dictionary(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:

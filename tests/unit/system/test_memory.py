@@ -6,6 +6,8 @@ import gc
 import subprocess
 import sys
 
+import pytest
+
 from wampha.system.memory import uncollected
 
 MIB = 1024 * 1024
@@ -39,11 +41,13 @@ def test_messages_of_a_megabyte_use_the_same_memory_again() -> None:
     assert is_set and pages < 5000 and kept < 12 * MIB
 
 
+@pytest.mark.slow
 def test_the_memory_of_larger_messages_is_released() -> None:
     is_set, pages, kept = held(8 * MIB, rounds=10)
     assert is_set and pages > 50_000 and kept < 12 * MIB
 
 
+@pytest.mark.slow
 def test_malloc_settings_in_the_environment_take_precedence() -> None:
     is_set, pages, _ = held(MIB, MALLOC_TRIM_THRESHOLD_="100000")
     assert not is_set and pages > 50_000
@@ -107,5 +111,6 @@ for sessions, stored, growth in ((3000, 0, 0), (6000, 0, 1.1), (6000, 10**8, 1.1
 """
 
 
+@pytest.mark.slow
 def test_a_large_node_collects_exempted_cycles_if_its_memory_doubles_without_more_sessions() -> None:
     assert subprocess.run([sys.executable, "-c", LEAKING], capture_output=True, text=True, check=True).stdout == "11110"

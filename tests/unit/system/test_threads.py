@@ -109,6 +109,7 @@ print("stopped")
     assert (ended.returncode, ended.stdout, ended.stderr) == (0, b"stopped\n", b"")
 
 
+@pytest.mark.slow
 def test_a_long_calculation_ends_with_the_node() -> None:
     program = """
 import threading

@@ -33,6 +33,7 @@ def test_a_session_ends_at_its_expiry_in_a_way_that_makes_the_client_reconnect(s
     assert site.node.counters["logins_expired"] == 1
 
 
+@pytest.mark.slow
 @pytest.mark.limit("_OUTDATED_MAX")
 def test_ended_sessions_and_renewals_do_not_pile_up(site: Site) -> None:
     user, token = site.log_in(site.token(lifetime_s=10)), site.token(lifetime_s=20)

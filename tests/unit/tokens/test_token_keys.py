@@ -27,6 +27,7 @@ def test_a_new_key_works_at_once_and_a_withdrawn_one_stops_at_the_next_refresh(s
     assert site.log_in(old).outcome == FAILED
 
 
+@pytest.mark.slow
 def test_a_thousand_unknown_kids_cause_one_fetch(site: Site) -> None:
     for number in range(1000):
         assert site.log_in(site.token(headers={"kid": f"k{number}"})).outcome in (FAILED, "retry")

@@ -160,6 +160,7 @@ def test_time_in_which_the_process_was_paused_does_not_count_for_a_probe() -> No
     assert told == [True]
 
 
+@pytest.mark.slow
 def test_lost_clients_are_disconnected_over_several_iterations() -> None:
     bench = Bench()
     transports = [bench.open_rawsocket() for _ in range(1000)]
@@ -199,6 +200,7 @@ def pair() -> Iterator[tuple[socket.socket, socket.socket]]:
         yield near, far
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="other systems do not tell")
 def test_the_kernel_responds_for_a_program_that_does_not_read(pair: tuple[socket.socket, socket.socket]) -> None:
     near, far = pair

@@ -8,6 +8,7 @@ from tests.support.transports import Bench, System
 from wampha.limits import Limits
 
 
+@pytest.mark.slow
 @pytest.mark.limit("_ABORTS_MAX")
 @pytest.mark.parametrize("transport", ["rawsocket", "websocket"])
 def test_many_silent_clients_are_cut_over_several_turns(transport: str) -> None:

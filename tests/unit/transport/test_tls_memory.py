@@ -58,6 +58,7 @@ def echoed(factory: Any, context: ssl.SSLContext, message: bytes) -> Any:
     return server
 
 
+@pytest.mark.slow
 def test_an_idle_connection_keeps_no_buffers_after_a_large_message(tmp_path: Path) -> None:
     heap = getattr(ctypes.CDLL(None), "mallinfo2", None) or pytest.skip("needs glibc")
     heap.restype = Heap

@@ -71,6 +71,7 @@ def resolved(path: str, habit: tuple[bool, ...]) -> list[str]:
     return steps
 
 
+@pytest.mark.slow
 def test_no_server_resolves_an_accepted_path_to_another_section() -> None:
     routes = Routes({"/api": "api", "/api/p": "private"}, {})
     habits = list(itertools.product((False, True), repeat=5))

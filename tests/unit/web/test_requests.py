@@ -208,6 +208,7 @@ PIECES = (
 )
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.sampled_from(PIECES) | st.binary(max_size=20), min_size=1, max_size=8),
     st.lists(st.integers(1, 60), min_size=1, max_size=10),

@@ -33,7 +33,7 @@ VERSIONS = {"default": "", "v31": "bridge_protocol_version mqttv31", "v5": "brid
 
 @pytest.fixture(scope="module")
 def _cluster(tmp_path_factory):
-    with mqtt_cluster(tmp_path_factory.mktemp("bridged"), election_timeout_s=2.0) as cluster:
+    with mqtt_cluster(tmp_path_factory.mktemp("bridged")) as cluster:
         yield cluster
 
 

@@ -90,6 +90,7 @@ def test_the_default_output_is_a_ticket_hash() -> None:
     assert done.output.startswith("ticket_hash: $argon2id$v=19$m=19456,t=2,p=1$") and done.output.count("\n") == 1
 
 
+@pytest.mark.slow
 def test_at_a_terminal_a_ticket_is_asked_for_twice() -> None:
     terminal, end = pty.openpty()
     with subprocess.Popen(

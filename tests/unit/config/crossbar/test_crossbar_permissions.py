@@ -73,6 +73,7 @@ wildcard = st.builds(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=60)
 @example([{"match": "prefix", "uri": "", "allow": ALL}, {"match": "exact", "uri": "a", "allow": {"call": True}}])
 @example([{"match": "exact", "uri": "a", "allow": ALL}, {"match": "prefix", "uri": "a", "allow": {}}])
@@ -83,6 +84,7 @@ def test_each_uri_gets_the_same_decision_as_in_crossbar(stated: list[dict[str, A
         assert allowed(permissions, uri) == crossbar(stated, uri), uri
 
 
+@pytest.mark.slow
 @settings(max_examples=60)
 @given(st.lists(plain | wildcard, max_size=5))
 def test_wildcards_decide_as_in_crossbar_or_get_a_note(stated: list[dict[str, Any]]) -> None:

@@ -52,6 +52,7 @@ def test_changes_during_a_backup_are_left_out(tmp_path: Path) -> None:
     assert events(read(b"".join(parts)).data.tables) == before
 
 
+@pytest.mark.slow
 def test_every_cut_changed_byte_and_addition_is_noticed(tmp_path: Path) -> None:
     content = backup_of(filled(tmp_path))
     for at in range(len(content)):

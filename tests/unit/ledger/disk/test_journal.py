@@ -72,6 +72,7 @@ _STEPS = st.lists(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=40)
 @given(_STEPS)
 def test_a_restart_changes_nothing_after_any_sequence_of_commands(steps: list[tuple[Any, ...]]) -> None:
@@ -133,6 +134,7 @@ def test_a_write_is_synced_after_one_second(tmp_path: Path, monkeypatch: pytest.
             assert (writer.syncs, (tmp_path / "journal").read_bytes()) == (syncs, b"record")
 
 
+@pytest.mark.slow
 def test_a_truncated_file_keeps_all_complete_frames(tmp_path: Path) -> None:
     """A power failure can truncate the file at any byte."""
     node, contents, ends = Process(tmp_path / "whole"), [], []
@@ -260,6 +262,7 @@ def test_a_frame_inside_the_payload_of_a_torn_write_is_not_read(tmp_path: Path) 
     assert not (tmp_path / "journal.damaged").exists()
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.integers(0, 4), st.binary(max_size=40)), max_size=4), st.binary(max_size=30))
 def test_any_file_content_either_loads_or_raises_start_error(written: list[tuple[int, bytes]], rest: bytes) -> None:
     with tempfile.TemporaryDirectory() as directory:

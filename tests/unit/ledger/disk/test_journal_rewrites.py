@@ -60,6 +60,7 @@ def node(monkeypatch: pytest.MonkeyPatch) -> Node:
     return Node(Disk())
 
 
+@pytest.mark.slow
 def test_rewrites_end_and_limit_disk_and_memory_under_any_load(node: Node) -> None:
     while node.index < 600:
         if not node.journal.needs_pause:

@@ -95,6 +95,7 @@ def test_further_workers_join_a_cluster_as_observers_on_the_next_ports(tmp_path:
     assert third.node.name not in {voter.name for voter in third.cluster.voters}
 
 
+@pytest.mark.slow
 def test_a_single_process_node_does_not_import_the_workers_package() -> None:
     """It needs only `names.workers`, to recognize the workers of other nodes."""
     code = "import sys, wampha.tap, wampha.node.node; print([name for name in sys.modules if 'workers' in name])"

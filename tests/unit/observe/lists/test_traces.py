@@ -193,6 +193,7 @@ def test_a_slow_subscriber_and_its_losses_are_shown(operator: Operator) -> None:
     assert f"Session {slow.session} lost 7 events" in lost
 
 
+@pytest.mark.slow
 @pytest.mark.limit("_ENTRIES_PER_S_MAX", "_UNFETCHED_MAX")
 def test_a_flood_is_sampled_and_hides_no_refusal(operator: Operator, monkeypatch: pytest.MonkeyPatch) -> None:
     publisher = operator.cluster["b"].join()

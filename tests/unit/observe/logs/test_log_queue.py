@@ -76,6 +76,7 @@ def test_a_late_reader_gets_all_lines_in_order(pipe: Pipe, is_blocking: bool) ->
     assert_reads(reader, "".join(lines))
 
 
+@pytest.mark.slow
 def test_a_full_queue_refuses_new_lines_and_keeps_the_old_ones(pipe: Pipe) -> None:
     out, reader = pipe
     log, count = LogPipe(out), 0
@@ -169,6 +170,7 @@ def test_a_file_has_each_line_before_the_node_continues(tmp_path: Path, monkeypa
             assert os.fstat(out.fileno()).st_size == count * LINE_BYTES
 
 
+@pytest.mark.slow
 def test_queued_lines_are_written_when_the_reactor_stops() -> None:
     program = """
 import os, sys, time
@@ -221,6 +223,7 @@ def test_syslog_reports_lost_lines_in_the_next_one(monkeypatch: pytest.MonkeyPat
     assert signal.SIGHUP in blocked - signal.pthread_sigmask(signal.SIG_BLOCK, ()), "only the thread blocks signals"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("write", ["LogPipe(sys.stdout).write", "partial(SystemLog('wampha').syslog, 6)"])
 def test_lines_survive_a_fork_and_a_sudden_exit(write: str) -> None:
     program = f"""
@@ -239,6 +242,7 @@ os.kill(os.getpid(), signal.SIGKILL)
     assert run(program) == b"before after"
 
 
+@pytest.mark.slow
 def test_a_signal_handler_can_log_while_it_interrupts_another_line() -> None:
     run("""
 import signal, syslog

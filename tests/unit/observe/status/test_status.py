@@ -59,6 +59,7 @@ def test_only_equal_tables_have_equal_digests() -> None:
     assert Replica(*log).answer()["digest"] != Replica(*log[:1]).answer()["digest"]
 
 
+@pytest.mark.slow
 @pytest.mark.limit("_PIECES_MAX")
 def test_large_tables_are_hashed_in_batches_as_they_were_at_the_start() -> None:
     rows = many(10_000)
@@ -72,6 +73,7 @@ def test_large_tables_are_hashed_in_batches_as_they_were_at_the_start() -> None:
     assert not replica.clock.getDelayedCalls()
 
 
+@pytest.mark.slow
 def test_a_concurrent_request_gets_a_later_digest() -> None:
     replica = Replica(CAME_UP, *many(10_000))
     first = Replica(CAME_UP, *many(10_000)).answer()

@@ -76,6 +76,7 @@ def test_guesses_that_crash_the_authenticator_count(node: Node, authenticator: P
     assert states(devices) == {"Abort": 10, "Reconnect": 20}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("names", [["joe"] * 20, [f"lamp{number}" for number in range(150)]], ids=["one user", "many"])
 def test_a_fleet_at_one_address_returns_within_90_s(node: Node, authenticator: Peer, names: list[str]) -> None:
     for error in [CRASH] * 12 + [None] * 18:

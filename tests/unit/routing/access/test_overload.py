@@ -189,6 +189,7 @@ def needless_failures(duration: Callable[[float], float], outage_s: float, copie
     return sum(result.error is not None for result in results)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("nodes", "batch", "limit_s"), [(1, 1, 25), (1, 100, 45), (3, 100, 45), (6, 1, 45)])
 def test_a_storm_of_logins_passes(nodes: int, batch: int, limit_s: float) -> None:
     storm = Storm(nodes)
@@ -196,12 +197,14 @@ def test_a_storm_of_logins_passes(nodes: int, batch: int, limit_s: float) -> Non
     assert storm.run(400, within_s=3) < limit_s
 
 
+@pytest.mark.slow
 def test_a_storm_passes_although_the_first_window_is_far_too_large() -> None:
     storm = Storm()
     storm.blocking(0.3)
     assert storm.run(100, within_s=3) < 80
 
 
+@pytest.mark.slow
 def test_the_status_names_the_authenticator_until_the_overload_has_passed() -> None:
     storm = Storm()
     storm.blocking(0.05, 1)
@@ -228,6 +231,7 @@ def test_a_node_forgets_the_limit_of_a_procedure_that_is_gone(node: Node) -> Non
     assert len(invocations(peer)) == 65
 
 
+@pytest.mark.slow
 @pytest.mark.limit("_HASHES_MAX")
 @pytest.mark.parametrize(
     ("name", "patience_s", "useful_share"),
@@ -254,6 +258,7 @@ def test_a_hash_without_memory_is_a_temporary_refusal(monkeypatch: pytest.Monkey
     assert storm.run(40) < 4
 
 
+@pytest.mark.slow
 def test_a_fast_authenticator_refuses_no_client_even_if_logins_may_not_wait() -> None:
     storm = Storm(logins_waiting_max=0)
     storm.blocking(0.001)
@@ -267,6 +272,7 @@ def test_a_concurrent_authenticator_keeps_up_with_steady_logins(shortest_s: floa
     assert storm.run(400, within_s=10) < 10.2 + longest_s
 
 
+@pytest.mark.slow
 def test_only_the_first_burst_at_a_concurrent_authenticator_takes_a_further_round() -> None:
     storm = Storm()
     storm.concurrent(lambda: 1.1)
@@ -281,24 +287,29 @@ def test_a_declared_concurrency_is_used_from_the_start(node: Node) -> None:
     assert len(invocations(peer)) == 300
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("usual_s", [1.5, 2.2, 4])
 def test_a_few_instant_answers_do_not_make_the_others_count_as_queued(usual_s: float) -> None:
     assert needless_failures(lambda chance: usual_s * (chance > 0.02), outage_s=10) == 0
 
 
+@pytest.mark.slow
 def test_calls_of_varying_duration_do_not_count_as_queued() -> None:
     assert needless_failures(lambda chance: 0.05 + 4.45 * chance, outage_s=10) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("share", "copies"), [(0.5, 1), (0.7, 1), (0.7, 3)])
 def test_calls_that_hang_leave_room_for_those_that_overtake_them(share: float, copies: int) -> None:
     assert needless_failures(lambda chance: HANG_S * (chance < share), outage_s=0, copies=copies) == 0
 
 
+@pytest.mark.slow
 def test_a_window_grows_again_after_a_long_outage() -> None:
     assert needless_failures(lambda chance: 2.2 * (chance > 0.02), outage_s=60) < 6 * 20
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("slow_s", [2.5, 3.5, 4.2])
 @pytest.mark.parametrize("outages", [[], [(5, 20)], [(5, 20), (27, 35)]])
 def test_an_authenticator_that_has_become_slower_is_not_throttled(slow_s: float, outages: list) -> None:
@@ -317,6 +328,7 @@ def test_an_authenticator_that_has_become_slower_is_not_throttled(slow_s: float,
     assert (storm.admitted, [storm.refused]) == (1000, refused)
 
 
+@pytest.mark.slow
 def test_an_authenticator_that_alternates_between_fast_and_slow_refuses_no_login() -> None:
     storm = Storm()
     storm.concurrent(partial(next, itertools.cycle([0.01, 4])))
@@ -324,6 +336,7 @@ def test_an_authenticator_that_alternates_between_fast_and_slow_refuses_no_login
     assert storm.refused == 0
 
 
+@pytest.mark.slow
 def test_a_declared_concurrency_outlasts_an_outage() -> None:
     assert needless_failures(lambda _: 2.2, outage_s=60, concurrency=200) == 0
 
@@ -379,6 +392,7 @@ def test_the_halving_spares_the_room_that_answers_have_proven() -> None:
     assert room_after_round(40, answered=6, late=1) == 6 * 8
 
 
+@pytest.mark.slow
 def test_a_faster_copy_does_not_hide_the_queues_of_the_others() -> None:
     storm = Storm()
     for check_s in (0.1, 0.2, 0.2):
@@ -386,6 +400,7 @@ def test_a_faster_copy_does_not_hide_the_queues_of_the_others() -> None:
     assert storm.run(500, within_s=3) < 55
 
 
+@pytest.mark.slow
 def test_a_frozen_copy_leaves_room_for_the_others() -> None:
     storm = Storm(3)
     storm.callee()

@@ -113,6 +113,7 @@ def test_requests_are_authorized_together_and_answered_in_order(rooms: Rooms, re
     assert [each.request for each in rooms.member.take()] == sent
 
 
+@pytest.mark.slow
 def test_a_crowd_at_a_blocking_authorizer_asks_one_question_for_each_session(rooms: Rooms) -> None:
     members = [rooms.cluster["b"].join(role="member") for _ in range(20)]
     for member in members:

@@ -84,6 +84,7 @@ def test_a_kill(monkeypatch: pytest.MonkeyPatch, sessions: int, rows: int) -> No
     assert {type(peer.take()[-1]) for peer in meter.peers} == {Goodbye}
 
 
+@pytest.mark.slow
 @SHAPES
 def test_a_reload_that_removes_their_role(monkeypatch: pytest.MonkeyPatch, sessions: int, rows: int) -> None:
     meter = Meter(monkeypatch, sessions, rows)

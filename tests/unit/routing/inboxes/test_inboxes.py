@@ -308,6 +308,7 @@ def test_a_full_inbox_drops_its_oldest_events_and_stays(wanted: Filter) -> None:
     assert fleet.open("c", "d").held.present
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flooded", [1, 40])
 def test_a_flood_for_one_user_leaves_the_events_of_others_and_limits_the_memory(flooded: int) -> None:
     fleet = Fleet(InboxLimits(100, 1 << 20, 100_000))
@@ -370,6 +371,7 @@ def test_a_batch_ends_at_the_limit_of_references_and_sooner_for_full_queues(
     assert [len(each.requests) for each, _ in fleet["a"].ledger.queue if isinstance(each, InboxStoreBatch)] == [2]
 
 
+@pytest.mark.slow
 @pytest.mark.limit("_AHEAD_BYTES_MAX")  # inboxes: the next batch waits for the slowest node
 def test_a_node_writes_only_a_limited_amount_of_work_ahead_of_the_slowest_node(fleet: Fleet) -> None:
     publisher, node = fleet.open("a", "d", "dev.cmd").peer, fleet["a"]

@@ -156,6 +156,7 @@ def test_without_room_it_is_delivered_and_leaves_no_outdated_event() -> None:
     assert [fields["topic"] for kind, fields in devices["b"].audit if kind == "event_not_retained"] == [STATUS]
 
 
+@pytest.mark.slow
 def test_a_dead_node_may_have_more_testaments_than_an_entry_has_places() -> None:
     devices, count = Devices(), PLACES + 600
     watcher, peers = devices.watch("b"), [devices["a"].join() for _ in range(count // 8)]

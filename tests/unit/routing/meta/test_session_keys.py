@@ -310,6 +310,7 @@ def test_a_key_follows_a_session_that_migrates() -> None:
     assert was_replaced(moved)
 
 
+@pytest.mark.slow
 def test_many_requests_share_entries_and_queries(devices: Devices) -> None:
     count, watcher = 1200, devices.watch("c")
     for node in "ab":

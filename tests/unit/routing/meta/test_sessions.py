@@ -456,6 +456,7 @@ def test_events_stay_in_their_realm(place: Place) -> None:
     assert not watcher.take()
 
 
+@pytest.mark.slow
 @pytest.mark.after_death("session_meta_api")
 def test_the_death_of_a_node_is_on_leave_for_each_of_its_sessions_once() -> None:
     place = Place("b")

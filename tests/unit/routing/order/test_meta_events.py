@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.support.core import ALL, MEANT, Cluster
 from tests.unit.routing.steps import kinds
 from wampha.messages.model import Event, Registered, Subscribed
@@ -92,6 +94,7 @@ def test_unsubscribing_from_meta_events_waits_for_those_of_earlier_removals() ->
     assert watched.settled() == ["on_delete"]
 
 
+@pytest.mark.slow
 def test_on_join_and_on_leave_start_together_with_another_topic_between_them() -> None:
     cluster = Cluster("a", "b", reports_sessions=True)
     peer = cluster["a"].join()

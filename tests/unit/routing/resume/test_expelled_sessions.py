@@ -207,6 +207,7 @@ def shuffle(cluster: Cluster, chance: random.Random, steps: int) -> None:
             cluster.carry(*chance.choice(wires), count=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["kill", "logout"])
 def test_a_session_stays_out_however_its_resume_races_with_its_end(how: str) -> None:
     for seed in range(60):

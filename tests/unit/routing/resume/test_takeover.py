@@ -586,6 +586,7 @@ def test_a_session_is_followed_over_a_limited_number_of_nodes(
 
 
 # the connection closes without ABORT; the old node keeps the session unless it has ended it
+@pytest.mark.slow
 @pytest.mark.limit("_CUT_MAX_S")
 def test_a_node_that_is_paused_too_long_ends_the_attempt(cluster: Cluster) -> None:
     peer = joined(cluster["a"])
@@ -614,6 +615,7 @@ def test_the_old_node_waits_as_long_as_the_new_one(cluster: Cluster) -> None:
     assert gap_of(again)["unregistered"] == []
 
 
+@pytest.mark.slow
 def test_a_move_succeeds_although_each_answer_takes_longer_than_a_meta_query_may(cluster: Cluster) -> None:
     peer, publisher = joined(cluster["a"]), cluster["a"].join()
     subscribed(cluster, peer, "t")
@@ -641,6 +643,7 @@ def give_up_link(cluster: Cluster, name: str, peer: str) -> None:
     node.router.node_lost(cluster[peer].incarnation)
 
 
+@pytest.mark.slow
 def test_a_move_takes_no_registration_if_the_link_to_the_old_node_is_given_up(cluster: Cluster) -> None:
     peer = joined(cluster["a"])
     registered(cluster, peer, "p")
@@ -719,6 +722,7 @@ def test_a_move_survives_a_pause_of_all_nodes(cluster: Cluster) -> None:
     at_rest(cluster)
 
 
+@pytest.mark.slow
 def test_a_session_moves_back_and_forth_although_its_first_move_was_never_confirmed(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -75,6 +75,7 @@ def test_a_copy_without_pings_teaches_the_node_its_long_calls():
     assert shop.counted("callees_avoided") == 2
 
 
+@pytest.mark.slow
 def test_a_copy_without_pings_gets_calls_again_after_a_minute():
     shop = Shop()
     shop.copies[1].client.trip_s = None
@@ -163,6 +164,7 @@ def test_least_busy_rotates_among_equal_copies():
     assert Shop(least_busy=True).shares(90) == [30, 30, 30]
 
 
+@pytest.mark.slow
 def test_least_busy_skips_a_copy_whose_handlers_hang_even_if_its_calls_time_out():
     shop = Shop(least_busy=True)
     assert shop.shares(300, stuck={1}, timeout=1000)[1] <= 3
@@ -508,6 +510,7 @@ def far_burst(shop, count, work_steps, trip_steps):
     return step, longest
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("homes", "concurrency"), [("b", 1), ("bb", 1), ("b", 4)])
 def test_short_calls_of_a_far_node_take_little_longer_than_with_a_queue_at_each_callee(homes, concurrency):
     steps = [
@@ -563,6 +566,7 @@ def test_calls_wait_at_their_callees_while_a_node_of_0_9_is_a_member():
     assert shop.work(shop.copies[0]) == [1, 2, 3, 4]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(24))
 def test_without_faults_all_queued_calls_succeed_in_order_however_messages_cross(seed):
     chance = random.Random(seed)
@@ -609,6 +613,7 @@ def test_a_call_behind_a_refused_one_does_not_wait_for_the_lease_of_its_callee()
     assert shop.work(shop.copies[0]) == [4, 5]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(30))
 def test_no_queued_call_fails_while_nodes_briefly_lose_their_links_and_leases(seed):
     chance = random.Random(seed)

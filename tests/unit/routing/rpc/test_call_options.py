@@ -456,6 +456,7 @@ def test_the_shorter_of_two_timeouts_ends_first(place: Place) -> None:
     assert refused(place.caller.one(), 1) == "wamp.error.timeout"
 
 
+@pytest.mark.slow
 def test_many_timeouts_share_one_timer_and_leave_the_heap_empty(place: Place) -> None:
     place.register()
     chance = random.Random(1)

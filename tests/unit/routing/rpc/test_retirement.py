@@ -106,6 +106,7 @@ class App(Scene):
                     self.failed.append((procedure, answer.error))
 
 
+@pytest.mark.slow
 @both_drains
 @pytest.mark.parametrize("homes", ["b", "bb", "bc"])
 def test_endless_calls_of_all_copies_cause_no_outage(how, homes):

@@ -161,6 +161,7 @@ def test_all_callees_have_one_registration_and_the_same_order_on_all_nodes(place
     assert [callee.session for callee in rows[0].callees] == [callee.session for callee in place.callees]
 
 
+@pytest.mark.slow
 def test_round_robin_is_fair_to_one_call_per_node_over_10000_calls_from_all() -> None:
     place = Place("abc")
     place.fill(5, invoke="roundrobin")

@@ -128,6 +128,7 @@ def test_the_deciding_permission_with_a_client_id(
     assert permissions.may_receive(topic) is permissions.judge("subscribe", "exact", topic)[0] is allowed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_sessions_with_client_ids_share_a_cache_but_no_verdicts(seed: int) -> None:
     rng, names = random.Random(seed), ("a", "b")
@@ -168,6 +169,7 @@ def test_with_any_pattern_a_subscription_gets_only_the_permitted_topics() -> Non
         user.fixed.require_pattern("register", "prefix", "")
 
 
+@pytest.mark.slow
 @pytest.mark.limit("VERDICTS_MAX")
 def test_a_session_takes_little_memory_and_the_shared_cache_is_limited() -> None:
     shared = role(*(f"t{number}.{{authid}}.*" for number in range(20)))

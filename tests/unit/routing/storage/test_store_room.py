@@ -76,6 +76,7 @@ def test_the_refusal_ends_with_its_cause(remedy):
     assert isinstance(site.publish("log"), Published) and not site.problems()
 
 
+@pytest.mark.slow
 def test_a_worker_that_copies_for_minutes_keeps_its_share_of_the_memory():
     filled = []
     for is_copying in (False, True):
@@ -92,6 +93,7 @@ def test_a_worker_that_copies_for_minutes_keeps_its_share_of_the_memory():
     assert filled[0] == filled[1] < 170
 
 
+@pytest.mark.slow
 def test_the_reserve_can_be_turned_off():
     assert Error not in Site(memory_reserved_percent=0).fill()
 

@@ -228,6 +228,7 @@ def test_a_paused_publisher_that_is_closed_is_read_but_not_routed(kind: str) -> 
     assert len(bench.router.conversations[0].received) == 2
 
 
+@pytest.mark.slow
 def test_a_paused_publisher_that_disconnects_is_forgotten() -> None:
     bench, publisher, transports = publishing("rawsocket")
     publisher.protocol.dataReceived(b"".join(frames("rawsocket", range(10))))
@@ -238,6 +239,7 @@ def test_a_paused_publisher_that_disconnects_is_forgotten() -> None:
     assert len(bench.router.conversations[0].received) == 2
 
 
+@pytest.mark.slow
 def test_resumed_input_checks_the_lease_gate_again() -> None:
     bench, publisher, _ = publishing("rawsocket")
     publisher.protocol.dataReceived(b"".join(frames("rawsocket", range(10))))
@@ -253,6 +255,7 @@ def test_resumed_input_checks_the_lease_gate_again() -> None:
     assert handled == [[number] for number in range(10)]
 
 
+@pytest.mark.slow
 def test_silence_does_not_count_while_input_is_paused() -> None:
     publisher = publishing("rawsocket")[1]
     connection = publisher.protocol

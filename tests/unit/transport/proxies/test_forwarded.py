@@ -136,6 +136,7 @@ def test_the_number_of_proxy_hops_is_limited() -> None:
 _WRITTEN = st.text("0123456789abcdef.:,;=\"\\ []%_forwadedphst<>'", max_size=60)
 
 
+@pytest.mark.slow
 @given(written=_WRITTEN, hops=st.integers(0, 3))
 def test_a_client_cannot_forge_its_address(written: str, hops: int) -> None:
     seen = "".join([", 203.0.113.9", *(f", 10.0.0.{hop + 1}" for hop in range(hops))])

@@ -81,6 +81,7 @@ def test_shared_class_attributes_are_immutable() -> None:
     assert "closedByMe" not in vars(protocol)
 
 
+@pytest.mark.slow
 def test_unmasking_works_without_the_websockets_extension_module() -> None:
     script = """
 import sys

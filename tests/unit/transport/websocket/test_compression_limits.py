@@ -108,6 +108,7 @@ def test_a_queued_message_waits_for_the_lease_and_a_lost_connection_blocks_no_ot
     assert counts(bench) == [1, 0, 1]
 
 
+@pytest.mark.slow
 def test_a_long_event_is_compressed_for_two_formats_at_most() -> None:
     bench = compressing()
     clients = [
@@ -150,6 +151,7 @@ class Authorizing:
         self.bench.clock.advance(0)
 
 
+@pytest.mark.slow
 @pytest.mark.limit("_USED_BYTES_MAX")  # further messages wait in compressed form
 @pytest.mark.parametrize("subprotocol", ["wamp.2.json", "wamp.2.json.batched", "wamp.2.msgpack.batched"])
 @pytest.mark.parametrize("size", [600 * KIB, 1100 * KIB])

@@ -262,6 +262,7 @@ def test_fragments_with_a_ping_between_them_then_an_ordinary_message() -> None:
         assert transport.taken() == b"\x8a\x05hello"
 
 
+@pytest.mark.slow
 def test_a_large_message_is_collected_without_copying_what_has_arrived() -> None:
     bench = Bench(message_bytes_max=16 * MIB - 1)
     protocol = bench.open_websocket().protocol

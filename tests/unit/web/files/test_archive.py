@@ -242,6 +242,7 @@ def test_only_an_archive_with_a_configured_digest_is_served(tmp_path: Path) -> N
     assert bodies(site(archive_path, sha256=("0" * 64,)), "/") == {"/": 503}
 
 
+@pytest.mark.slow
 def test_a_huge_file_is_inflated_only_as_fast_as_the_client_reads(tmp_path: Path) -> None:
     with (
         ZipFile(tmp_path / "a.zip", "w", ZIP_DEFLATED) as archive,

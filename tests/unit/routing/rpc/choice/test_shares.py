@@ -79,6 +79,7 @@ def burst(shop, count):
 # ---- copies that fail quickly
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("homes", "callers", "invoke", "concurrency"),
     [

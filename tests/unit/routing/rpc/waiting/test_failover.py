@@ -381,6 +381,7 @@ def test_new_calls_avoid_a_shared_callee_without_a_link(scene: Scene) -> None:
 # ---- drains, stops and snapshots
 
 
+@pytest.mark.slow
 def test_calls_wait_for_a_drained_callee(scene: Scene) -> None:
     old = scene.backend("b", "p", "q")
     drain(scene["b"])

@@ -133,6 +133,7 @@ def test_a_reload_lets_the_queued_calls_take_turns(invoke):
     assert shop.work(shop.copies[0]).index(21) <= 3
 
 
+@pytest.mark.slow
 @BOTH_QUEUES
 @pytest.mark.parametrize("node", "abc")
 @pytest.mark.parametrize("careless", ["a", "b", "a" * 20, "abc" * 7], ids=["far", "near", "sessions", "everywhere"])
@@ -357,6 +358,7 @@ def test_a_page_with_many_rooms_hardly_delays_others_at_a_blocking_authorizer():
     assert guarded.rounds_to_enter() <= 5
 
 
+@pytest.mark.slow
 def test_many_pages_share_the_few_early_questions_at_a_blocking_authorizer():
     guarded = Guarded()
     for number in range(20):
@@ -374,6 +376,7 @@ def test_a_question_passes_the_early_ones_in_the_queue_of_an_authorizer():
     assert guarded.rounds_to_enter() <= 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("queue", [0, 1000])
 def test_no_session_of_a_user_starves_at_an_authorizer_with_one_slot(queue):
     guarded = Guarded(queue, concurrency=1)
@@ -409,6 +412,7 @@ def test_a_gateway_keeps_all_of_an_asynchronous_authorizer_that_has_become_slowe
     assert guarded.work(1000) == 50
 
 
+@pytest.mark.slow
 def test_a_full_backlog_of_questions_refuses_its_largest_user(monkeypatch):
     monkeypatch.setattr(auth_calls, "_BACKLOG_MAX", 5)
     guarded = Guarded()

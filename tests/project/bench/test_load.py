@@ -43,7 +43,6 @@ def run(
     return load.run(program, mode=mode, transport=transport, port=port, pids=[os.getpid()], cpu=None, options=limits)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("transport", TRANSPORTS)
 @pytest.mark.parametrize("mode", ["pubsub", "rpc"])
 @pytest.mark.parametrize("piece", [1, 1 << 20])
@@ -92,7 +91,6 @@ def with_payload(change: Callable[[str], str]) -> Callable[[Message], list[Messa
     return lambda message: [[*message[:4], [change(message[4][0])]]]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("mischief", "faults"),
     [

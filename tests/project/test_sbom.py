@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.locks import LOCKS as LOCK_NAMES
+from tests.support.locks import entries
 from tests.support.releases import ROOT
-from tests.unit.locks import LOCKS as LOCK_NAMES
-from tests.unit.locks import entries
 from tools.release.__main__ import KNOWN, LOCKS, UNKNOWN, audit, main
 from tools.release.sbom import document, locked, write
 from wampha import __version__

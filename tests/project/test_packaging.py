@@ -14,11 +14,12 @@ import pytest
 import yaml
 from packaging.specifiers import SpecifierSet
 
+from tests.support.locks import LOCKS, RUNNING, applies, entries, locked
 from tests.support.makefiles import makefiles
 from tests.support.releases import ROOT
 from tests.support.syntax import imports_of
-from tests.unit.locks import LOCKS, RUNNING, applies, entries, locked
 
+TEST_LOCK = "packaging/requirements/requirements-test.lock"
 INBOX_LOCK = "examples/inbox/requirements.lock"
 EXAMPLES = sorted(path for path in (ROOT / "examples").rglob("*.py") if "node_modules" not in path.parts)
 OLDEST = "3.11.2"  # the version in Debian 12
@@ -42,7 +43,7 @@ def imported(path: Path) -> set[str]:
     return {name.split(".")[0] for name in names} - sys.stdlib_module_names
 
 
-@pytest.mark.parametrize("name", [*LOCKS, INBOX_LOCK])
+@pytest.mark.parametrize("name", [*LOCKS, TEST_LOCK, INBOX_LOCK])
 def test_every_locked_package_has_hashes(name: str) -> None:
     blocks = re.split(r"^(?=[a-z0-9-]+==)", (ROOT / name).read_text(), flags=re.MULTILINE)[1:]
     assert len(blocks) == len(entries(name))
@@ -65,7 +66,7 @@ def test_the_lock_contains_all_dependencies() -> None:
     subprocess.run([sys.executable, "-m", "pip", "check"], check=True)
 
 
-@pytest.mark.parametrize("name", [*LOCKS, INBOX_LOCK])
+@pytest.mark.parametrize("name", [*LOCKS, TEST_LOCK, INBOX_LOCK])
 def test_a_lock_names_no_index(name: str) -> None:
     lines = (ROOT / name).read_text().splitlines()
     assert [line for line in lines if "://" in line or line.startswith("-")] == []
@@ -108,7 +109,6 @@ def test_requirements_exclude_the_next_breaking_version() -> None:
     assert required("options", "install_requires").keys() - bounded == {"cryptography"}
 
 
-@pytest.mark.slow
 def test_setup_cfg_lists_every_package_that_the_router_imports() -> None:
     """An indirect dependency may disappear with the next version of the package that brings it."""
     names = {name for path in (ROOT / "wampha").rglob("*.py") for name in imported(path)}
@@ -131,10 +131,20 @@ def test_the_tools_are_locked() -> None:
     )
 
 
+@pytest.mark.parametrize("python", PYTHONS)
+def test_the_lock_of_make_test_is_a_part_of_the_development_lock(python: str) -> None:
+    """The audit and the check of Python versions read only the development lock."""
+    wanted = required("options.extras_require", "lint") | required("options.extras_require", "test-core")
+    assert wanted.keys() <= locked(TEST_LOCK, python).keys()
+    assert locked(TEST_LOCK, python).items() <= locked(LOCKS[1], python).items()
+
+
 def test_locked_packages_support_the_python_of_debian_12() -> None:
     installed = {dist.metadata["Name"].lower().replace("_", "-"): dist for dist in importlib.metadata.distributions()}
     shared = locked(LOCKS[1]).items() & locked(LOCKS[1], "3.11").items()
     known = [installed[name] for name, _ in shared if name in installed]
+    if len(known) < len(shared):
+        pytest.skip("needs the locked packages that `make venv` installs")
     assert len(known) > 100
     wanted = {dist.name: dist.metadata.get("Requires-Python", "") for dist in known}
     assert {name: versions for name, versions in wanted.items() if OLDEST not in SpecifierSet(versions)} == {}

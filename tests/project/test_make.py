@@ -35,7 +35,7 @@ def link_makefiles(directory: Path) -> None:
 
 def test_only_make_tools_installs_system_packages() -> None:
     assert len(installations("tools", "test")) == 1
-    assert installations("test", "quick", "clients", "scenarios", "endurance", "test-pages", "test-kubernetes") == []
+    assert installations("test-all", "clients", "scenarios", "endurance", "test-pages", "test-kubernetes") == []
 
 
 def test_an_unsuitable_python_gets_one_line_before_anything_else_starts(tmp_path: Path) -> None:
@@ -47,12 +47,18 @@ def test_an_unsuitable_python_gets_one_line_before_anything_else_starts(tmp_path
     assert advice.startswith("wampha needs Python 3.11 or newer")
 
 
-def test_a_suitable_python_runs_the_steps_of_the_tests_in_parallel(tmp_path: Path) -> None:
+def test_make_test_installs_only_the_first_tiers_packages(tmp_path: Path) -> None:
     link_makefiles(tmp_path)
-    command = ["make", "--question", "--print-data-base", "test", "PYTHON=true"]
-    environment = {"PATH": os.environ["PATH"]}
-    done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
-    assert re.search(r"^MAKEFLAGS = .*(-j|--jobs=)6", done.stdout, re.MULTILINE)
+    command = ["make", "--dry-run", "test", "PYTHON=true"]
+    plan = subprocess.check_output(command, cwd=tmp_path, env={"PATH": os.environ["PATH"]}, text=True)
+    assert re.findall(r"-r packaging/requirements/(\S+)", plan) == ["requirements.lock", "requirements-test.lock"]
+    assert "npm" not in plan
+
+
+def test_ci_runs_the_first_tier_and_then_the_steps_of_the_second_in_parallel() -> None:
+    environment = {"PATH": os.environ["PATH"], "MAKEFLAGS": "--dry-run", "PYTHON": "python3"}
+    plan = subprocess.check_output(["bash", ".ci/run"], cwd=ROOT, env=environment, text=True)
+    assert re.findall(r"--tier \d|--jobs", plan) == ["--tier 1", "--jobs", "--tier 2", "--tier 2", "--tier 2"]
 
 
 def test_the_images_can_be_built_before_any_package_is_installed() -> None:
@@ -72,7 +78,6 @@ def test_a_tool_that_stays_missing_is_an_error(arguments: list[str], tmp_path: P
     assert (tmp_path / "log").read_text().split() == ([] if "--check" in arguments else ["update", "install"])
 
 
-@pytest.mark.slow
 def test_a_failed_source_build_gets_one_line_and_a_wrong_hash_gets_pips_error(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -7,8 +7,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 from tests.support.skips import ROOT
 
 # A short limit would also interrupt pytest's own work on a busy machine. So each test sends the signal when it hangs.
@@ -49,7 +47,6 @@ def pytest_configure(config): config.pluginmanager.register(TimeLimit(config))
 """
 
 
-@pytest.mark.slow
 def test_hanging_tests_fail_and_the_run_continues(tmp_path: Path) -> None:
     (tmp_path / "tests").mkdir()
     (tmp_path / "tests/test_some.py").write_text(TESTS)

@@ -6,8 +6,6 @@ import re
 import subprocess
 import sys
 
-import pytest
-
 from bench.rig.routers import REPOSITORY
 
 
@@ -44,7 +42,6 @@ def test_times_include_a_row_for_the_system_calls() -> None:
     assert min(times["the system calls of an event by itself"], times["an event by itself"]) > 0
 
 
-@pytest.mark.slow
 def test_a_stored_event_needs_few_frames_and_no_timers() -> None:
     rows = {name: (figure, rest.split("|")) for name, figure, rest in _rows("--stored")}
     assert len(rows) == 6

@@ -49,12 +49,11 @@ cluster: $(ROUTER) ## start three nodes for the example chat and your clients on
 inbox: new-node $(ROUTER) $(INBOX_PACKAGES) ## start the example with React, FastAPI and token login on three nodes (needs Node.js); Ctrl-C stops it
 	@$(INBOX)/dev/run.sh
 
-test: linux lint-python ## run lint, type checks, unit tests, short simulations and a few real clusters (needs only Python)
+test: linux forget-skips lint-python ## run lint, type checks, unit tests, short simulations and a few real clusters (needs only Python)
 	@$(RUN_FIRST_TIER) $(ARGS)
-	@echo "make test-all adds the slower tests; tests/README.md describes them."
+	@echo "The first tier has passed. make test-all also runs the second; see tests/README.md."
 
-test-all: test ## also run the tests with other real processes, browsers, proxies and containers, and check the manual
-	@$(MAKE) --no-print-directory test-rest
+test-all: test test-rest ## also run the tests with other real processes, browsers, proxies and containers, and check the manual
 
 quick: test
 

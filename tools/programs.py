@@ -15,6 +15,7 @@ from __future__ import annotations
 import argparse
 import ast
 import shlex
+import signal
 import subprocess
 import sys
 import tempfile
@@ -108,11 +109,18 @@ def _passes(name: str, program: Program, words: Sequence[str], log: TextIO | Non
 
 
 def _call(command: Sequence[str], log: TextIO | None) -> int:
-    """Run a command. Ctrl-C reaches it too, and it gets the time to stop its nodes."""
+    """Run a command. Ctrl-C and SIGTERM reach it too, and it gets the time to stop its nodes."""
     process = subprocess.Popen(command, cwd=ROOT, stdout=log, stderr=log)
+
+    def terminate(number: int, _frame: object) -> None:
+        process.terminate()
+        sys.exit(128 + number)
+
+    before = signal.signal(signal.SIGTERM, terminate)
     try:
         return process.wait()
     finally:
+        signal.signal(signal.SIGTERM, before)
         process.wait()
 
 

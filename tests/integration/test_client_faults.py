@@ -1,6 +1,7 @@
 """The client packages in Node.js, asyncio and Twisted, when nodes die or freeze and when tokens expire."""
 
 from __future__ import annotations
+import pytest
 
 import socket
 import time
@@ -34,6 +35,7 @@ def last(followers: Followers, kind: str) -> list[list[Any]]:
     return [(followers.records(name, kind) or [[None, None]])[-1][1:] for name in followers.names]
 
 
+@pytest.mark.leases  # the clients' heartbeat of 1 s suits only the default lease
 def test_nothing_hangs_and_nobody_seems_to_leave_when_a_node_freezes_or_dies(
     fresh_cluster: Callable[[], Cluster], tmp_path: Path
 ) -> None:

@@ -196,6 +196,7 @@ def converse_between(older: NodeProcess, newer: NodeProcess) -> None:
         check_library(AUTOBAHN_PYTHON, "clients/autobahn_python_kept.py", older.port, newer.port)
 
 
+@pytest.mark.leases  # a hand-over must fit into the default lease
 def test_a_cluster_of_an_earlier_release_is_upgraded_and_rolled_back(
     fresh_cluster: Callable[[], Cluster], tmp_path: Path
 ) -> None:

@@ -18,6 +18,7 @@ ROOT = Path(__file__).parents[2]
 UNFINISHED = shutil.ignore_patterns("*.pyc.*", "dropin.cache*")  # other processes may be writing these
 
 
+@pytest.mark.leases  # a hand-over must fit into the default lease
 @pytest.mark.fault(22)
 def test_all_nodes_are_restarted_in_turn_and_nothing_acknowledged_is_lost(
     fresh_cluster: Callable[[], Cluster],

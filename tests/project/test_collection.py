@@ -106,6 +106,8 @@ def run_project(root: Path, arguments: str) -> str:
         ("--tier 1", "quick"),
         ("--tier 2", "page slow"),
         ("--tier 3", "long mutant"),
+        ("-m slow", "slow"),
+        ("--last-failed", "page quick slow"),
         ("tests", "page quick slow"),
         ("tests/unit/test_some.py tests/browser/test_pages.py::test_long", "quick slow mutant long"),
         ("--tier 2 tests/unit/test_some.py", "slow"),

@@ -14,7 +14,7 @@ from tests.support.nodes import START_S, eventually
 from tests.support.releases import ROOT
 
 TESTS = """
-import contextlib, os, pathlib, subprocess, time, pytest
+import contextlib, os, pathlib, signal, subprocess, time, pytest
 from twisted.internet import reactor
 from twisted.internet.defer import Deferred
 
@@ -26,6 +26,7 @@ def forgotten_node():
     KEPT.append(subprocess.Popen(["sh", "-c", script], start_new_session=True, stdout=subprocess.PIPE))
     KEPT[0].stdout.readline()
     yield
+    os.kill(os.getpid(), signal.SIGTERM)  # as make repeats it
     pathlib.Path("cleaned").touch()
 
 def sleeps():

@@ -73,6 +73,15 @@ def test_an_interrupted_run_keeps_only_the_finished_checks(checkout: Checkout, t
     assert (tmp_path / "ran").read_text() == "good\n"
 
 
+def test_sigterm_lets_the_running_check_clean_up_and_starts_no_other(checkout: Checkout, tmp_path: Path) -> None:
+    script = "sleep 20 & trap 'kill $!; touch ../cleaned' TERM; kill -TERM $PPID; wait"
+    (tmp_path / "second.sh").write_text(script)
+    command = [sys.executable, "-m", "tools.programs", f"{checkout.path}/checks.toml", "second", "good"]
+    assert subprocess.call(command, cwd=programs.ROOT) == 128 + signal.SIGTERM
+    assert (tmp_path / "cleaned").exists()
+    assert not (tmp_path / "ran").exists()
+
+
 def test_a_result_counts_only_for_the_same_files(checkout: Checkout, tmp_path: Path) -> None:
     (tmp_path / "second.sh").write_text("true")
     checkout.check("good")

@@ -49,14 +49,14 @@ def test_calls_to_a_callee_on_a_killed_node(fresh_cluster: Callable[[], Cluster]
         first.next(INVOCATION)
         cluster["a"].kill()
         if repeatable:
-            assert second.answer_invocation()[4] == ["mine"]
+            assert second.answer_invocation(timeout_s=START_S)[4] == ["mine"]
             assert caller.answer(request)[3] == ["mine"]
         else:
             with pytest.raises(AnsweredError) as ended:
-                caller.answer(request)
+                caller.answer(request, START_S)
             assert (ended.value.uri, ended.value.message[6]) == ("wamp.error.canceled", {"outcome": "unknown"})
         request = caller.start(CALL, {}, "p", ["next"])  # the dead callee may still be in the table
-        assert second.answer_invocation()[4] == ["next"]
+        assert second.answer_invocation(timeout_s=START_S)[4] == ["next"]
         assert caller.answer(request)[3] == ["next"]
 
 

@@ -36,7 +36,7 @@ class RunningTest:
 class Interrupts:
     """A pytest plugin that interrupts the running tests, lets their fixtures clean up, and kills what remains.
 
-    pytest-xdist gives its workers ten seconds to clean up. A second signal ends the wait.
+    pytest-xdist gives its workers ten seconds to clean up. A second Ctrl-C ends the wait.
     """
 
     def __init__(self, config: pytest.Config) -> None:
@@ -73,8 +73,8 @@ class Interrupts:
 
     def _interrupt(self, number: int, frame: FrameType | None) -> None:
         if self._is_interrupted:
-            if self._is_worker:
-                return  # a worker gets Ctrl-C from the terminal, and again from its controller
+            if self._is_worker or number == signal.SIGTERM:
+                return  # a signal to the process group arrives again, through the controller or make
             _kill_descendants()
             os._exit(pytest.ExitCode.INTERRUPTED)
         self._is_interrupted = True

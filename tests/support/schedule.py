@@ -21,6 +21,7 @@ LANES: Final = (
     # Only one process may use podman at a time, so a second worker would only wait.
     ("tests/helm/test_image.py", "tests/helm/test_image_features.py", "tests/helm/test_compose.py"),
     # Each of these files takes a minute or more.
+    ("tests/released/test_stored.py",),
     ("tests/clients/test_day.py",),
     ("tests/integration/test_examples.py",),
     ("tests/websocket/test_cases.py",),

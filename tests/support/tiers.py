@@ -27,12 +27,12 @@ class Tiers:
         self._whole_files: set[Path] = set()
         if config.option.tier:
             self._chosen = set(config.option.tier)
-        elif config.args_source is pytest.Config.ArgsSource.ARGS:
+        elif _is_plain(config):
+            self._chosen = {1}
+        else:
             self._chosen = {1, 2}
             paths = (config.invocation_params.dir / each.partition("::")[0] for each in config.args)
             self._whole_files = {path.resolve() for path in paths}
-        else:
-            self._chosen = {1}
 
     def pytest_ignore_collect(self, collection_path: Path) -> bool | None:
         """Keep the first tier from importing other directories, whose packages `make test` does not install."""
@@ -51,6 +51,12 @@ class Tiers:
                 deselected.append(item)
         config.hook.pytest_deselected(items=deselected)
         items[:] = selected
+
+
+def _is_plain(config: pytest.Config) -> bool:
+    """Return True if pytest runs in the checkout's root, without a path or an option that asks for other tests."""
+    asks_for_others = any(config.getoption(name, None) for name in ("markexpr", "lf", "three_nodes"))
+    return config.args_source is pytest.Config.ArgsSource.TESTPATHS and not asks_for_others
 
 
 def _tier_of(item: pytest.Item) -> int:

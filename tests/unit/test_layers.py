@@ -159,7 +159,6 @@ def test_every_module_belongs_to_a_layer() -> None:
     assert {layer_of(file) for file in FILES} - {"__init__"} <= set(ORDER)
 
 
-@pytest.mark.slow
 def test_the_core_imports_no_reactor_clock_randomness_or_socket() -> None:
     assert [str(found) for found in all_imports() if layer_of(found.file) in PURE and impurity(found)] == []
 
@@ -203,7 +202,6 @@ def test_the_dealer_knows_jobs_only_by_their_names_on_the_wire() -> None:
     assert set(re.findall(r"(?i)\w*job\w*", text)) == {"x_job", "_job_runs", "JOB_RUNS_SINCE"}
 
 
-@pytest.mark.slow
 def test_nothing_imports_an_extension_except_the_configuration_and_the_command_line() -> None:
     packages = EXTENSION_PACKAGES
     outside = [each for each in all_imports() if layer_of(each.file) not in ("config", "cli")]

@@ -89,7 +89,6 @@ def test_a_call_is_timed_from_its_first_to_its_last_event_loop_iteration() -> No
     assert node.counters["calls_ended"] == node.counters["yields"] == 1
 
 
-@pytest.mark.slow
 def test_every_counter_is_counted_somewhere() -> None:
     paths = (Path(__file__).parents[2] / "wampha").rglob("*.py")
     source = "".join(path.read_text() for path in paths if path.name != "metrics.py")

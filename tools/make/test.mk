@@ -5,7 +5,8 @@
 CORES ?= $(shell cores=$$(nproc 2>/dev/null || echo 2); echo $$((cores < 4 ? cores : 4)))
 
 # The additional worker starts with the real clusters, which mostly wait (tests/support/schedule.py).
-RUN_FIRST_TIER = $(BIN)/python -m pytest --tier 1 --quiet --numprocesses $(shell expr $(CORES) + 1) --dist worksteal
+RUN_FIRST_TIER = $(BIN)/python -m pytest --skipped=$(SKIPPED) --tier 1 --quiet \
+	--numprocesses $(shell expr $(CORES) + 1) --dist worksteal
 
 # In the second tier, PURE tests start no cluster. They run with low priority, beside the others.
 PURE := tests/unit tests/model tests/simulation tests/fuzz tests/manual tests/project tests/chaos/test_report.py \
@@ -23,6 +24,11 @@ RUN_TESTS := $(BIN)/python -m pytest --skipped=$(SKIPPED) $(if $(CI),--durations
 # Two runs share the terminal, so neither prints a percentage.
 RUN_SECOND_TIER := $(RUN_TESTS) --tier 2 --maxfail 40 --quiet -o console_output_style=classic
 
+# These goals and their steps run in sequence, even with --jobs.
+ifneq ($(filter test-all test-rest others-alone,$(MAKECMDGOALS)),)
+.NOTPARALLEL:
+endif
+
 .PHONY: linux
 linux:
 	@[ "$$(uname)" = Linux ] || { echo "Wampha's own tests need Linux; run them in a container or a virtual machine" >&2; exit 1; }
@@ -32,9 +38,11 @@ test-plan: # say which system packages are missing, and change nothing
 	@echo "wampha: make test-all installs Python and npm packages into this checkout, and no system package"
 	@$(DEBIAN) --check $(DEBIAN_GROUPS) || true
 
-.PHONY: test-rest before-tests test-images pure others
-test-rest: linux $(TESTABLE) # run the second tier: all of `make test-all` that `make test` leaves out
+.PHONY: forget-skips test-rest before-tests test-images pure others others-alone others-together
+forget-skips:
 	@rm -f $(SKIPPED)
+
+test-rest: linux forget-skips $(TESTABLE) # run the second tier: all of `make test-all` that `make test` leaves out
 	@$(MAKE) --no-print-directory --jobs=4 pure others
 	@$(BIN)/python -m tests.support.skips $(SKIPPED)
 	@[ -n "$(HAS_NODE)" ] || echo "The lint of JavaScript was skipped too: it needs npm, and Node.js 20.19, 22.12 or newer."
@@ -51,7 +59,12 @@ test-images:
 	@$(PYTHON) -S -c 'from tests.helm.images import prebuild; prebuild()' 2>/dev/null || true
 
 others: before-tests test-images .venv-websocket/.ready
+	@$(MAKE) --no-print-directory --keep-going others-alone others-together
+
+others-alone:
 	@$(RUN_SECOND_TIER) -m alone $(OTHERS)
+
+others-together:
 	@$(RUN_SECOND_TIER) -m 'not alone' --numprocesses $(CLUSTERS) --dist loadfile --no-loadscope-reorder $(OTHERS)
 
 .PHONY: lint-python lint-backend lint-js

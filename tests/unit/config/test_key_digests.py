@@ -77,7 +77,6 @@ def keys_in(annotation: Any, prefix: str, build: Build) -> Iterator[tuple[str, B
         yield from keys_in(part, prefix, containers.get(get_origin(annotation), build))
 
 
-@pytest.mark.slow
 def test_each_key_is_compared_or_has_a_reason_to_differ() -> None:
     listed = {key for keys in MAY_DIFFER.values() for key in keys.split()}
     keys = list(keys_in(Settings, "", lambda settings: settings))

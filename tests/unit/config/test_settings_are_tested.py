@@ -13,8 +13,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import pytest
-
 from tests.support.releases import ROOT
 from wampha.config.schema import Settings
 
@@ -50,7 +48,6 @@ def words_by_file() -> list[set[str]]:
     return [set(re.findall(r"\w[\w-]*", file.read_text())) for file in files if file.parent != Path(__file__).parent]
 
 
-@pytest.mark.slow
 def test_a_test_names_each_setting() -> None:
     paths = paths_of_keys()
     sections = Counter(key.name for key in paths)

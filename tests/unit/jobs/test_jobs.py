@@ -226,6 +226,22 @@ def test_a_job_that_kills_each_worker_fails_alone():
     assert (sorted(done), world.counts()) == ([0, 1, 2, 4, 5, 6, 7, 8, 9], {"mail": (0, 1)})
 
 
+def test_a_job_that_has_lost_two_workers_is_repeated_after_an_error_of_the_third():
+    world = World("a", attempts=5)
+    fill(world, world.client("a"), 1)
+    for _ in range(2):
+        lost = world.worker("a")
+        world.run(10, 0.5)
+        assert len(calls(lost)) == 1
+        lost.client_leaves()
+    worker = world.worker("a")
+    world.run(10, 0.5)
+    (call,) = calls(worker)
+    worker.error(call.request, "app.broken")
+    world.run(20, 0.5)
+    assert finish(world, worker) == [0]
+
+
 def test_a_failed_job_can_feed_another_queue():
     world = World("a", realm=realm_with(QUEUE, {"name": "dead", "uri": "dead.*", "call": "dead.take"}))
     fail_one(world)

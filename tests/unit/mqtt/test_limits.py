@@ -179,6 +179,27 @@ def test_topic_aliases_are_limited_in_both_directions():
         assert client.until_closed() == [Reply(DISCONNECT, reasons=(0x94,))]
 
 
+@pytest.mark.parametrize("qos", [1, 2])
+def test_a_throttled_message_is_published_once(qos):
+    node = MqttNode(Limits(session_messages_per_s=10, session_messages_burst=2))
+    payloads = [str(number).encode() for number in range(10)]
+    with node.connect() as subscriber, node.connect() as publisher:
+        subscriber.subscribe("a")
+        for payload in payloads:
+            assert publisher.publish("a", payload, qos) == 0
+        assert node.reactor.seconds() > 0.5, "the publisher was not throttled"
+        assert [each.payload for each in subscriber.pending()] == payloads
+
+
+def test_a_message_that_is_too_large_for_the_client_defines_no_alias():
+    with MqttNode().connect(topic_alias_maximum=1, maximum_packet_size=200) as client:
+        client.subscribe("a")
+        client.publish("a", bytes(300))
+        client.publish("a", "small")
+        (message,) = client.pending()
+        assert (message.topic, message.payload, message.properties) == ("a", b"small", {"topic_alias": 1})
+
+
 @pytest.mark.limit("mqtt.session_expiry_max_s")
 def test_a_session_waits_no_longer_than_the_listener_allows():
     node = MqttNode(options={"session_expiry_max_s": 2})

@@ -307,6 +307,18 @@ def test_each_downtime_counts_once_towards_cookie_expiry(tmp_path: Path) -> None
     last.end()
 
 
+def test_a_clock_that_was_behind_at_the_last_write_adds_no_downtime(tmp_path: Path) -> None:
+    wall_ms = NOW_MS
+    first = Process(tmp_path, lambda: wall_ms)
+    first.remember(b"early", periods=3)
+    wall_ms -= 24 * 3600 * 1000
+    first.remember(b"late", periods=3)
+    first.end()
+    second = Process(tmp_path, lambda: NOW_MS)
+    second.end()
+    assert len(second.machine.tables.cookies) == 2
+
+
 # ---- the file
 
 

@@ -1,7 +1,6 @@
 """The client packages in Node.js, asyncio and Twisted, when nodes die or freeze and when tokens expire."""
 
 from __future__ import annotations
-import pytest
 
 import socket
 import time
@@ -9,6 +8,8 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, Final
+
+import pytest
 
 from tests.chaos.followers import AUTH, LIBRARIES, Followers
 from tests.chaos.proxy import running

@@ -401,7 +401,8 @@ class ClusterLayer:
     def _open_journal(self, machine: Machine, voter: VoterRecord | None) -> Journal | None:
         if not self._data_dir:
             return None
-        journal = Journal(DataDirectory(Path(self._data_dir)), machine, self._clock.wall_ms, voter)
+        directory = DataDirectory(Path(self._data_dir))
+        journal = Journal(directory, machine, self._clock.wall_ms, voter, counters=self._counters)
         self._counters.problems.watch(lambda: () if journal.closed else journal.problems())
         return journal
 

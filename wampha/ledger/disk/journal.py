@@ -111,7 +111,13 @@ class Journal:
     _log = Logger(namespace="wampha.ledger")
 
     def __init__(
-        self, directory: DataDirectory, machine: Machine, wall_ms: Callable[[], int], voter: VoterRecord | None = None
+        self,
+        directory: DataDirectory,
+        machine: Machine,
+        wall_ms: Callable[[], int],
+        voter: VoterRecord | None = None,
+        *,
+        counters: Counters | None = None,
     ) -> None:
         """Create and lock the directory, and load the journal into the empty `machine`. Raises StartError.
 
@@ -158,7 +164,7 @@ class Journal:
             opened.callback(directory.unlock)
             try:
                 directory.lock()
-                self._open(machine, opened)
+                self._open(machine, counters or Counters(), opened)
             except OSError as error:
                 raise directory_error(directory, error) from None
             except RuntimeError as error:  # a thread cannot start, for example at a container's process limit
@@ -177,7 +183,7 @@ class Journal:
 
     # ---- loading
 
-    def _open(self, machine: Machine, opened: ExitStack) -> None:
+    def _open(self, machine: Machine, counters: Counters, opened: ExitStack) -> None:
         directory = self._directory
         if self.voter:
             directory.check_writable()
@@ -192,10 +198,10 @@ class Journal:
         if isinstance(loaded, StartError):
             raise loaded
         if self.voter or loaded is None or loaded.data.damaged:
-            self._writer = JournalWriter(directory, None, 0, None)
+            self._writer = JournalWriter(directory, None, 0, None, counters)
         else:
             appended = self._open_for_appending(loaded.whole_bytes, opened)
-            self._writer = JournalWriter(directory, appended, loaded.snapshot_bytes, loaded.generation)
+            self._writer = JournalWriter(directory, appended, loaded.snapshot_bytes, loaded.generation, counters)
 
     def _open_for_appending(self, whole_bytes: int, opened: ExitStack) -> IO[bytes]:
         file = opened.enter_context(self._directory.open(FILE, "ab"))
@@ -500,6 +506,8 @@ class Journal:
             "kept": [str(self.path.with_name(file.name)) for file in survey.kept],
             "journal_bytes": survey.journal_bytes,
             "free_bytes": survey.free_bytes,
+            "sync_s": round(self._writer.sync_times.recent_s(), 4),
+            "lags": self.needs_pause,
         }
 
     def problems(self) -> Iterator[Problem]:

@@ -12,8 +12,10 @@ from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.disk_survey import DiskSurvey, survey
 from wampha.ledger.disk.journal_file import FILE
 from wampha.ledger.disk.kept_journals import FORMER, keep_unused
+from wampha.ledger.disk.sync_times import SyncTimes
 from wampha.ledger.disk.voter_files import INCOMPLETE, VOTER_FILE
 from wampha.limits import MIB
+from wampha.metrics import Counters
 
 _NEW: Final = f"{FILE}.new"
 _SYNC_S: Final = 1.0  # maximum time between a write and its fdatasync
@@ -31,7 +33,12 @@ class JournalWriter:
     """
 
     def __init__(
-        self, directory: DataDirectory, file: IO[bytes] | None, snapshot_bytes: int, generation: int | None
+        self,
+        directory: DataDirectory,
+        file: IO[bytes] | None,
+        snapshot_bytes: int,
+        generation: int | None,
+        counters: Counters,
     ) -> None:
         """Start the writer thread. Raise RuntimeError if it cannot start.
 
@@ -49,6 +56,7 @@ class JournalWriter:
         self.generation = generation  # of the file on the disk; set it only before the first operation
         self.erased = 0  # `EventTable.erased` in the snapshot of that file; set it only before the first operation
         self.survey = DiskSurvey()
+        self.sync_times: Final = SyncTimes(counters)
         self._directory: Final = directory
         self._file = file
         self._is_unused = False  # the next file does not descend from the current one
@@ -217,14 +225,14 @@ class JournalWriter:
             return
         self._next.write(data)
         if self._next.tell() > self._next_synced + _SYNC_NEW_BYTES:
-            self._directory.sync(self._next)
+            self._sync_file(self._next)
             self._next_synced = self._next.tell()
 
     def _replace(self, generation: int | None, erased: int, snapshot_bytes: int, _: _Data) -> None:
         if self._next is None:
             return
         directory = self._directory
-        directory.sync(self._next)
+        self._sync_file(self._next)
         if self._is_unused and directory.exists(FILE):
             keep_unused(directory, self.generation)
         if erased not in (0, self.erased):
@@ -251,14 +259,18 @@ class JournalWriter:
     def _store(self, name: str, data: _Data) -> None:
         with self._directory.open(f"{name}.new", "wb") as file:
             file.write(data)
-            self._directory.sync(file)
+            self._sync_file(file)
         self._directory.rename(f"{name}.new", name)
         self._directory.sync_names()
 
     def _sync(self, _: _Data, position: tuple[int, int] | None = None, is_early: bool = False) -> None:
         if self._file is None or (position and position <= self.synced) or (is_early and not self._tasks.empty()):
             return
-        self._directory.sync(self._file)
+        self._sync_file(self._file)
         if not self._directory.is_unchanged(FILE, self._file, self.length):
             raise OSError("another process has moved or changed the file")
         self.synced = position or self.synced
+
+    def _sync_file(self, file: IO[bytes]) -> None:
+        with self.sync_times.measure():
+            self._directory.sync(file)

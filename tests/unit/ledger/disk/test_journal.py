@@ -23,6 +23,7 @@ from wampha.ledger.disk.journal import RETRY_S
 from wampha.ledger.disk.journal_file import COMMAND, HEADS, Frame, FrameReader, pack
 from wampha.ledger.disk.journal_writer import JournalWriter
 from wampha.messages.payload import Family, Payload
+from wampha.metrics import Counters
 from wampha.state.commands import (
     Clear,
     EndPeriod,
@@ -127,7 +128,7 @@ def test_a_restart_knows_the_time_of_the_stop_and_reports_no_earlier_cut(tmp_pat
 def test_a_write_is_synced_after_one_second(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(DataDirectory, "start", lambda *_: None)  # the test runs the writer
     with (tmp_path / "journal").open("ab") as file:
-        writer = JournalWriter(DataDirectory(tmp_path), file, 0, None)
+        writer = JournalWriter(DataDirectory(tmp_path), file, 0, None, Counters())
         writer.append(b"record")
         for now, syncs in ((10.0, 0), (10.9, 0), (11.0, 1)):
             writer.step(now, wait=False)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
@@ -12,6 +13,7 @@ from tests.simulation.power_failures import data_on_disk
 from tests.unit.ledger.storing import NOW_MS, Process, content, event, retained
 from wampha.ledger.disk import journal as module
 from wampha.ledger.disk.journal import REFRESH_S, Journal
+from wampha.ledger.disk.sync_times import RECENT_S
 from wampha.metrics import Counters
 from wampha.state import snapshot
 from wampha.state.commands import Clear, EventToStore, HistorySpec, Incarnation, Up
@@ -25,7 +27,9 @@ class Node(Process):
 
     def __init__(self, disk: Disk) -> None:
         self.disk, self.clock, self.machine = disk, VirtualClock(), Machine(Counters())
-        self.journal = Journal(SimulatedDirectory(disk, self.clock, Random(1)), self.machine, lambda: NOW_MS)
+        self.counters = Counters(SimpleNamespace(now=lambda: self.now))
+        directory = SimulatedDirectory(disk, self.clock, Random(1))
+        self.journal = Journal(directory, self.machine, lambda: NOW_MS, counters=self.counters)
         self.index, self.incarnation, self.now = self.journal.index, Incarnation("node", 1), 1.0
         self.execute(Up(self.incarnation, (), "", "", self.machine.reads))
 
@@ -143,3 +147,20 @@ def test_a_sync_makes_the_next_commands_share_one_that_needs_no_question(node: N
     node.tick()
     assert [publish_twice() for _ in range(5)] == [True, True, True, True, False]
     assert node.journal.sync(node.index - 2) and not node.journal.sync(node.index - 1)
+
+
+def test_the_status_shows_a_running_sync_and_then_its_time(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    seen = []
+
+    def sync_slowly(*_: object) -> None:
+        for _second in range(3):
+            node.now += 1
+            seen.append(node.journal.status()["sync_s"])
+
+    monkeypatch.setattr(SimulatedDirectory, "sync", sync_slowly)
+    node.publish()
+    node.tick(30)
+    assert seen == [1, 2, 3] and node.journal.status()["sync_s"] == 3
+    assert node.counters.distributions["journal_sync_seconds"].sum == pytest.approx(3)
+    node.now += RECENT_S
+    assert node.journal.status()["sync_s"] == 0

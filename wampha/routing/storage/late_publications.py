@@ -112,7 +112,8 @@ class LatePublications:
                 return
             queue = self.queues[publisher] = PublisherQueue()
             queue.append(publication, started=starts)
-        if publication.outcome is None and queue.step is not None and queue.step.pipeline is None:
+        has_expired = queue.step is not None and queue.step.pipeline is None
+        if has_expired and publication.outcome is None and not queue.is_confirming:  # rule 102
             queue.step = None  # later messages have stopped waiting for the earlier events, but not for this one
         self._advance(publisher, queue)
 

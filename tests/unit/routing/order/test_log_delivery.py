@@ -108,6 +108,25 @@ def test_a_stored_event_waits_until_its_publishers_plain_events_have_arrived(clu
     assert got(peer) == [1, 2]
 
 
+def test_later_messages_wait_for_a_silent_node_once_and_not_for_each_stored_event(cluster: Cluster) -> None:
+    peer, publisher, callee = subscriber(cluster, "b"), cluster["a"].join(), cluster["a"].join()
+    callee.register("p")
+    cluster.settle()
+    callee.take()
+    cluster.hold("b")
+    for number in (0, 2, 4):
+        publish(publisher, number, PLAIN), publish(publisher, number + 1), publisher.call("p")
+    run(cluster, 0.9)
+    assert got(callee) == []
+    run(cluster, 0.3)
+    assert (got(callee), got(peer)) == ([Invocation] * 3, [])
+    cluster.held.clear()
+    cluster.settle()
+    assert got(peer) == [0, 1, 2, 3, 4, 5]
+    publish(publisher, 6), publisher.call("p")
+    assert got(callee) == [], "the node has answered, so the order holds again"
+
+
 def test_a_gap_ends_that_wait(cluster: Cluster) -> None:
     peer, publisher = subscriber(cluster, "b"), cluster["a"].join()
     publish(publisher, 1, PLAIN), publish(publisher, 2)

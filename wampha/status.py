@@ -104,6 +104,7 @@ class NodeStatus(TypedDict, total=False):
     drained: First[bool]
     listening: First[bool]
     waits_for: First[str | None]
+    waits_for_links: First[str | None]  # why a starting voter that serves is not ready yet
     problems: Special[list[dict[str, Any]]]  # each is a `Problem`
     notes: Annotated[list[dict[str, Any]], _distinct_notes]  # in `problems`, earlier releases would see faults
     data_notes: First[list[dict[str, Any]]]  # the same, for the stored data that all nodes share

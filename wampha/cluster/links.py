@@ -277,6 +277,16 @@ class Links:
         """
         return sorted(self._up)
 
+    def describe_indirect(self, name: str) -> str | None:
+        """Say why a link to the peer `name` is missing or takes a detour. Return None if both links are direct."""
+        for channel in Channel:
+            link = self._current.get((name, channel))
+            if link is None:
+                return self._contacts.describe_missing(name)
+            if link.via:
+                return f"reaches {name} only through {link.via}{self._contacts.describe_direct(name)}"
+        return None
+
     def refusal(self) -> str | None:
         """Describe a handshake with a disconnected voter that either side refused in the last 20 s, or return None.
 

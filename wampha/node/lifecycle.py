@@ -11,6 +11,7 @@ from wampha.cluster.links import Links
 from wampha.config.node import Drain
 from wampha.ledger.base import NodeLedger
 from wampha.metrics import Counters
+from wampha.node.direct_links import DirectLinksWait
 from wampha.node.extensions import Extensions
 from wampha.observe.status.recent_events import RecentEvents
 from wampha.routing.ports import Cancellable, Clock
@@ -38,6 +39,7 @@ class Lifecycle:
 
     _name: str
     _links: Links | None
+    _links_wait: DirectLinksWait | None = None
     _ledger: NodeLedger
     _lease_gate: LeaseGate
     _listeners: Listeners
@@ -59,17 +61,23 @@ class Lifecycle:
 
     @property
     def ready(self) -> bool:
-        """Return True if the node admits clients, and is not a restarted voter that still lacks its vote or journal.
+        """Return True if the node admits clients, and is not a restarted voter that awaits its vote, journal or links.
 
         In a rolling restart, the next node may be stopped once this is True.
         """
         admits = self.stage is Stage.SERVING and self._listeners.open_to_clients
-        return admits and not self._ledger.recovering and self._ledger.storing
+        return admits and not self._ledger.recovering and self._ledger.storing and not self.waits_for_links()
+
+    def waits_for_links(self) -> str | None:
+        """Describe the direct links that this starting voter awaits before it is ready, or return None."""
+        return self._links_wait.reason() if self._links_wait else None
 
     def condition(self) -> str:
         """Return a short status line, such as `serving 7 session(s)`. A worker's parent process parses it."""
         if self.stage in (Stage.JOINING, Stage.SUSPENDED):
             return f"{self.stage.value}: {self.waits_for() or 'it is starting'}"
+        if reason := self.waits_for_links():
+            return f"{self.stage.value}, but not ready: {reason}"
         return f"{self.stage.value} {self._router.sessions()} session(s)"
 
     def start(self) -> None:
@@ -92,6 +100,8 @@ class Lifecycle:
         self._cancel_refusal()
         if self._warning_timer:
             self._warning_timer.cancel()
+        if self._links_wait:
+            self._links_wait.stop()
 
     def on_drained(self) -> None:
         """Enter the leaving stage. Called when all clients have left or the time for draining is over."""
@@ -176,6 +186,8 @@ class Lifecycle:
         self._lease_gate.changed(serving)
         if self.stage is Stage.SERVING:
             self._lease_gate.rejecting = False
+            if self._links_wait:
+                self._links_wait.on_serving()
             self._admit()
             if self._links:
                 self._extensions.on_clustered()

@@ -37,6 +37,7 @@ from wampha.node.certificates import ExpiryWatch, NodeCertificates
 from wampha.node.cluster import ClusterLayer
 from wampha.node.compared_settings import configuration_of
 from wampha.node.decoy_key import DecoyKey
+from wampha.node.direct_links import DirectLinksWait
 from wampha.node.dry_run import DryRun
 from wampha.node.extensions import Extensions
 from wampha.node.growth import ClusterGrowth
@@ -378,6 +379,7 @@ class Node:
             "drained": self.lifecycle.drained,
             "listening": self.listeners.open_to_clients,
             "waits_for": None if ledger["serving"] else self.lifecycle.waits_for(),
+            "waits_for_links": self.lifecycle.waits_for_links(),
             **ledger,
             **self.ledger.time.status(),
             "lag": ledger["committed"] - ledger["applied"],
@@ -493,9 +495,14 @@ class Node:
         )
 
     def _make_lifecycle(self) -> Lifecycle:
+        name = self.settings.node.name
+        links_wait = None
+        if self.links and self.settings.cluster and self.settings.cluster.delays_readiness:
+            links_wait = DirectLinksWait(name=name, links=self.links, ledger=self.ledger, clock=self._clock)
         return Lifecycle(
-            name=self.settings.node.name,
+            name=name,
             links=self.links,
+            links_wait=links_wait,
             ledger=self.ledger,
             lease_gate=self.lease_gate,
             listeners=self.listeners,

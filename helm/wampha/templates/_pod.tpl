@@ -111,6 +111,11 @@ spec:
 - name: WAMPHA_MACHINE
   valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
 {{- end }}
+{{- /* The default of `cluster.wait_for_direct_links`. An earlier image ignores the variable, but would refuse the key. */}}
+{{- if not (has "WAMPHA_WAIT_FOR_DIRECT_LINKS" $given) }}
+- name: WAMPHA_WAIT_FOR_DIRECT_LINKS
+  value: "true"
+{{- end }}
 {{- include "wampha.secretEnvironment" .Values.secrets.env }}
 {{- with .Values.extraEnv }}
 {{ toYaml . }}

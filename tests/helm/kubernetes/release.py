@@ -32,7 +32,7 @@ FULL: Final = f"{RELEASE}-wampha"
 VOTERS: Final = tuple(f"{FULL}-{ordinal}" for ordinal in range(3))
 WAIT_S: Final = 300
 ANONYMOUS: Final = {"anonymous": {"role": "anonymous"}}
-# The README's value for a rolling restart that keeps the quorum while DNS still has the pods' former addresses.
+# The README's value for a rollback to 0.12.0, whose voters are ready while DNS still has the pods' former addresses.
 SLOWER_THAN_DNS: Final = {"minReadySeconds": 20}
 
 own_cluster_only: Final = pytest.mark.skipif(

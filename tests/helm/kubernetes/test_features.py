@@ -13,7 +13,7 @@ import jwt
 import pytest
 import yaml
 
-from tests.helm.kubernetes.release import FULL, SLOWER_THAN_DNS, VOTERS, Release, image, realm
+from tests.helm.kubernetes.release import FULL, VOTERS, Release, image, realm
 from tests.support import mqtt
 from tests.support.chat import CHAT, PASSWORDS
 from tests.support.plugins import rules
@@ -51,7 +51,6 @@ def test_tls_tokens_workers_mqtt_sessions_and_new_certificates(release: Release)
     issuer = {"issuer": "shop", "audience": "wampha", "role": "anonymous", "secret": {"env": "TOKEN_SECRET"}}
     auth = {"ticket": {"tokens": ["users"]}}
     values = {
-        **SLOWER_THAN_DNS,
         "tls": {"existingSecret": "router-tls"},
         "secrets": {"env": {"TOKEN_SECRET": {"secret": "tokens", "key": "secret"}}},
         "config": {"node": {"workers": 2}, "tokens": {"users": issuer}},

@@ -16,7 +16,7 @@ import pytest
 import yaml
 
 from tests.helm.charts import CHART, RELEASE
-from tests.helm.kubernetes import traffic
+from tests.helm.kubernetes import majority, traffic
 from tests.helm.kubernetes.release import (
     FULL,
     SCRIPTS,
@@ -63,8 +63,8 @@ def out_of_service(release: Release, machine: str) -> Iterator[None]:
 
 
 def test_upgrade_from_the_last_release_and_rollback(release: Release) -> None:
-    values = {**traffic.values(), **SLOWER_THAN_DNS}
-    release.apply({**values, **image("-earlier")}, earlier_chart(release.directory))
+    values = traffic.values()
+    release.apply({**values, **SLOWER_THAN_DNS, **image("-earlier")}, earlier_chart(release.directory))
     release.settle("the last release is installed")
     with traffic.running(release):
         release.apply(values)
@@ -76,6 +76,21 @@ def test_upgrade_from_the_last_release_and_rollback(release: Release) -> None:
         release.output("helm", "rollback", RELEASE, "1", "--wait")
         release.settle("rolled back")
         assert starts(release) == 3 * len(VOTERS) and not release.errors()
+
+
+@own_cluster_only
+def test_five_rolling_restarts_with_the_default_values_keep_a_majority(release: Release) -> None:
+    """No client is connected, so the pods stop at once, and DNS has the least time to forget their addresses."""
+    release.output("helm", "install", RELEASE, CHART, "--wait", "--values=-", given=json.dumps(image()).encode())
+    release.settle("installed")
+    with majority.kept(release):
+        for number in range(1, 6):
+            before = release.uids()
+            release.kubectl("rollout", "restart", f"statefulset/{FULL}")
+            release.documented("rollout status")
+            assert not before & release.uids() and not release.errors()
+            release.report(f"restart {number} is complete")
+        release.settle("all is well")
 
 
 def test_a_wrong_configuration_reaches_no_pod(release: Release) -> None:

@@ -21,7 +21,7 @@ def concerns(status: dict[str, Any]) -> Any:
 
 def test_a_ready_node_passes_every_check() -> None:
     names = [check.name for check in checks(READY)]
-    assert names == ["staying", "lease", "caught_up", "opened", "stored", "listening"]
+    assert names == ["staying", "lease", "caught_up", "opened", "stored", "listening", "linked"]
     assert all(check.ok for check in checks(READY))
     assert checks_as_text(checks(READY)) == "ok"
     assert checks_as_json(checks(READY))["ok"] is True
@@ -38,6 +38,7 @@ def test_a_ready_node_passes_every_check() -> None:
         ({"recovering": True}, "opened", "with empty state"),
         ({"storing": False}, "stored", "still writing its journal"),
         ({"listening": False}, "listening", "not open"),
+        ({"waits_for_links": "reaches b only through c"}, "linked", "only through c"),
     ],
 )
 def test_a_failed_check_has_a_name_and_a_reason(change: dict[str, Any], name: str, message: str) -> None:

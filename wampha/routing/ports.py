@@ -232,6 +232,11 @@ class Disk(Protocol):
     needs_pause: bool
     stopped_ms: int
 
+    @property
+    def is_slow(self) -> bool: ...
+
+    def excuse_lag(self) -> None: ...
+
     def sync(self, index: int) -> bool: ...
 
 

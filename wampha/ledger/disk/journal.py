@@ -23,6 +23,7 @@ from wampha.ledger.disk.journal_load import JournalLoad, LoadedJournal, director
 from wampha.ledger.disk.journal_replay import REPLAY_OWNER, newest_event_index
 from wampha.ledger.disk.journal_writer import JournalWriter
 from wampha.ledger.disk.lineage import Lineage, Version
+from wampha.ledger.disk.rewrite_lag import RewriteLag
 from wampha.ledger.disk.seal import take_seal
 from wampha.ledger.disk.stored_data import (
     STORED_VERSION,
@@ -91,6 +92,10 @@ _NOT_REWRITTEN: Final = (
     "node.data_dir: cannot rewrite {path}: {cause}; the node keeps the old file, and tries again; "
     "check this process's memory, and its log"
 )
+_OUTPACED: Final = (
+    "node.data_dir: cannot rewrite {path}: the disk is too slow for the new events; the old file keeps growing, and "
+    "keeps deleted data; the node tries again; repair the disk, or store fewer events"
+)
 
 
 class _Content(NamedTuple):
@@ -147,9 +152,10 @@ class Journal:
         self._is_marked = False  # the file `restored` exists
         self._switched_at = 0  # the log index at which the file began to follow `tables`
         self._encoder: Encoder | None = None  # encodes the snapshot during a rewrite
-        self._rewrite_error: str | None = None  # the exception that ended the last rewrite
+        self._rewrite_error: str | None = None  # the reason why the last rewrite was abandoned
         self._frames_since_snapshot = bytearray()
-        self._snapshot_bytes = self._lag_bytes = 0  # of the current rewrite
+        self._snapshot_bytes = 0  # of the current rewrite
+        self._lag = RewriteLag()
         self._has_room = True  # the current rewrite is no retry on a disk that is still nearly full
         self._restarts = 0  # log indexes are comparable only while this stays the same
         self._sync_awaited = 0  # the value of `_writer.finished` after the last `sync`
@@ -160,18 +166,22 @@ class Journal:
         self._retry_at = self._refresh_at = 0.0
         self._moved = (-1, 0.0)  # the writer's progress, and when it was last seen idle or advancing
         self._ticked_at = 0.0
+        self._lock_and_open(machine, counters or Counters())
+        if not voter:
+            self._resume()
+
+    def _lock_and_open(self, machine: Machine, counters: Counters) -> None:
+        directory = self._directory
         with ExitStack() as opened:
             opened.callback(directory.unlock)
             try:
                 directory.lock()
-                self._open(machine, counters or Counters(), opened)
+                self._open(machine, counters, opened)
             except OSError as error:
                 raise directory_error(directory, error) from None
             except RuntimeError as error:  # a thread cannot start, for example at a container's process limit
                 raise StartError(f"node.data_dir: {error}; raise this process's limit on threads (tasks)") from None
             opened.pop_all()
-        if not voter:
-            self._resume()
 
     @property
     def version(self) -> Version:
@@ -369,7 +379,7 @@ class Journal:
             frame = pack(Frame(END, self._wall_ms(), (index - 1).to_bytes(NUMBER_BYTES))) + frame
         if self._encoder:
             self._frames_since_snapshot += frame
-            self._lag_bytes += len(frame)
+            self._lag.size_bytes += len(frame)
         if self._gap:
             return
         if self._writer.queued_bytes <= WAITING_BYTES_MAX:
@@ -443,6 +453,23 @@ class Journal:
         """A number that rises with each finished disk operation."""
         return self._writer.finished + self._writer.syncs
 
+    @property
+    def is_slow(self) -> bool:
+        """True if a rewrite lags, or was abandoned, because the disk is slow (protocol rule 425)."""
+        if self._encoder and self._lag.size_bytes > _LAG_BYTES:
+            return self._lag.is_disk_slow(self._writer.written_bytes)
+        return self._rewrite_error == _TOO_SLOW
+
+    @property
+    def is_behind(self) -> bool:
+        """True if the file lacks changes only because the disk is too slow."""
+        return self.failure == _TOO_SLOW
+
+    def excuse_lag(self) -> None:
+        """Pause no publisher for the rewrite's lag so far, because a majority has stored those commands."""
+        self._lag.excused_bytes = self._lag.size_bytes
+        self.needs_pause = False
+
     def ticked(self, now: float) -> None:
         """Report disk faults, and start or continue to rewrite a journal that is too long, faulty or has deleted data.
 
@@ -451,12 +478,15 @@ class Journal:
         writer = self._writer
         self._refresh_at = now + REFRESH_S if self._encoder else self._refresh_at or now + _FIRST_REFRESH_S
         if self._encoder:
+            if writer.queued_bytes > _SNAPSHOT_QUEUE_BYTES / 2:
+                self._lag.disk_wait_s += min(now - self._ticked_at, _PAUSED_S)
             self._continue_rewrite(self._encoder)
             if self._rewrite_error:
                 self._retry_at = now + RETRY_S
         hangs = self._hangs(now)
-        self.lags = self._encoder is not None and self._lag_bytes > _LAG_BYTES and not hangs
-        self.needs_pause = self.lags and self._lag_bytes > 3 * _LAG_BYTES and self._has_room
+        self.lags = self._encoder is not None and self._lag.size_bytes > _LAG_BYTES and not hangs
+        allowed_bytes = max(3 * _LAG_BYTES, self._lag.excused_bytes)
+        self.needs_pause = self.lags and self._lag.size_bytes > allowed_bytes and self._has_room
         if self.busy and not writer.failure:  # an earlier failure ends only when the rewrite has succeeded
             self._report(_HANGS if hangs else None if self.failure == _HANGS else self.failure)
             return
@@ -507,13 +537,15 @@ class Journal:
             "journal_bytes": survey.journal_bytes,
             "free_bytes": survey.free_bytes,
             "sync_s": round(self._writer.sync_times.recent_s(), 4),
-            "lags": self.needs_pause,
+            "lags": self.is_slow,
         }
 
     def problems(self) -> Iterator[Problem]:
         """Yield the problems for `wampha status`: a failing or nearly full disk, and unused or damaged journals."""
         if self.failure:
             yield Problem("journal_unwritable", _UNWRITABLE.format(path=self.path, failure=self.failure))
+        elif self._rewrite_error == _TOO_SLOW:
+            yield Problem("journal_unwritable", _OUTPACED.format(path=self.path))
         elif self._rewrite_error:
             yield Problem("journal_unwritable", _NOT_REWRITTEN.format(path=self.path, cause=self._rewrite_error))
         for problem in self._writer.survey.problems(self.path.parent):
@@ -551,14 +583,25 @@ class Journal:
     def _abandon_rewrite(self, error: Exception) -> None:
         """Discard the new file after an exception, such as a MemoryError, because it may lack a piece (rule 62)."""
         is_first = self._rewrite_error is None
+        self._discard_new_file(type(error).__name__)
+        if is_first:
+            self._log.failure(_NOT_REWRITTEN, path=self.path, cause=self._rewrite_error)
+
+    def _abandon_slow_rewrite(self) -> None:
+        """Discard the new file, because too many commands wait for it (protocol rule 425)."""
+        if self._rewrite_error is None and not (self._gap or self.failure):
+            self._log.warn(_OUTPACED, path=self.path)
+        self._discard_new_file(_TOO_SLOW)
+        if self._writer.survey.is_nearly_full():  # the old file must leave room for a later attempt
+            self._skip_commands()
+
+    def _discard_new_file(self, cause: str) -> None:
         self._encoder = None
         self._frames_since_snapshot = bytearray()
-        self._rewrite_error = type(error).__name__
+        self._rewrite_error = cause
         self._writer.abandon()
         if self._gap or self.failure:
             self._skip_commands()
-        if is_first:
-            self._log.failure(_NOT_REWRITTEN, path=self.path, cause=self._rewrite_error)
 
     def _begin_file(self) -> None:
         """Start a new file with a snapshot of the persistent tables."""
@@ -566,7 +609,7 @@ class Journal:
         self._encoder = Encoder(persistent_part(self.tables))
         self._frames_since_snapshot = bytearray(self._end_frame())
         self._snapshot_bytes = len(HEADS[1]) + len(self._frames_since_snapshot)
-        self._lag_bytes = 0
+        self._lag = RewriteLag(written_before=self._writer.written_bytes)
         self._has_room = not (self._writer.failure and self._writer.survey.is_nearly_full())
         self._snapshot_erased = self.tables.kept.erased
         self._writer.begin(HEADS[1 if self.generation is None else 2])
@@ -577,13 +620,16 @@ class Journal:
     def _fill_file(self, encoder: Encoder) -> None:
         """Queue the next snapshot pieces for the new file. After the last, add newer commands and replace the old file.
 
-        Abandon the rewrite after a write error, or if it lags by `WAITING_BYTES_MAX`, as when the disk hangs.
+        Abandon the rewrite after a write error, or if it lags by `WAITING_BYTES_MAX`, as on a slow disk.
         """
         writer = self._writer
         newer = self._frames_since_snapshot
-        if writer.failure or self._lag_bytes > WAITING_BYTES_MAX:
+        if writer.failure:
             self._encoder = None
             self._frames_since_snapshot = bytearray()
+            return
+        if self._lag.size_bytes > WAITING_BYTES_MAX:
+            self._abandon_slow_rewrite()
             return
         is_urgent = self._gap or self._has_deleted_data or self.lags
         pieces = _URGENT_PIECES if is_urgent else 1
@@ -597,7 +643,7 @@ class Journal:
                 data = bytes(newer[:MIB])
                 newer[:MIB] = b""
             writer.fill(data)
-            self._lag_bytes -= len(data) // _LEAD
+            self._lag.size_bytes -= len(data) // _LEAD
             if not newer:
                 writer.replace(self.generation, self._snapshot_erased, self._snapshot_bytes)
                 self._encoder = None

@@ -63,7 +63,7 @@ class JournalWriter:
         self._surveyed_at: float | None = None
         self._next: IO[bytes] | None = None
         self._next_synced = 0  # in bytes
-        self._queued = self._written = 0  # byte counts; only one thread changes each
+        self._queued = self.written_bytes = 0  # byte counts; only one thread changes each
         self._unsynced_since: float | None = None
         self._tasks: Final[SimpleQueue[tuple[Callable[[_Data], None], _Data] | None]] = SimpleQueue()
         directory.remove(_NEW)  # left over if a process was killed
@@ -72,7 +72,7 @@ class JournalWriter:
 
     @property
     def queued_bytes(self) -> int:
-        return self._queued - self._written
+        return self._queued - self.written_bytes
 
     def append(self, data: _Data) -> None:
         """Queue data to append to the current journal file."""
@@ -156,7 +156,7 @@ class JournalWriter:
             self._close_files()
             return False
         self._guarded(*task)
-        self._written += len(task[1])
+        self.written_bytes += len(task[1])
         self.finished += 1
         self._unsynced_since = self._unsynced_since or now
         return True

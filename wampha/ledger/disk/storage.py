@@ -172,7 +172,7 @@ class Storage:
             self._watch_load(journal, now)
         journal.ticked(now)
         if not self.storing:
-            self.storing = journal.tables is not None and not self.writing
+            self.storing = journal.tables is not None and not (self.writing or journal.is_behind)
 
     def _take_loaded(self) -> None:
         if self.journal and (data := self.journal.take_loaded()):

@@ -27,6 +27,8 @@ _UNSYNCED: Final = "The event was published, but a power failure could lose it: 
 class SyncJournal(AtIndex, frozen=True, tag="SyncJournal"):
     """Asks a voter to sync its journal up to an index. The answer is empty, or says why the voter has not."""
 
+    unless_slow: bool = False  # a voter with a slow disk declines (rule 425); releases up to 0.12.0 ignore this
+
 
 class _Wait(NamedTuple):
     """An acknowledgement that is due once a majority of the disks has the log up to `log_index`."""
@@ -167,6 +169,9 @@ class DiskWaits(Part):
         journal = self._ledger.journal
         if journal is None:
             answer("it has no node.data_dir")
+            return
+        if question.unless_slow and journal.is_slow:
+            answer("its disk is slow")
             return
         is_journal_current = journal.tables is self._ledger.tables
         is_applied = self._ledger.applied >= question.index

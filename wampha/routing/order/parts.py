@@ -13,6 +13,7 @@ from wampha.routing.order.link_order import LinkOrder
 from wampha.routing.order.log_delivery import LogDelivery, Subscribers
 from wampha.routing.order.pace import Pace
 from wampha.routing.order.pipeline import Pipelines
+from wampha.routing.order.rewrite_pause import RewritePause
 from wampha.routing.ports import Ports
 from wampha.routing.reconciler import Rows
 from wampha.routing.runtime.parts import Group
@@ -30,6 +31,7 @@ class OrderParts(Group):
         self.log_waits: Final = LogWaits(ports)
         self.pace: Final = Pace(ports, cluster_queries=queries)
         self.disk_waits: Final = DiskWaits(ports, cluster_queries=queries)
+        self.rewrite_pause: Final = RewritePause(ports, cluster_queries=queries, pace=self.pace)
         self.log_delivery: Final = LogDelivery(ports, subscribers=subscribers, pace=self.pace)
         self.link_order: Final = LinkOrder(ports, cluster_queries=queries, log_delivery=self.log_delivery)
         self.rows: Final = Rows(ports, unlinked=unlinked)

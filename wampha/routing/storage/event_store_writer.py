@@ -445,8 +445,6 @@ class EventStoreWriter(LogWriter[Write]):
 
     def ticked(self) -> None:
         """Repeat a batch whose outcome is unknown, and run the callbacks that are due."""
-        if (journal := self._ledger.journal) and journal.needs_pause:  # rule 259
-            self._pace.slow_down()
         if self._batch:
             self._write()
         elif self._waiting:

@@ -164,3 +164,34 @@ def test_the_status_shows_a_running_sync_and_then_its_time(node: Node, monkeypat
     assert node.counters.distributions["journal_sync_seconds"].sum == pytest.approx(3)
     node.now += RECENT_S
     assert node.journal.status()["sync_s"] == 0
+
+
+def test_a_rewrite_that_lags_without_waiting_for_the_disk_does_not_blame_it(node: Node) -> None:
+    node.publish_until_paused()
+    assert node.journal.is_slow
+    node.tick(20, operations=20)
+    node.journal._begin_rewrite()
+    for _ in range(10):
+        node.publish()
+    for _ in range(20):
+        node.journal._writer.step(node.now, wait=False)
+    node.tick()
+    assert node.journal.needs_pause and not node.journal.is_slow
+
+
+@pytest.mark.parametrize("has_room", [True, False])
+def test_the_old_file_outlasts_a_slow_rewrite_while_it_has_room(
+    node: Node, has_room: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(SimulatedDirectory, "space", lambda _: (10**9 if has_room else 1000, 10**9))
+    node.tick(30)
+    node.journal._begin_rewrite()
+    for _ in range(30):
+        node.publish()
+        node.journal._writer.step(node.now, wait=False)
+    node.tick()
+    node.publish()
+    node.tick(30)
+    assert node.journal.is_slow and node.is_stored() is has_room
+    node.tick(250)
+    assert node.is_stored() and not node.journal.is_slow

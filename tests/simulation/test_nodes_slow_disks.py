@@ -1,0 +1,157 @@
+"""Publishers pause only for a slow disk that the majority needs (protocol rules 259, 425)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+import pytest
+
+from tests.simulation.acknowledged import DiskSite
+from tests.simulation.disks import SimulatedDirectory
+from tests.support.wampclient import PUBLISH, PUBLISHED
+from wampha.ledger.disk import journal as module
+from wampha.ledger.disk import rewrite_lag
+from wampha.ledger.disk.journal import Journal
+from wampha.state import snapshot
+
+pytestmark = pytest.mark.slow
+
+SCALE = 256  # all sizes and speeds are so many times smaller than in reality
+EVENT_BYTES = 4000
+EVENTS_PER_S = 8
+TOPICS = 100
+SLOW_BYTES_PER_S = 50_000
+
+
+@pytest.fixture(autouse=True)
+def scaled(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("WAITING_BYTES_MAX", "_LAG_BYTES", "_SNAPSHOT_QUEUE_BYTES", "MIB"):
+        monkeypatch.setattr(module, name, getattr(module, name) // SCALE)
+    monkeypatch.setattr(rewrite_lag, "_SLOW_BYTES_PER_S", rewrite_lag._SLOW_BYTES_PER_S // SCALE)
+    monkeypatch.setattr(snapshot, "_ROWS_MAX", 1)
+
+
+class SlowSite(DiskSite):
+    """Voters with a filled store, and a publisher on the last one of `order`. The leader is the first."""
+
+    def fill(self) -> None:
+        self.slow: set[str] = set()
+        self.serve()
+        self.order = [self.leader.name, *self.followers] if len(self.voters) > 1 else self.voters
+        self.line, self.got = self.session(self.order[-1])
+        self.sent = 0
+        for _ in range(TOPICS):
+            self._publish()
+            self.run(0.02)
+        self.run(2)
+
+    def _directory(self, path: Any) -> SimulatedDirectory:
+        directory = super()._directory(path)
+        step = directory._step
+        busy_until = 0.0
+
+        def step_slowly(writer: Any) -> None:
+            nonlocal busy_until
+            if self.time >= busy_until:
+                before = writer.written_bytes
+                step(writer)
+                if path.name in self.slow:
+                    busy_until = self.time + (writer.written_bytes - before) / SLOW_BYTES_PER_S
+
+        directory._step = step_slowly
+        return directory
+
+    def journal(self, name: str) -> Journal:
+        return self.hosts[name].node.ledger.journal
+
+    def rewrite_slowly(self, names: Iterable[str]) -> None:
+        for name in names:
+            self.slow.add(name)
+            self.journal(name)._begin_rewrite()
+
+    def _publish(self) -> None:
+        self.sent += 1
+        payload = [f"{self.sent:{EVENT_BYTES}}"]
+        self.line.send([PUBLISH, self.sent, {"acknowledge": True, "retain": True}, f"t{self.sent % TOPICS}", payload])
+
+    def accepted_share(self, seconds: int) -> float:
+        """Publish at a steady rate, but skip a turn while the last event is pending. Return the share that was sent."""
+        before = self.sent
+        for _ in range(seconds * EVENTS_PER_S):
+            if self.got[-1][:2] == [PUBLISHED, self.sent]:
+                self._publish()
+            self.run(1 / EVENTS_PER_S)
+        return (self.sent - before) / (seconds * EVENTS_PER_S)
+
+
+@pytest.mark.parametrize(
+    ("states", "pauses"),
+    [
+        ("slow fast fast", False),
+        ("fast slow fast", False),
+        ("slow slow fast fast fast", False),
+        ("fast slow slow", True),
+        ("slow down fast", True),
+        ("slow full fast", True),
+        ("slow slow slow", True),
+        ("slow", True),
+    ],
+)
+def test_publishers_pause_only_if_the_other_disks_are_no_majority(states: str, pauses: bool) -> None:
+    with SlowSite(voters=len(states.split()), on_disk=False) as site:
+        site.fill()
+        for name, state in zip(site.order, states.split(), strict=True):
+            site.disks[name].full = state == "full"
+            if state == "down":
+                site.kill(name)
+            elif state == "slow":
+                site.rewrite_slowly([name])
+        share = site.accepted_share(6)
+        assert share < 0.5 if pauses else share == 1
+        assert all(site.journal(name).status()["lags"] for name in site.slow)
+
+
+def test_an_outpaced_rewrite_frees_its_memory_and_loses_no_acknowledged_event() -> None:
+    with SlowSite() as site:
+        site.fill()
+        slow, other, _ = site.order
+        site.rewrite_slowly([slow])
+        assert site.accepted_share(13) == 1
+        journal = site.journal(slow)
+        assert not journal._frames_since_snapshot and "journal.new" not in site.disks[slow].files
+        assert ["the disk is too slow" in each.message for each in journal.problems()] == [True]
+        site.cut_power()
+        site.slow.clear()
+        site.serve(slow, other)
+        site.run(3)
+        assert f"{site.sent:{EVENT_BYTES}}".encode() in site.disks[slow].synced_content("journal")
+
+
+def test_a_disk_that_becomes_needed_slows_the_publishers_but_does_not_stop_them() -> None:
+    with SlowSite(on_disk=False) as site:
+        site.fill()
+        site.rewrite_slowly(site.order[:1])
+        site.accepted_share(3)
+        site.kill(site.order[1])
+        site.accepted_share(3)
+        assert 0 < site.accepted_share(6) < 0.5
+        site.accepted_share(10)
+        assert site.accepted_share(1) == 1 and not site.journal(site.order[0]).is_slow
+
+
+def test_a_restarted_voter_is_not_ready_until_its_slow_disk_has_a_journal() -> None:
+    with SlowSite(on_disk=False) as site, pytest.MonkeyPatch.context() as patch:
+        site.fill()
+        patch.setattr(f"{__name__}.SLOW_BYTES_PER_S", 20_000)
+        slow = site.order[1]
+        site.kill(slow)
+        site._directories[slow].kill()
+        site.slow.add(slow)
+        site.serve(slow)
+        site.run(1)
+        assert site.accepted_share(15) == 1
+        ledger = site.hosts[slow].node.ledger
+        assert ledger.journal.failure == "the disk is too slow" and not ledger.storing
+        site.slow.clear()
+        assert site.run(15, lambda: ledger.storing) and not ledger.journal.failure

@@ -11,14 +11,14 @@ import signal
 import sys
 from typing import Final
 
-from wampha.ledger.founding import bootstrap
+from wampha.ledger.founding import pledges
 from wampha.ledger.founding.initial_data import InitialDataSender
 
 # step -> the name that the founder calls at this step
 STEPS: Final = {
-    "after the pledges": (bootstrap, "initial_data"),
+    "after the pledges": (pledges, "initial_data"),
     "after the first piece": (InitialDataSender, "on_taken"),
-    "before go": (bootstrap.Bootstrap, "_start_cluster"),
+    "before go": (pledges.Proposing, "_start_cluster"),
 }
 
 

@@ -18,10 +18,13 @@ from wampha.ledger.disk.journal_writer import JournalWriter
 from wampha.ledger.disk.lineage import Lineage, Version
 from wampha.ledger.disk.storage import Storage
 from wampha.ledger.disk.stored_data import Position, StoredData
-from wampha.ledger.founding import bootstrap
+from wampha.ledger.founding import bootstrap, data_choice
 from wampha.ledger.founding.bootstrap import Bootstrap
 from wampha.ledger.founding.cluster_identity import ClusterIdentity
-from wampha.ledger.founding.data_choice import DataChoice, position_of
+from wampha.ledger.founding.data_choice import States, position_of
+from wampha.ledger.founding.free_voters import FreeVoters
+from wampha.ledger.founding.pledges import Pledge, Proposing
+from wampha.ledger.founding.quorum_watch import QuorumWatch
 
 Mutants = dict[str, Callable[[], AbstractContextManager[Any]]]  # name -> context manager with the bug
 MUTANTS: Final[Mutants] = {}  # of the rules for power failures
@@ -42,16 +45,16 @@ def _wrapped(name: str, owner: Any, attribute: str, into: Mutants = MUTANTS) -> 
 def _compared_by(key: Callable[[Position], int]) -> Iterator[None]:
     """Make voters choose the founder, and agree to it, by `key` instead of by the whole position."""
 
-    def choose(self: DataChoice) -> str:
-        return max(sorted(self._states), key=lambda voter: key(position_of(self._states[voter])))
+    def choose(ranked: States, voters: object) -> str:
+        return max(sorted(ranked), key=lambda voter: key(position_of(ranked[voter])))
 
     def accepts(self: Storage, generation: int, position: Position, lineage: object) -> bool:
         return key(self.offer.position) <= key(position) and generation > self.highest_generation
 
     with (
-        patch.object(DataChoice, "_choose", choose),
+        patch.object(data_choice, "_choose", choose),
         patch.object(Storage, "accepts", accepts),
-        patch.object(Bootstrap, "_may_have_newer_data", lambda _, state: not state.recovering),
+        patch.object(FreeVoters, "_may_have_newer_data", lambda _, state: not state.recovering),
     ):
         yield
 
@@ -62,8 +65,8 @@ MUTANTS["63-first-name"] = lambda: _compared_by(lambda position: 0)
 # Generations ignore the clock.
 MUTANTS["64-clock"] = lambda: patch.object(bootstrap, "next_generation", lambda highest, now_ms: highest + 1)
 # An empty disk counts like any other.
-MUTANTS["63-empty-disk"] = lambda: patch.object(DataChoice, "is_confirmed", True)
-MUTANTS["67-waits-forever"] = lambda: patch.object(Bootstrap, "_count_leaderless_time", lambda *_: None)
+MUTANTS["63-empty-disk"] = lambda: patch.object(data_choice, "_is_confirmed", lambda *_: True)
+MUTANTS["67-waits-forever"] = lambda: patch.object(QuorumWatch, "count_time", lambda *_: None)
 # The new log starts at index 1.
 MUTANTS["68-new-log"] = lambda: patch.object(Engine, "start_after", lambda *_: None)
 MUTANTS["69-waits-for-disk"] = lambda: patch.object(Journal, "_hangs", lambda *_: False)
@@ -88,17 +91,15 @@ def _a_pledge_is_not_stored(original: Any, self: JournalWriter, name: str, data:
     pass
 
 
-@_wrapped("65-before-majority", Bootstrap, "_propose")
-def _the_founder_writes_before_a_majority_has_pledged(original: Any, self: Bootstrap, now: float) -> None:
-    with patch.object(Bootstrap, "_may_decide", lambda *_: True):
-        original(self, now)
+# The founder writes before a majority has pledged.
+MUTANTS["65-before-majority"] = lambda: patch.object(Proposing, "_may_decide", lambda *_: True)
 
 
-@_wrapped("65-merged", Bootstrap, "_adopt")
-def _each_voter_adds_its_own_retained_events(original: Any, self: Bootstrap, data: StoredData) -> None:
-    if self._storage.loading:  # it has freed them
-        self._storage.tick(self._clock.now(), has_leader=False)
-    for realm, own in list(self._storage.offer.tables.kept.archives.items()):
+@_wrapped("65-merged", Pledge, "_adopt")
+def _each_voter_adds_its_own_retained_events(original: Any, self: Pledge, data: StoredData) -> None:
+    if self._life.storage.loading:  # it has freed them
+        self._life.storage.tick(self._life.context.clock.now(), has_leader=False)
+    for realm, own in list(self._life.storage.offer.tables.kept.archives.items()):
         archive = data.tables.kept.in_realm(realm)
         for topic in own.retained.keys() - archive.retained.keys():
             archive.restore(own.retained[topic][-1])
@@ -123,7 +124,7 @@ def _nothing(*_: Any) -> None:
 
 _replaced("66-holds-both", Storage, "release", _nothing)
 _replaced("66-not-reloaded", Journal, "load_again", _nothing)
-_replaced("74-by-position", DataChoice, "_best", lambda _, ranked: ranked[0] if ranked else None)
+_replaced("74-by-position", data_choice, "_best", lambda ranked, _: next(iter(ranked), None))
 _replaced("75-emptied", Storage, "emptied", False)
 _replaced("75-stalled", storage, "STALLED_S", math.inf)
 _replaced("76-not-kept", JournalWriter, "keep_as_unused", _nothing)
@@ -132,7 +133,7 @@ _replaced("76-any-position", Version, "points_since", lambda *_: ())
 _replaced("77-ignored", journal_load, "read_restored_ms", lambda _: 0)
 _replaced("77-joins", Bootstrap, "_gives_way", lambda *_: False)
 _replaced("77-mark-stays", Journal, "end_restore", _nothing)
-_replaced("78-cookies", DataChoice, "keeps_cookies", True)
+_replaced("78-cookies", data_choice, "_keeps_cookies", lambda *_, **__: True)
 _replaced("79-forgotten", JournalWriter, "_mark_incomplete", _nothing)
 
 
@@ -146,18 +147,14 @@ def _a_standalone_node_keeps_the_id(original: Any, self: Version, new_id: int, *
     return original(self, self.lineage.id or new_id, alone=alone)
 
 
-@_wrapped("74-no-majority", DataChoice, "_best", SLIP_MUTANTS)
-def _a_majority_does_not_overrule_another_lineage(original: Any, self: DataChoice, ranked: list[str]) -> Any:
-    with patch.object(self, "_voters", [*self._voters, "x", "y", "z"]):
-        return original(self, ranked)
+@_wrapped("74-no-majority", data_choice, "_best", SLIP_MUTANTS)
+def _a_majority_does_not_overrule_another_lineage(original: Any, ranked: States, voters: Any) -> Any:
+    return original(ranked, [*voters, "x", "y", "z"])
 
 
-def _is_final_without_data(self: DataChoice) -> bool:
-    return _IS_FINAL.fget(self) or (not self._ranked and len(self._states) > len(self.missing))
-
-
-_IS_FINAL: Final[Any] = DataChoice.is_final
-_replaced("75-no-data", DataChoice, "is_final", property(_is_final_without_data))
+@_wrapped("75-no-data", data_choice, "_wait_for_missing", SLIP_MUTANTS)
+def _a_majority_without_data_never_waits(original: Any, states: States, voters: Any) -> Any:
+    return original(states, voters) if data_choice._ranked(states) else None
 
 
 @_wrapped("75-silent", Storage, "tick", SLIP_MUTANTS)
@@ -179,6 +176,7 @@ def _the_mark_ends_with_the_first_write(original: Any, self: Storage, data: Stor
     self.journal.end_restore()
 
 
-@_wrapped("77-wins-twice", DataChoice, "_choose", SLIP_MUTANTS)
-def _any_backup_wins(original: Any, self: DataChoice) -> Any:
-    return next(filter(self._has_backup, self._ranked), None) or original(self)
+@_wrapped("77-wins-twice", data_choice, "_choose", SLIP_MUTANTS)
+def _any_backup_wins(original: Any, ranked: States, voters: Any) -> Any:
+    backups = (voter for voter, state in ranked.items() if data_choice._has_backup(state))
+    return next(backups, None) or original(ranked, voters)

@@ -32,6 +32,11 @@ from wampha.ledger.consensus.voter_recovery import RecoveryRequest, VoterRecover
 from wampha.ledger.disk.incarnation_lock import IncarnationLock
 from wampha.ledger.founding.bootstrap import Bootstrap
 from wampha.ledger.founding.cluster_identity import ClusterIdentity
+from wampha.ledger.founding.data_choice import DataChoice, choose_data
+from wampha.ledger.founding.free_voters import FreeVoters
+from wampha.ledger.founding.pledges import Pledge, Pledged, Proposing
+from wampha.ledger.founding.quorum_watch import QuorumWatch
+from wampha.ledger.founding.voter_states import Free
 from wampha.ledger.frames import Answer, Found, Ping, PreVote, PreVoted, Reply, RequestVote, Vote
 from wampha.ledger.lease import LeaseBook
 from wampha.ledger.member import RaftMember
@@ -555,10 +560,8 @@ _replaced(
 def _opened_in_spite_of_a_pledge(
     original: Any, self: ClusterIdentity, leader: str, reply: Reply, member: RaftMember
 ) -> None:
-    if self.bootstrap:
-        pledge, self.bootstrap.pledge = self.bootstrap.pledge, None
+    with patch.object(Bootstrap, "pledge", None):
         original(self, leader, reply, member)
-        self.bootstrap.pledge = pledge
 
 
 @_wrapped("44-vote", Engine, "restore_vote")
@@ -609,85 +612,53 @@ def _any_second_copy_commits(original: Any, self: Leader, peer: Any, last: int) 
 _replaced("50-told", Bootstrap, "on_state", _nothing)
 
 
-def _uptimes(self: Bootstrap, now: float) -> dict[str, float]:
-    heard = self._fresh_states(now).items()
-    free = {voter: state.uptime for voter, state in heard if state.recovering and state.pledge is None}
-    return {**free, self._name: now - self._started_at}
+def _own_choice(self: FreeVoters) -> DataChoice:
+    return choose_data(self._free, list(self._free))
 
 
-@_mutant("51-grace")
-def _a_majority_founds_at_once() -> Iterator[None]:
-    def may_propose(self: Bootstrap, leaderless_s: float, now: float) -> bool:
-        free = _uptimes(self, now)
-        return 2 * len(free) > len(self._voters) and self._name == min(free)
-
-    with patch.object(Bootstrap, "_may_propose", may_propose):
-        yield
+@_wrapped("51-grace", FreeVoters, "choice_to_propose")
+def _a_majority_founds_at_once(original: Any, self: FreeVoters, leaderless_s: float) -> DataChoice | None:
+    proposes = 2 * len(self._free) > len(self._context.voters) and self._context.name == min(self._free)
+    return _own_choice(self) if proposes else None
 
 
-@_mutant("51-leader")
-def _founds_in_spite_of_a_leader() -> Iterator[None]:
-    may_propose = Bootstrap._may_propose
-
-    def deaf(self: Bootstrap, leaderless_s: float, now: float) -> bool:
-        return may_propose(self, math.inf, now)
-
-    with patch.object(Bootstrap, "_may_propose", deaf):
-        yield
+@_wrapped("51-leader", FreeVoters, "choice_to_propose")
+def _founds_in_spite_of_a_leader(original: Any, self: FreeVoters, leaderless_s: float) -> Any:
+    return original(self, math.inf)
 
 
-@_mutant("51-smallest")
-def _everybody_proposes() -> Iterator[None]:
-    def may_propose(self: Bootstrap, leaderless_s: float, now: float) -> bool:
-        free = _uptimes(self, now)
-        grace = self._min_uptime = 0.0 if len(free) == len(self._voters) else self._timing.grace_s
-        return leaderless_s > grace and 2 * sum(uptime > grace for uptime in free.values()) > len(self._voters)
-
-    with patch.object(Bootstrap, "_may_propose", may_propose):
-        yield
+@_wrapped("51-smallest", FreeVoters, "choice_to_propose")
+def _everybody_proposes(original: Any, self: FreeVoters, leaderless_s: float) -> DataChoice | None:
+    return _own_choice(self) if 2 * len(self._deciders()) > len(self._context.voters) else None
 
 
 @_wrapped("52-exclusive", Bootstrap, "on_found")
 def _pledges_are_taken_back(original: Any, self: Bootstrap, *args: Any) -> None:
-    if self.recovering and not self._founder:
-        self.pledge = None
+    if isinstance(self.state, Pledged):
+        self.state = Free()
     original(self, *args)
 
 
 @_wrapped("52-life", Bootstrap, "on_found")
 def _any_life_is_pledged(original: Any, self: Bootstrap, voter: str, found: Found, *args: Any) -> None:
-    original(self, voter, msgspec.structs.replace(found, life=self._life), *args)
+    original(self, voter, msgspec.structs.replace(found, life=self._life.id), *args)
 
 
-@_wrapped("52-drop", Bootstrap, "tick")
-def _a_pledge_without_go_is_kept(original: Any, self: Bootstrap, cluster: Any, leaderless_s: float, now: float) -> None:
-    self._pledged_at = now
-    original(self, cluster, leaderless_s, now)
+_replaced("52-drop", Pledge, "has_expired", lambda self, now: False)
 
 
-@_wrapped("53-majority", Bootstrap, "_propose")
-def _founds_without_pledges(original: Any, self: Bootstrap, now: float) -> None:
-    for voter, state in self._fresh_states(now).items():
-        self._host.send(voter, Found(self.pledge or 0, state.life, lineage=self.lineage))
-    self._join(now + self._timing.stretched_lease_s)
+@_wrapped("53-majority", Proposing, "advance")
+def _founds_without_pledges(original: Any, self: Proposing, states: Any, now: float) -> None:
+    self._ask_for_pledges(states)
+    self.grants_from = now + self._life.context.timing.stretched_lease_s
 
 
-@_mutant("53-late")
-def _late_pledges_are_not_answered() -> Iterator[None]:
-    told = Bootstrap.on_state
-
-    def mute(self: Bootstrap, voter: str, state: Any, now: float) -> None:
-        founder, self._founder = self._founder, self._founder and self.recovering
-        told(self, voter, state, now)
-        self._founder = founder
-
-    with patch.object(Bootstrap, "on_state", mute):
-        yield
+_replaced("53-late", Proposing, "answer_late_pledge", _nothing)
 
 
 @_wrapped("54-hold", Bootstrap, "_join")
-def _a_new_cluster_is_served_at_once(original: Any, self: Bootstrap, grants_from: float) -> None:
-    original(self, -math.inf)
+def _a_new_cluster_is_served_at_once(original: Any, self: Bootstrap, pledge: Pledge, grants_from: float) -> None:
+    original(self, pledge, -math.inf)
 
 
 # A member never joins another cluster.
@@ -702,7 +673,7 @@ def _any_leader_is_followed(original: Any, self: ClusterIdentity, reply: Reply) 
     original(self, msgspec.structs.replace(reply, quorate=True))
 
 
-_replaced("56-lost", Bootstrap, "_quorum_is_lost", lambda self, cluster, now: False)
+_replaced("56-lost", QuorumWatch, "is_quorum_lost", lambda *_: False)
 
 
 @_wrapped("56-live", RaftMember, "leaderless_s")

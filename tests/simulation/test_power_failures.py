@@ -22,6 +22,7 @@ from tests.simulation.power_failures import (
     writes_on_disk,
 )
 from tests.simulation.world import World
+from wampha.ledger.founding.pledges import Proposing
 from wampha.ledger.frames import Append, Found, Go, Piece
 from wampha.ledger.timing import Timing
 from wampha.state import snapshot
@@ -238,7 +239,7 @@ def test_the_others_found_the_cluster_if_the_founder_dies(unsent: type) -> None:
     lose(world, unsent)
     world.start_all()
     world.run(1.5)
-    [founder] = [host.name for host in world.alive if host.ledger._bootstrap._founder]
+    [founder] = [host.name for host in world.alive if isinstance(host.ledger._bootstrap._pledge, Proposing)]
     world.kill(founder)
     lose(world)
     world.until_serving([name for name in world.voters if name != founder], 3 * GRACE_S)

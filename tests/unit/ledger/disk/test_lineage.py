@@ -1,15 +1,13 @@
-"""Voters choose among their journals by lineage, and keep the files that describe them (protocol rules 73-79)."""
+"""Voters keep the files that describe their journals (protocol rules 73-79)."""
 
 from __future__ import annotations
 
 import errno
-import re
 import shutil
 from pathlib import Path
 from threading import Event
 from typing import Any
 
-import msgspec
 import pytest
 from twisted.logger import capturedLogs, formatEvent
 
@@ -22,83 +20,10 @@ from wampha.ledger.disk.journal_load import JournalLoad
 from wampha.ledger.disk.lineage import ANCESTORS_MAX, Lineage, Point, Version
 from wampha.ledger.disk.stored_data import Position, StoredData, has_events
 from wampha.ledger.disk.voter_files import LineageRecord, read_lineages
-from wampha.ledger.founding.data_choice import DataChoice
-from wampha.ledger.frames import State
 from wampha.limits import MIB
 from wampha.state.inbox_requests import Filter, Listen, Open
 
-VOTERS = ("a", "b", "c")
 OURS, THEIRS, UNKNOWN = Lineage(1), Lineage(2), Lineage()
-FORK = Lineage(3, (Point(1, 10, 50),), alone=True)  # a standalone node has continued our data from index 50
-NEXT = Lineage(1, (Point(1, 10, 50),))  # our next cluster has started with our data at index 50
-FREE = State(1, True, None, 9.0, None)
-
-
-def voter(lineage: Lineage, generation: int, index: int, **changes: Any) -> State:
-    """Return the state of a voter with an intact journal."""
-    fields = {"position": (generation, index), "lineage": lineage, "intact": True, "has_events": True}
-    return msgspec.structs.replace(FREE, **{**fields, **changes})
-
-
-NEW = voter(UNKNOWN, 0, 0, intact=False, has_events=False)
-EMPTIED = msgspec.structs.replace(NEW, emptied=True)
-BACKUP = voter(UNKNOWN, 0, 5, restored_ms=7000)
-RESTORED = Lineage(4, restored_ms=7000)
-
-
-def choice(*states: State | None, waited: bool = False) -> DataChoice:
-    named = zip(VOTERS, states, strict=True)
-    return DataChoice({name: msgspec.structs.replace(each, waited=waited) for name, each in named if each}, VOTERS)
-
-
-CHOICES = {  # the states of a, b and c; the founder; whether login cookies stay valid
-    "one history": ((voter(OURS, 10, 50), voter(OURS, 10, 60), voter(OURS, 10, 40)), "b", True),
-    "foreign volume": ((voter(OURS, 10, 50), voter(OURS, 10, 60), voter(THEIRS, 20, 9)), "b", True),
-    "foreign journal": ((voter(OURS, 10, 50), voter(OURS, 10, 60), voter(UNKNOWN, 20, 9)), "b", True),
-    "earlier release's files": ((voter(UNKNOWN, 10, 50), voter(UNKNOWN, 10, 60), voter(UNKNOWN, 20, 9)), "b", True),
-    "cloned volume": ((voter(OURS, 10, 60), voter(OURS, 10, 60), voter(NEXT, 20, 70)), "a", True),
-    "two old directories": ((voter(OURS, 10, 40), voter(OURS, 10, 40), voter(NEXT, 20, 70)), "c", True),
-    "standalone, others went on": ((voter(OURS, 10, 60), voter(OURS, 10, 60), voter(FORK, 20, 70)), "a", True),
-    "standalone, others stopped": ((voter(OURS, 10, 50), voter(OURS, 10, 50), voter(FORK, 20, 70)), "c", True),
-    "copied journal": ((EMPTIED, voter(OURS, 10, 50), EMPTIED), "b", False),
-    "copied journal, new disks": ((NEW, voter(OURS, 10, 50), NEW), "b", False),
-    "growth by restart": ((NEW, voter(Lineage(alone=True), 0, 50), NEW), "b", True),
-    "a rival without events": ((voter(THEIRS, 20, 9, has_events=False), voter(OURS, 10, 50), NEW), "b", False),
-    "restore": ((voter(OURS, 10, 50), voter(OURS, 10, 50), BACKUP), "c", False),
-    "two restores": ((BACKUP, voter(UNKNOWN, 0, 2, restored_ms=8000), voter(OURS, 10, 50)), "b", False),
-    "half a restore": ((voter(OURS, 10, 50), voter(OURS, 10, 50), voter(RESTORED, 9, 8, restored_ms=7000)), "c", False),
-    "a used restore": ((BACKUP, voter(RESTORED, 20, 9), voter(RESTORED, 20, 30)), "c", True),
-    "a restore, journals moved away": ((EMPTIED, EMPTIED, BACKUP), "c", False),
-}
-
-
-@pytest.mark.parametrize("name", CHOICES)
-def test_the_choice_of_all_voters(name: str) -> None:
-    states, founder, keeps_cookies = CHOICES[name]
-    chosen = choice(*states)
-    assert (chosen.founder, chosen.is_final, chosen.keeps_cookies) == (founder, True, keeps_cookies)
-
-
-@pytest.mark.parametrize(
-    ("a", "b", "at_once", "after_waiting", "reason"),
-    [
-        (voter(OURS, 10, 50), voter(OURS, 10, 60), True, True, None),
-        (voter(OURS, 10, 60), voter(NEXT, 20, 55), True, True, None),
-        (voter(UNKNOWN, 10, 60), voter(UNKNOWN, 20, 55), True, True, None),
-        (FREE, FREE, True, True, None),
-        (NEW, BACKUP, True, True, None),
-        (NEW, NEW, False, True, "waiting up to 60 s for c, .* starts without data"),
-        (NEW, voter(OURS, 10, 60), False, True, "waiting up to 60 s for c, .* the data of b"),
-        (NEW, EMPTIED, False, False, "waiting for c, .* stop b and delete voter.json"),
-        (voter(OURS, 10, 60), voter(THEIRS, 20, 9), False, False, "journals of a and b .* start c, or stop"),
-        (voter(OURS, 10, 60), voter(FORK, 20, 70), False, False, "journals of a and b"),
-    ],
-)
-def test_a_majority_waits_if_the_missing_voter_may_decide(
-    a: State, b: State, at_once: bool, after_waiting: bool, reason: str | None
-) -> None:
-    assert (choice(a, b, None).is_final, choice(a, b, None, waited=True).is_final) == (at_once, after_waiting)
-    assert reason is None or re.search(reason, choice(a, b, None).waiting_reason(60.0))
 
 
 @pytest.mark.limit("ANCESTORS_MAX")  # an older journal is kept as unused

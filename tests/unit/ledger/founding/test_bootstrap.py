@@ -11,7 +11,8 @@ from tests.unit.ledger.harness import make_context
 from wampha.ledger.disk.lineage import Lineage
 from wampha.ledger.disk.storage import Storage
 from wampha.ledger.disk.stored_data import cluster_id
-from wampha.ledger.founding.bootstrap import FRESH_PINGS, Bootstrap
+from wampha.ledger.founding.bootstrap import Bootstrap
+from wampha.ledger.founding.voter_reports import FRESH_PINGS
 from wampha.ledger.frames import AnyFrame, Found, Go, Piece, State
 from wampha.ledger.timing import Timing
 from wampha.state.snapshot import encode

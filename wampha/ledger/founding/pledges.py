@@ -1,0 +1,224 @@
+"""Take a voter from its pledge to the start of the new cluster (protocol rules 52-54, 64, 65)."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+import attrs
+
+from wampha.ledger.context import LedgerContext
+from wampha.ledger.disk.lineage import Lineage
+from wampha.ledger.disk.storage import Storage
+from wampha.ledger.disk.stored_data import (
+    NO_DATA,
+    Position,
+    StoredData,
+    describe_content,
+    drop_cookies,
+    generation_of,
+    retained_topics,
+)
+from wampha.ledger.founding.data_choice import DataChoice, States, choose_data, is_majority
+from wampha.ledger.founding.host import BootstrapHost
+from wampha.ledger.founding.initial_data import InitialDataReceiver, InitialDataSender, initial_data
+from wampha.ledger.founding.voter_reports import is_free
+from wampha.ledger.frames import Found, Go, Piece, Raft, RaftBody, State, Taken
+from wampha.system.logger import Logger
+
+_log: Final = Logger(namespace="wampha.ledger")
+
+
+@attrs.frozen(eq=False, repr=False)
+class Life:
+    """The facts and services that stay the same until a voter discards its Raft state."""
+
+    id: int
+    began_at: float
+    context: LedgerContext
+    host: BootstrapHost
+    storage: Storage
+
+
+class Proposal(NamedTuple):
+    """A proposed cluster."""
+
+    cluster: int
+    founder: str
+    position: Position  # of the founder's stored data
+    lineage: Lineage
+
+    @property
+    def has_data(self) -> bool:
+        return self.position > NO_DATA
+
+
+class Pledge:
+    """A voter's promise to join a proposed cluster. It is the base of the states `Pledged` and `Proposing`."""
+
+    def __init__(self, life: Life, proposal: Proposal, now: float) -> None:
+        self.proposal: Final = proposal
+        self.progress = 0  # as in `State`
+        self.data: StoredData | None = None  # the initial data, from its completion until the cluster starts
+        self._life: Final = life
+        self._advanced_at = now
+        self._disk_progress = life.storage.progress
+
+    def has_expired(self, now: float) -> bool:
+        return now - self._advanced_at > self._life.context.timing.pledge_s
+
+    def is_shared_by(self, state: State) -> bool:
+        return state.recovering and state.pledge == self.proposal.cluster
+
+    def watch_disk(self, now: float) -> None:
+        """Count a finished write as progress."""
+        if self._life.storage.progress != self._disk_progress:
+            self._disk_progress = self._life.storage.progress
+            self._on_progress(now)
+
+    def on_peer_progress(self, now: float) -> None:
+        self._advanced_at = now
+
+    def send_raft(self, peer: str, body: RaftBody) -> bool:
+        """Send a piece of the initial data, or its acknowledgement. Return False if `peer` has no link."""
+        return self._life.host.send(peer, Raft(self.proposal.cluster, self._life.id, True, body))
+
+    def waiting_reason(self) -> str:
+        return f"the voters are founding a cluster with the stored data of {self.proposal.founder}"
+
+    def take_data(self) -> StoredData | None:
+        """Return and forget the initial data, because the cluster starts."""
+        data = self.data
+        self.data = None
+        if data:
+            _log.info(
+                "the new cluster starts with the stored data of {founder}: {content}",
+                founder=self.proposal.founder,
+                content=describe_content(data.tables),
+                topics=retained_topics(data.tables),
+            )
+        return data
+
+    def _adopt(self, data: StoredData) -> None:
+        self.data = data
+        self._life.storage.adopt(data)
+
+    def _on_progress(self, now: float) -> None:
+        self._advanced_at = now
+        self.progress += 1
+
+
+class Pledged(Pledge):
+    """The voter has pledged to another founder. It receives the initial data, and waits for `Go`."""
+
+    def __init__(self, life: Life, proposal: Proposal, now: float) -> None:
+        super().__init__(life, proposal, now)
+        self._receiver: InitialDataReceiver | None = None
+        if proposal.has_data:
+            self._receiver = InitialDataReceiver(generation_of(proposal.cluster), proposal.lineage, life.storage.offer)
+
+    def on_piece(self, founder: str, piece: Piece, now: float) -> None:
+        """Add a piece of the initial data, and acknowledge it."""
+        receiver = self._receiver
+        if receiver is None:
+            return
+        if piece.number == receiver.pieces:
+            self._life.storage.release()
+            if data := receiver.add(piece, self._life.context.clock.wall_ms()):
+                self._adopt(data)
+        if piece.number < receiver.pieces:  # the founder repeats all pieces after a stall or a lost link
+            self._on_progress(now)
+        self.send_raft(founder, receiver.acknowledgement(piece))
+
+    def waiting_reason(self) -> str:
+        share = f"; this node has {self._receiver.percent} % of it" if self._receiver else ""
+        return super().waiting_reason() + share
+
+    def take_data(self) -> StoredData | None:
+        self._receiver = None
+        return super().take_data()
+
+
+class Proposing(Pledge):
+    """The voter is the founder. It collects pledges, sends the initial data, and then sends `Go`."""
+
+    def __init__(self, life: Life, proposal: Proposal, choice: DataChoice, now: float) -> None:
+        super().__init__(life, proposal, now)
+        self.grants_from: float | None = None  # the earliest time of the first lease; None until the cluster starts
+        self._keeps_cookies: Final = choice.keeps_cookies or life.storage.standalone
+        self._uptime_min_s: Final = life.context.timing.grace_s if choice.missing else 0.0  # of the voters to ask
+        self._sender: InitialDataSender | None = None
+
+    def advance(self, states: States, now: float) -> None:
+        """Take the next step toward the cluster. `states` has this voter's report, and the valid ones of the others."""
+        context = self._life.context
+        pledged = {voter: state for voter, state in states.items() if self.is_shared_by(state)}
+        if context.name not in pledged:
+            return  # this voter's own pledge is not on its disk yet
+        if self.proposal.has_data and self.data is None and self._may_decide(pledged):
+            self._make_initial_data(states)
+        self.send_initial_data(states, now)
+        ready = {voter: state for voter, state in pledged.items() if self._is_ready(state)}
+        # Routes change in place, so a standalone node's tables must have reached everybody before the cluster starts.
+        sending_routes = self._life.storage.growth is not None and len(ready) < len(pledged)
+        if context.name in ready and is_majority(ready, context.voters) and not sending_routes:
+            self._start_cluster(ready, now)
+        else:
+            self._ask_for_pledges(states)
+
+    def send_initial_data(self, states: States, now: float) -> None:
+        """Continue the transfers to the pledged voters. Those to slow voters outlast the cluster's start."""
+        if self._sender is None:
+            return
+        lacking = [voter for voter, state in states.items() if self.is_shared_by(state) and not state.ready]
+        receivers = [voter for voter in lacking if voter != self.proposal.founder]
+        self._sender.send(receivers, now)
+        if not receivers and self.grants_from is not None:
+            self._sender = None
+
+    def on_taken(self, voter: str, taken: Taken, now: float) -> None:
+        if self._sender:
+            self._sender.on_taken(voter, taken, now)
+
+    def on_peer_progress(self, now: float) -> None:
+        self._on_progress(now)  # only the founder passes progress on, so it cannot circulate
+
+    def answer_late_pledge(self, voter: str, state: State, now: float) -> None:
+        """Send `Go` to a pledged voter that has become ready after the cluster's start (protocol rule 53)."""
+        if self.grants_from is not None and self._is_ready(state):
+            self._life.host.send(voter, Go(self.proposal.cluster, state.life, max(0.0, self.grants_from - now)))
+
+    def _ask_for_pledges(self, states: States) -> None:
+        proposal = self.proposal
+        for voter, state in states.items():
+            if is_free(state) and state.uptime >= self._uptime_min_s:
+                self._life.host.send(voter, Found(proposal.cluster, state.life, proposal.position, proposal.lineage))
+
+    def _may_decide(self, pledged: States) -> bool:
+        """Return True if these voters alone would choose this voter's data, without waiting for others (rule 65)."""
+        choice = choose_data(pledged, self._life.context.voters)
+        return choice.is_final and choice.agrees_with(self.proposal.founder)
+
+    def _make_initial_data(self, states: States) -> None:
+        cluster = self.proposal.cluster
+        now_ms = self._life.context.clock.wall_ms()
+        offer = self._life.storage.founding_offer(now_ms, cluster, (state.sealed for state in states.values()))
+        data = initial_data(offer, generation_of(cluster), self.proposal.lineage, now_ms)
+        if len(data.tables.cookies) and not self._keeps_cookies:
+            _log.warn("forgetting all login cookies: too few voters have this data, so it may lack a logout")
+            drop_cookies(data.tables)
+        self._sender = InitialDataSender(self, data)
+        self._adopt(data)
+
+    def _is_ready(self, state: State) -> bool:
+        return state.ready or not self.proposal.has_data
+
+    def _start_cluster(self, ready: States, now: float) -> None:
+        life = self._life
+        # Rule 54: an observer may still hold a lease from the previous cluster. Grant none until it has expired.
+        hold = max(0.0, life.context.timing.stretched_lease_s - min(state.uptime for state in ready.values()))
+        self.grants_from = now + hold
+        for voter, state in ready.items():
+            if voter != self.proposal.founder:
+                life.host.send(voter, Go(self.proposal.cluster, state.life, hold))
+        if life.storage.growth:
+            self._sender = None

@@ -12,6 +12,7 @@ from wampha.ledger.cluster_time import ClusterTime
 from wampha.ledger.consensus.pysyncobj_adapter import Options
 from wampha.ledger.frames import RaftBody
 from wampha.ledger.timing import Timing
+from wampha.limits import Limits
 from wampha.metrics import Counters
 from wampha.routing.ports import Clock
 
@@ -26,6 +27,7 @@ class LedgerContext:
     rng: Random
     counters: Counters
     options: Options
+    limits: Limits = attrs.Factory(Limits)  # a reload changes them in place
 
     def election_timeout(self) -> float:
         return self.rng.uniform(self.timing.election_min_s, self.timing.election_max_s)

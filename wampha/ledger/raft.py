@@ -44,6 +44,7 @@ from wampha.ledger.peers import Peers
 from wampha.ledger.roster import Roster, VoterListStore
 from wampha.ledger.suspension import Suspension
 from wampha.ledger.timing import Timing
+from wampha.limits import Limits
 from wampha.metrics import Counters
 from wampha.names.workers import nodes_in
 from wampha.problems import Problem
@@ -80,6 +81,7 @@ class RaftLedger:
         incarnations: IncarnationLog | None = None,
         timing: Timing | None = None,
         options: Options | None = None,
+        limits: Limits | None = None,
         journal: Journal | None = None,
         growth: Growth | None = None,
         voter_store: VoterListStore | None = None,
@@ -110,6 +112,7 @@ class RaftLedger:
             rng=random,
             counters=counters,
             options=options or Options(),
+            limits=limits or Limits(),
         )
         self._cluster_identity: Final = ClusterIdentity(
             context,

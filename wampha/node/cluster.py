@@ -430,6 +430,7 @@ class ClusterLayer:
             incarnations=self.files.incarnation_lock,
             timing=Timing.of(cluster.election_timeout_s),
             options=self._options,
+            limits=self._limits,
             journal=self._open_journal(Machine(Counters()), record) if stands and not growth else None,
             growth=growth,
             voter_store=store,

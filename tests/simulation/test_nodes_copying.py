@@ -10,6 +10,7 @@ from tests.simulation.liveness.clients import LOBBY, Resident, WampVisitor
 from tests.simulation.liveness.cluster import Cluster
 from wampha.ledger.consensus import snapshots
 from wampha.ledger.consensus.pysyncobj_adapter import Options
+from wampha.routing.order.link_order import Passed
 from wampha.state import snapshot
 
 pytestmark = pytest.mark.slow
@@ -82,3 +83,22 @@ def test_a_restarted_voter_ends_its_predecessor_at_once_and_joins_right_after_it
     assert world.run(30.0, lambda: ledger.incarnation in leader.tables.up)
     assert world.timeline.time - world.hosts[name].born > COPY_S
     assert world.until_serving() < 2.0
+
+
+@pytest.mark.parametrize("world", ["log"], indirect=True)
+def test_questions_to_former_processes_in_old_entries_are_no_gap(world: Cluster) -> None:
+    restarted, slow = world.followers
+    world.kill("w0")  # for good
+    world.kill(restarted)
+    world.start(restarted, certified=True)
+    world.until_serving([restarted])
+    world.run(5.0)
+    restart_far_away(world, slow)
+    world.run(4.0)
+    host = world.hosts[slow]
+    assert "w0" in [member.name for member in host.node.ledger.tables.up]
+    host.process.enter(host.node.router.cluster_queries.ask, Passed(), lambda _: None)
+    world.run(9.0)
+    assert not host.serves() and not host.node.links._streams.faults()
+    world.until_serving([slow], seconds=30.0)
+    assert not any(host.node.counters["link_gaps"] for host in world.running)

@@ -325,6 +325,14 @@ class Links:
         """Return the round-trip times of each connected peer, sampled twice per second."""
         return self._round_trips
 
+    def set_joining(self, is_joining: bool) -> None:
+        """Note whether this node has yet to apply the log entry that makes it a member.
+
+        Until then, its tables may list processes that ended long ago. It has no clients yet, so it can lose only its
+        own questions, and reports no gap for them.
+        """
+        self._streams.is_joining = is_joining
+
     def member_up(self, member: Incarnation) -> None:
         """Queue messages for a new cluster member from now on. Drop them if its link is not up within `wait_s`."""
         self._streams.set_incarnation(self._identity()[1])

@@ -137,6 +137,7 @@ class Streams:
         self._schedule_flush: Final = flusher.schedule_flush
         self._incarnation = 0  # this node's incarnation, which owns all streams
         self._stopped = False
+        self.is_joining = False  # see `Links.set_joining`
         self._high_water_bytes: Final = limits.link_queue_bytes_max // 4
         self._gathering: Final = Gathering(clock, self.flush)
         self._gathered_bytes = 0  # roughly, in all streams since the last `flush`
@@ -407,6 +408,8 @@ class Streams:
         """Return a message for the operator, by node name, for each live peer that messages do not reach now."""
         found = {}
         for peer, entry in self._entries.items():
+            if self.is_joining and not entry.flowed:
+                continue
             if entry.stream.state is _BROKEN and entry.member and not entry.ended:
                 found[peer.name] = f"has no data link to {peer.name}, and drops its messages for that node"
             elif entry.progress.waited_s < _OVERDUE_S or entry.ended:
@@ -474,7 +477,9 @@ class Streams:
 
     def _report_outgoing_loss(self, entry: _Entry, loss: Loss, reason: str) -> None:
         peer = entry.stream.peer
-        if loss.frames != 0:
+        if self.is_joining:
+            entry.loss_reported = False  # a client's message may be dropped later in this outage
+        elif loss.frames != 0:
             entry.loss_reported = entry.stream.state is State.BROKEN
             if not entry.gap_counted:
                 self._counters.add("link_gaps")

@@ -101,6 +101,7 @@ class LedgerEventDispatcher(LedgerEvents):
                     self._links.on_leader(change.name)
 
     def _member_changed(self, change: NodeUp | NodeGone) -> None:
+        self._update_joining()
         if self._links and isinstance(change, NodeGone):
             self._links.member_dead(change.incarnation)
         elif self._links:
@@ -111,6 +112,7 @@ class LedgerEventDispatcher(LedgerEvents):
 
     def installed(self) -> None:
         self._awake_ticks = _AWAKE_AFTER_LEDGER_TICKS
+        self._update_joining()
         if self._links:
             self._links.replace_members(self._others())
         for member in self._parts.ledger.tables.up:
@@ -119,6 +121,12 @@ class LedgerEventDispatcher(LedgerEvents):
         self._parts.router.installed()
         if self._parts.router.counters["stored_events_skipped"] > skips:
             _log.warn("subscribers may have missed stored events: this node lagged too far; check its load and links")
+
+    def _update_joining(self) -> None:
+        if self._links:
+            ledger = self._parts.ledger
+            has_joined = ledger.incarnation in ledger.tables.up or ledger.tables.is_dead(ledger.incarnation)
+            self._links.set_joining(not has_joined)
 
     def _others(self) -> list[Incarnation]:
         """Return all other members, including those without a link: messages can be addressed to any of them."""

@@ -114,6 +114,8 @@ class SimulatedIncarnationLog:
 class SimulatedVoterStore:
     """Replaces the file in which a node stores the voters that are in effect."""
 
+    lacks_checksum = False
+
     def __init__(self, lists: dict[int, set[tuple[str, ...]]], loaded: VoterList | None = None) -> None:
         self._lists = lists
         self.loaded = loaded

@@ -1,4 +1,4 @@
-"""Keep the list of voters that is in effect, and exchange it with the other nodes (protocol rules 90-93).
+"""Keep the list of voters that is in effect, and exchange it with the other nodes (protocol rules 90-93, 426).
 
 `cluster.voters` only says which voters a node *wants*. Elections, commits, leases and foundings count the list *in
 effect*. That list has a version, and each node adopts the newest one that it hears. `voter_change.py` creates versions.
@@ -26,6 +26,10 @@ class VoterListStore(Protocol):
     def loaded(self) -> VoterList | None:
         """The list that this node's previous process saved last."""
 
+    @property
+    def lacks_checksum(self) -> bool:
+        """True if `loaded` may have unnoticed damage."""
+
     def save(self, voters: VoterList) -> None:
         """Store the list for this node's next process. Never block or raise."""
 
@@ -44,6 +48,7 @@ class Roster:
         self._store: Final = store
         self.wanted = dict(wanted)
         self.current = first_list(wanted, store)
+        self._hides_version = store is not None and self.current is store.loaded and store.lacks_checksum  # rule 426
         self.names: Final = self.current.names()  # changes in place, because all parts of the ledger share it
         self.heard: Final[dict[str, Listed]] = {}  # connected peer -> its last report
         self.ready = False  # as last reported; see `Listed`
@@ -73,23 +78,34 @@ class Roster:
 
     def is_newer(self, voters: VoterList, cluster: int | None) -> bool:
         """Return True if a node in `cluster`, or in none, must adopt this list (protocol rule 92)."""
-        return cluster in (None, voters.cluster) and _rank(voters) > _rank(self.current)
+        if cluster is None:
+            return self._rank(voters) > self._rank(self.current)
+        return cluster == voters.cluster and _version(voters) > _version(self.current)
 
     def list_of(self, cluster: int) -> VoterList:
         """Return the newest known list of a cluster that this node enters.
 
         A new cluster has none yet. Its voters are then those that this node knows.
         """
-        known = (self.current, *(each.voters for each in self.heard.values()))
+        known = (self._reported_list(), *(each.voters for each in self.heard.values()))
         first = VoterList(cluster, 0, 0, tuple(self.addresses.items()))
-        return max((each for each in known if each.cluster == cluster), key=_rank, default=first)
+        return max((each for each in known if each.cluster == cluster), key=self._rank, default=first)
+
+    def _rank(self, voters: VoterList) -> tuple[tuple[int, int, int], bool, int, list[str]]:
+        """Order lists by version. Configured lists have equal versions, so all nodes settle on the shortest one.
+
+        A cluster's lists of equal versions differ only if one is damaged. Then this node's configuration decides.
+        """
+        is_wanted = voters.cluster != 0 and self.wanted.keys() == set(voters.names())
+        return _version(voters), is_wanted, -len(voters.voters), sorted(voters.names())
 
     # ---- changes
 
     def use(self, voters: VoterList) -> bool:
         """Put a list into effect, store it, and report it to all peers. Return True if it has other names."""
-        if voters == self.current:
+        if voters == self._reported_list():
             return False
+        self._hides_version = False
         changed = set(voters.names()) != set(self.names)
         self.current, self.names[:] = voters, voters.names()
         if changed:
@@ -123,10 +139,23 @@ class Roster:
 
     def on_listed(self, peer: str, listed: Listed) -> None:
         self.heard[peer] = listed
+        if self._hides_version and self._is_outdated(listed.voters):
+            self._hides_version = False
+            self._report(*self._peers)
         self._compare()
 
     def own_report(self) -> Listed:
-        return Listed(self.current, tuple(self.wanted.items()), self.ready)
+        return Listed(self._reported_list(), tuple(self.wanted.items()), self.ready)
+
+    def _reported_list(self) -> VoterList:
+        """Return the list in effect, but without a version that may be damaged, so that no member adopts it."""
+        if self._hides_version:
+            return VoterList(0, 0, 0, tuple(self.addresses.items()))
+        return self.current
+
+    def _is_outdated(self, voters: VoterList) -> bool:
+        """Return True if a peer with this list counts other voters, and would adopt this node's list."""
+        return set(voters.names()) != set(self.names) and _version(voters) < _version(self.current)
 
     def _publish(self) -> None:
         self._links.set_voters(self.addresses)
@@ -155,6 +184,5 @@ def first_list(wanted: Mapping[str, str], store: VoterListStore | None) -> Voter
     return VoterList(0, 0, 0, tuple(wanted.items()))
 
 
-def _rank(voters: VoterList) -> tuple[int, int, int, int, list[str]]:
-    """Order lists by version. Configured lists have equal versions, so all nodes settle on the shortest one."""
-    return voters.cluster, voters.term, voters.number, -len(voters.voters), sorted(voters.names())
+def _version(voters: VoterList) -> tuple[int, int, int]:
+    return voters.cluster, voters.term, voters.number

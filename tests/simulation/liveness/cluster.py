@@ -104,6 +104,8 @@ class _Directory(SimulatedDirectory):
 class _VoterFile:
     """Keeps a member's list of voters on its simulated disk."""
 
+    lacks_checksum = False
+
     def __init__(self, disk: Disk) -> None:
         self._disk, self.loaded = disk, disk.voters
 

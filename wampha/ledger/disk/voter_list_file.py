@@ -1,11 +1,13 @@
 """Store the list of voters that is in effect, so that a restart with another `cluster.voters` cannot split the cluster.
 
-The file `NAME.voters` has the line "wampha voters 1", and then one line of JSON (protocol rule 93).
+The file `NAME.voters` has the line "wampha voters 1", and then one line of JSON (protocol rule 93). Its key
+`checksum` is optional: releases up to 0.12.0 ignore it, and write none (rule 426).
 """
 
 from __future__ import annotations
 
 import os
+import zlib
 from contextlib import suppress
 from pathlib import Path
 from threading import Lock, Thread
@@ -27,6 +29,15 @@ class _Content(msgspec.Struct, frozen=True):
     cluster: str  # the value of `cluster.name`
     version: tuple[int, int, int]  # `cluster`, `term` and `number` of the `VoterList`
     voters: dict[str, str]  # name -> host:port
+    checksum: int | None = None
+
+    def expected_checksum(self) -> int:
+        return zlib.crc32(msgspec.json.encode((self.cluster, self.version, self.voters)))
+
+    def check(self) -> None:
+        """Raise ValueError if the content has a checksum that does not match."""
+        if self.checksum not in (None, self.expected_checksum()):
+            raise ValueError("the checksum is wrong")
 
 
 class VoterListFile:
@@ -40,10 +51,12 @@ class VoterListFile:
         self._lock: Final = Lock()  # guards the next two attributes
         self._pending: bytes | None = None
         self._writer: Thread | None = None
+        self.lacks_checksum = False
         self.loaded: Final = self._read() if load else None
 
     def save(self, voters: VoterList) -> None:
         content = _Content(self._cluster, (voters.cluster, voters.term, voters.number), dict(voters.voters))
+        content = msgspec.structs.replace(content, checksum=content.expected_checksum())
         with self._lock, suppress(RuntimeError):  # the process may not start another thread
             self._pending = _HEAD + msgspec.json.encode(content) + b"\n"
             if self._writer is None:
@@ -59,12 +72,14 @@ class VoterListFile:
         try:
             with self._path.open("rb") as file:
                 found = msgspec.json.decode(file.read(_BYTES_MAX).removeprefix(_HEAD), type=_Content)
+            found.check()
             voters = msgspec.convert((*found.version, list(found.voters.items())), VoterList)
         except FileNotFoundError:
             return None
         except (OSError, ValueError, RecursionError) as error:
             self._log.warn("cannot read {path}, so cluster.voters counts: {error}", path=self._path, error=str(error))
             return None
+        self.lacks_checksum = found.checksum is None
         return voters if found.cluster == self._cluster else None
 
     def _write_pending(self) -> None:

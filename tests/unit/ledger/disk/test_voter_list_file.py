@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from twisted.logger import capturedLogs
 
 from wampha.ledger.disk.voter_list_file import VoterListFile
-from wampha.ledger.frames import VoterList
-from wampha.ledger.roster import first_list
+from wampha.ledger.frames import Listed, VoterList, decode
+from wampha.ledger.roster import Roster, first_list
 
 SAMPLE = Path(__file__).parent.with_name("voters-1").read_bytes()  # never change it: every later release must read it
+CHECKED = Path(__file__).parent.with_name("voters-1-checksum").read_bytes()  # the same holds for this one
 STORED = VoterList(10188831244238782471, 3, 2, (("a", "10.0.0.1:8071"), ("b", "10.0.0.2:8071"), ("c", "[::3]:8071")))
 
 
@@ -20,8 +22,19 @@ def opened(directory, content=SAMPLE, cluster="demo"):
     return VoterListFile(directory, "a", cluster)
 
 
-def test_format_1_is_read(tmp_path):
-    assert opened(tmp_path).loaded == STORED
+@pytest.mark.parametrize("content", [SAMPLE, CHECKED], ids=["plain", "checksum"])
+def test_format_1_is_read(tmp_path, content):
+    file = opened(tmp_path, content)
+    assert (file.loaded, file.lacks_checksum) == (STORED, content is SAMPLE)
+
+
+@pytest.mark.slow
+def test_no_flipped_bit_and_no_cut_gives_another_list(tmp_path):
+    for place, byte in enumerate(CHECKED):
+        assert opened(tmp_path, CHECKED[:place]).loaded in (None, STORED)
+        for bit in range(8):
+            flipped = CHECKED[:place] + bytes([byte ^ 1 << bit]) + CHECKED[place + 1 :]
+            assert opened(tmp_path, flipped).loaded in (None, STORED)
 
 
 def test_the_last_of_many_lists_is_written_in_format_1(tmp_path):
@@ -30,7 +43,7 @@ def test_the_last_of_many_lists_is_written_in_format_1(tmp_path):
         file.save(VoterList(1, 1, number, STORED.voters))
     file.save(STORED)
     file.close()
-    assert [path.read_bytes() for path in tmp_path.iterdir()] == [SAMPLE]
+    assert [path.read_bytes() for path in tmp_path.iterdir()] == [CHECKED]
 
 
 def test_the_list_of_another_cluster_is_ignored(tmp_path):
@@ -60,7 +73,7 @@ def test_a_missing_directory_is_created_for_this_user_only(tmp_path):
     file = VoterListFile(directory, "a", "demo")
     file.save(STORED)
     file.close()
-    assert (directory / "a.voters").read_bytes() == SAMPLE
+    assert (directory / "a.voters").read_bytes() == CHECKED
     assert directory.stat().st_mode & 0o777 == 0o700
 
 
@@ -78,3 +91,27 @@ def test_a_failed_write_gets_a_warning(tmp_path):
 )
 def test_the_stored_list_counts_only_with_a_common_majority(tmp_path, wanted, first):
     assert first_list(dict.fromkeys(wanted, "host:1"), opened(tmp_path)).names() == list(first)
+
+
+def test_a_list_without_a_checksum_shows_its_version_only_to_correct_a_peers_voters(tmp_path):
+    links = Mock()
+    roster = Roster(dict(STORED.voters), links, opened(tmp_path))
+    roster.on_up("b")
+    for voters, reported in ((STORED.voters, VoterList(0, 0, 0, STORED.voters)), (STORED.voters[:2], STORED)):
+        roster.on_listed("b", Listed(VoterList(STORED.cluster, 3, 1, voters), voters, False))
+        assert decode(links.send_control.call_args.args[1]).voters == reported
+
+
+def test_a_list_gets_its_checksum_once_the_cluster_has_confirmed_it(tmp_path):
+    roster = Roster(dict(STORED.voters), Mock(), opened(tmp_path))
+    roster.on_listed("b", Listed(STORED, STORED.voters, False))
+    roster.use(roster.list_of(STORED.cluster))
+    roster.stop()
+    assert (tmp_path / "a.voters").read_bytes() == CHECKED
+
+
+@pytest.mark.parametrize("cluster", [None, STORED.cluster], ids=["starting", "member"])
+def test_other_names_under_the_same_version_are_not_adopted(tmp_path, cluster):
+    roster = Roster(dict(STORED.voters), Mock(), opened(tmp_path, CHECKED))
+    for voters in (STORED.voters[:2], (*STORED.voters[:2], ("g", "[::3]:8071"))):
+        assert not roster.is_newer(VoterList(STORED.cluster, 3, 2, voters), cluster)

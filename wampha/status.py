@@ -87,6 +87,24 @@ class TurnsStatus(TypedDict):
     lasting_s: SumByKey
 
 
+class DelaysStatus(TypedDict, total=False):
+    """The recent average delays of one process. None means that it has too few samples."""
+
+    leader: str | None
+    round_trip_s: float | None  # of the pings to that leader
+    cpu_s: float | None  # the wait until the event loop runs a timer that is due
+    pause_s: float  # the longest such wait
+    sync_s: float | None
+    rewrite_lags: bool  # the disk cannot keep up with a rewrite of the journal
+    queries_s: dict[str, float]  # voter -> the round trip of recent status queries
+
+
+class SlowNode(TypedDict):
+    node: str
+    cause: str  # "link", "cpu", "link_or_cpu" or "disk"
+    delay_s: float
+
+
 class ConfigStatus(TypedDict):
     digest: str | None
     differing: Mapping[str, Sequence[str]]  # node -> the parts in which its configuration differs
@@ -170,7 +188,9 @@ class NodeStatus(TypedDict, total=False):
     descriptors_max: Sum[int]
     log_lines_lost: First[int]
     machine_has_majority: First[bool]  # only for the metrics
+    slow_nodes: First[list[SlowNode]]  # only for the metrics
     # only in the cluster's status
+    delays: First[DelaysStatus]
     workers: First[int]
     incarnation_of_cluster: First[str | None]
     page: First[Any]
@@ -196,4 +216,5 @@ class ClusterReport(TypedDict, total=False):
     partial: bool
     missing: list[str]
     nodes: list[NodeStatus]
+    slow_nodes: list[SlowNode]
     problems: list[dict[str, Any]]

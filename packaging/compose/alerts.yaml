@@ -70,7 +70,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} receives the leader's responses late, or is the leader and responds late"
-          action: This node delays subscriptions and registrations for all clients. Check its CPU, its memory and the network to the other nodes.
+          action: This node or its leader delays subscriptions and registrations for all clients. Run `wampha status`, which names the slow node and the cause.
       - alert: WamphaFenced
         expr: increase(wampha_fences_total{job="wampha"}[15m]) > 0
         labels: {severity: warning}

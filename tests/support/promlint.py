@@ -25,6 +25,8 @@ LABELS: Final = frozenset(
         "transport",
         "serializer",
         "peer",
+        "slow_node",
+        "cause",
         "kind",
         "type",
         "reason",

@@ -221,6 +221,7 @@ class Node:
             now(self.links.listen(self.settings.cluster.listen))
             self.links.start()
             self.lifecycle.start()
+            self.monitor.delays.watch(self.ledger)
         self.ledger.start()
         if self._reports:
             self._expiry_watch.start()
@@ -321,6 +322,7 @@ class Node:
         self.lease_gate.open = self.ledger.serving
         self.on_links_changed()
         self.monitor.on_handed_over(self.links, _cluster_fields(cluster))
+        self.monitor.delays.watch(self.ledger)
         self.router.on_clustered()
         self.lifecycle.on_handed_over(self.links)
 

@@ -44,6 +44,7 @@ from wampha.observe.lists.shared_answers import SharedAnswers
 from wampha.observe.lists.traces import Traces
 from wampha.observe.prometheus import Exposition, Reading, SessionCounts
 from wampha.observe.status.cluster_status import ClusterStatus
+from wampha.observe.status.delays import Delays
 from wampha.observe.status.health import Check, checks, cluster_notes, cluster_problems, storage_notes, with_problems
 from wampha.observe.status.history import History
 from wampha.observe.status.history_file import HistoryFile
@@ -167,6 +168,7 @@ class Monitor:
         self._cluster_status: Final = ClusterStatus(
             ledger=ledger, cluster_queries=router.cluster_queries, clock=clock, reporter=self
         )
+        self.delays: Final = Delays(counters=counters, clock=clock)
         shared_answers = SharedAnswers(clock)
         self._lists: Final = Lists(
             ledger=ledger, router=router, shared_answers=shared_answers, clock=clock, known_nodes=self._known_nodes
@@ -229,8 +231,10 @@ class Monitor:
         cluster = status.pop("cluster", None)
         self._router.call_counts.ask(lambda _: None)  # a long count serves the next report
         backlogs = [each for each in self._router.call_counts.latest if each.oldest_s >= _BACKLOG_S]
+        queries_s = self._cluster_status.round_trips_s(status.get("voters", ()))
         return {
             **status,
+            "delays": {**self.delays.status(), "queries_s": queries_s},
             "incarnation_of_cluster": None if cluster is None else f"{cluster:016x}",  # too large for JavaScript
             "page": self._page,
             "backlogs": [truncate(each.key[2]) for each in backlogs[:3]],
@@ -326,6 +330,7 @@ class Monitor:
         """Stop recording, and close the monitoring port and its connections. The Deferred fires when it is free."""
         self._cluster_status.stop()
         self._history.stop()
+        self.delays.stop()
         if self._server is None:
             return defer.succeed(None)
         self._server.force_close()
@@ -352,8 +357,9 @@ class Monitor:
     def _reading(self, sessions: Mapping[tuple[str, str, str], int]) -> Reading:
         cluster = self._cluster_status.latest  # the history renews it every ten seconds
         crowded = bool(cluster and machine_with_majority(cluster))
+        slow = cluster.get("slow_nodes", []) if cluster else []
         return Reading(
-            status={**with_problems(self._node.status()), "machine_has_majority": crowded},
+            status={**with_problems(self._node.status()), "machine_has_majority": crowded, "slow_nodes": slow},
             counters=self._counters,
             reactor_lag=self._reactor_lag.distribution(),
             round_trips=self._links.round_trips() if self._links else {},

@@ -284,6 +284,12 @@ GAUGES: Final[tuple[Family, ...]] = (
         lambda now: now.status.get("late"),
     ),
     Family(
+        "wampha_node_slow",
+        "1 for each node that `wampha status` calls slow, with the cause: link, cpu, link_or_cpu or disk",
+        lambda now: [((each["node"], each["cause"]), 1.0) for each in now.status.get("slow_nodes", ())],
+        ("slow_node", "cause"),
+    ),
+    Family(
         "wampha_log_lines_lost",
         "log lines lost since the last successful write, for example because the disk is full",
         lambda now: now.status.get("log_lines_lost"),

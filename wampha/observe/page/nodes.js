@@ -4,6 +4,8 @@ import { $, badge, bytes, count, duration, element, fact, milliseconds, patch, p
 import { actionButton, setReadyNodes } from "./node-actions.js";
 import { rateOf } from "./rates.js";
 
+const SLOW_PARTS = { link: "link", cpu: "CPU", link_or_cpu: "link or CPU", disk: "disk" }; // by cause
+
 // List the components that run on the node, or should. Older nodes report no components.
 function components(node) {
   const here = Object.entries(node.components || {}).filter(([, component]) => component.state !== "stopped");
@@ -41,6 +43,11 @@ function dashboardUrl(node, overview) {
   return /^https?:$/.test(url.protocol) && reachable ? url.href : null;
 }
 
+function slowBadges(name, overview) {
+  const found = (overview.slow_nodes || []).filter(({ node }) => node === name);
+  return found.map(({ cause }) => badge(`slow ${SLOW_PARTS[cause]}`, "warn"));
+}
+
 function card(node, overview) {
   const kind = node.ready ? "good" : node.serving ? "warn" : "bad";
   const leads = node.name === overview.leader && node.serving;
@@ -53,7 +60,7 @@ function card(node, overview) {
     element(
       "div",
       { class: "head" },
-      element("h3", {}, page ? element("a", { href: page, title: "Open this node's dashboard" }, node.name) : node.name, leads ? badge("leader", "leader") : null, badge(stage, kind), badge(node.role, "")),
+      element("h3", {}, page ? element("a", { href: page, title: "Open this node's dashboard" }, node.name) : node.name, leads ? badge("leader", "leader") : null, badge(stage, kind), badge(node.role, ""), ...slowBadges(node.name, overview)),
       canDrain ? actionButton(node.drained ? "Take back" : "Drain", node.name) : null,
     ),
     node.reasons.length ? element("p", { class: `reason ${node.ready ? "warn" : kind}` }, ...prose(node.reasons.join("; "))) : null,
@@ -87,7 +94,7 @@ function absentCard(name, overview) {
   return element(
     "article",
     { class: "node", "data-node": name },
-    element("div", { class: "head" }, element("h3", {}, name, badge(state, "bad")), dead && !overview.voters.includes(name) ? actionButton("Remove", name) : null), // a voter stays listed
+    element("div", { class: "head" }, element("h3", {}, name, badge(state, "bad"), ...slowBadges(name, overview)), dead && !overview.voters.includes(name) ? actionButton("Remove", name) : null), // a voter stays listed
     element("p", { class: "reason bad" }, text),
   );
 }

@@ -41,6 +41,7 @@ def merge_cluster_status(found: ClusterReport) -> ClusterReport:
         report["cluster"] = None
         report["voters"] = []
         report["leader"] = None
+        report.pop("slow_nodes", None)
     return report
 
 

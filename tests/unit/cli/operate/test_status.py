@@ -129,8 +129,14 @@ def test_rates_need_two_samples_from_the_same_process() -> None:
                 node("c", late_s=0.213, late=True),
             ),
             [
-                f"{late}, which delays subscribing and registering; check the node's CPU and network"
-                for late in ("b: the leader responds late, by 0.30 s", "c: the leader's responses arrive after 0.21 s")
+                f"{late}, which delays subscribing and registering; check the {parts}"
+                for late, parts in (
+                    ("b: the leader responds late, by 0.30 s", "node's CPU and network"),
+                    (
+                        "c: the leader's responses arrive after 0.21 s",
+                        "CPU of both nodes, and the network between them",
+                    ),
+                )
             ],
         ),
         (

@@ -266,6 +266,7 @@ class RaftMember:
             )
             self._context.counters.add("elections_won")
             self._walls.clear()
+            self.late_s = 0.0
             self.lease_end = -math.inf
             self._lead_proposed = -math.inf
         if book.start is None:
@@ -433,6 +434,8 @@ class RaftMember:
         if reply.sent <= now:
             round_trip_s = max(0.0, now - reply.sent - reply.held)
             self._round_trips.add(round_trip_s)
+            if previous == -math.inf:  # the former leader may have caused the earlier delays
+                self.late_s = 0.0
             self.record_delay(round_trip_s)
             if previous == -math.inf or round_trip_s <= max(PRECISION_S, self._shift[1]):
                 self._shift = (now - round_trip_s / 2 - reply.stamp, round_trip_s)

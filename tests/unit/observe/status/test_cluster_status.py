@@ -75,6 +75,21 @@ def test_a_late_node_is_missing_and_its_answer_is_ignored() -> None:
     assert watch.names() == ["a", "b", "c"]
 
 
+@pytest.mark.limit("_ROUND_TRIPS_MAX")
+def test_a_late_answer_counts_for_the_next_five_round_trips() -> None:
+    watch = Watch("a", "b")
+    averages_s = []
+    for round_trip_s in (3.0, 0.0, 0.0, 0.0, 0.0, 0.0):
+        watch.ask("a")
+        watch.cluster["a"].clock.advance(round_trip_s)
+        watch.cluster.settle()
+        averages_s.append(watch.overviews["a"].round_trips_s(["b"])["b"])
+        watch.cluster["a"].clock.advance(1.0)
+    assert averages_s == [3.0, 1.5, 1.0, 0.75, 0.6, 0.0]
+    watch.cluster["a"].clock.advance(70.0)
+    assert watch.overviews["a"].round_trips_s(["b"]) == {}
+
+
 def test_an_answer_to_an_earlier_round_is_ignored() -> None:
     watch = Watch("a", "b")
     watch.cluster.hold("b")

@@ -53,14 +53,13 @@ class DirectLinksWait:
     def _poll(self, began_at: float) -> None:
         self._timer = None
         waited_s = self._clock.now() - began_at
-        if self._ledger.serving():  # a fenced node knows no members
-            self._obstacle = self._describe_missing()
+        self._obstacle = self._describe_missing()
         if self._obstacle is None:
             self._log.info("{name} has waited {waited_s:.1f} s for direct links", name=self._name, waited_s=waited_s)
         elif waited_s >= WAIT_S:
             self._log.warn(
-                "{name} stops waiting for direct links, although it {obstacle}; "
-                "repair the network before you stop another voter",
+                "{name} stops waiting for direct links. Repair the network before you stop another voter, "
+                "because this one {obstacle}",
                 name=self._name,
                 obstacle=self._obstacle,
             )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Callable, Container, Iterable
+from itertools import count
 from typing import Any, Final
 
 import attrs
@@ -14,6 +15,7 @@ from wampha.ledger.consensus.election import Election
 from wampha.ledger.consensus.engine import SUCCESS, Engine
 from wampha.ledger.consensus.leadership_transfer import LeadershipTransfer
 from wampha.ledger.consensus.replica import ResultCallback
+from wampha.ledger.consensus.slow_leader import SlowLeader
 from wampha.ledger.context import LedgerContext, RaftSender
 from wampha.ledger.frames import Ping, PreVote, PreVoted, RaftBody, Reply, RequestVote, TimeoutNow
 from wampha.ledger.lease import LeaseBook
@@ -143,7 +145,9 @@ class RaftMember:
         self._grants_from: Final = grants_from
         self.engine: Final = Engine(context, sender, machine, recovering=recovering)
         self.engine.is_premature = self._joins_early
-        self._election: Final = Election(context, sender, self.engine)
+        rounds = count(1)
+        self._election: Final = Election(context, sender, self.engine, rounds)
+        self.slow_leader: Final = SlowLeader(context, sender, self.engine, rounds)
         self.book: LeaseBook | None = None  # while this node leads
         self._lead_proposed = -math.inf
         self.lease_end = -math.inf
@@ -173,15 +177,25 @@ class RaftMember:
         """Handle a Raft message. `recovering` is True if the sender lost its state and may not vote yet."""
         if isinstance(body, PreVote):
             if not recovering:
-                self._election.on_pre_vote(peer, body)
+                self._on_pre_vote(peer, body)
         elif isinstance(body, PreVoted):
             if not recovering:
+                self.slow_leader.on_answer(peer, body)
                 self._election.on_pre_voted(peer, body)
+        elif isinstance(body, RequestVote) and body.last_index == 0:
+            if not recovering:
+                self.slow_leader.on_end_of_term(peer, body)
         elif isinstance(body, TimeoutNow):
             self._election.on_timeout_now(peer, body)
         elif self.engine.received(peer, body, recovering) and self.book:
             self.book.throttle_for(peer, self._now())
         self.sync_lease_book()
+
+    def _on_pre_vote(self, peer: str, request: PreVote) -> None:
+        if request.last_index == 0:
+            self.slow_leader.on_poll(peer, request)
+        else:
+            self._election.on_pre_vote(peer, request)
 
     def _joins_early(self, commands: Iterable[bytes]) -> bool:
         """Return True if the commands include the `Up` of a node that must first catch up (protocol rule 25).
@@ -428,6 +442,7 @@ class RaftMember:
         if reply.term != self.engine.term or reply.incarnation != incarnation.id or self.book:
             return False
         now = self._now()
+        self.slow_leader.on_reply(reply.sent + reply.held, self.lease_end, now)
         if reply.left > 0 and reply.sent <= now:
             self._extend_lease(reply.sent + min(reply.left, self._timing.lease_s))
         previous = self._echo[1] if self._echo and self._echo[0] == reply.term else -math.inf

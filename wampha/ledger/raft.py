@@ -479,7 +479,7 @@ class RaftLedger:
     def _is_idle(self) -> bool:
         """Return True if this node serves, has a live leader, and all serving nodes have applied its whole log."""
         member = self._member
-        if member is None or not self._reported_serving:
+        if member is None or not self._reported_serving or member.slow_leader.is_suspected:
             return False
         engine = member.engine
         within_s = 1.5 * self._timing.quiet_s
@@ -507,6 +507,7 @@ class RaftLedger:
                 dying = member.book.mark_dying(self.incarnation, member.tables, now, self._peers.hung_up)
                 self._membership.propose_down(dying, member.book.term)
             if not self._cluster_identity.leaving:
+                member.slow_leader.tick(member.lease_end, now)
                 self._membership.propose_up(self.incarnation, self._cluster_identity.predecessors, member.tables)
         self._proposals.expire(now, member.engine if member else None)
         self._process()
@@ -542,7 +543,7 @@ class RaftLedger:
         renews its own lease (rules 16, 17).
         """
         member = self._member
-        if member is None or not self.serving():
+        if member is None or not self.serving() or member.slow_leader.is_suspected:
             return False
         if self._reset_if_broken(member, serving=True):
             return True

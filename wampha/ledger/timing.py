@@ -76,6 +76,27 @@ class Timing:
         """The heartbeat interval while no node has traffic (protocol rule 19). Each heartbeat also triggers a ping."""
         return 0.3 * min(self.election_min_s, self.leader_lease_s)
 
+    @cached_property
+    def reply_s(self) -> float:
+        """The age of the leader's last reply, including its round trip, above which the leader is late (rule 410)."""
+        return self.granted_s / 2
+
+    @property
+    def poll_s(self) -> float:
+        """The round trip within which a majority must agree that the leader is late (protocol rule 411).
+
+        It is twice the distance that the election timeout allows, but short enough for a leader's own lease.
+        """
+        return min(self.election_min_s / 4, self.leader_lease_s - 2 * self.ping_s)
+
+    @property
+    def slow_leader_s(self) -> float:
+        """The time for which a leader's leases may come too late before it is replaced (protocol rule 411).
+
+        Together with a lease, it exceeds the longest election timeout. So a single pause never causes a replacement.
+        """
+        return self.lease_s - self.election_min_s
+
     @property
     def link_wait_s(self) -> float:
         """The time for which a node keeps messages for a disconnected peer (protocol rule 182).

@@ -8,6 +8,7 @@ term. It can therefore start as soon as the connection to the leader breaks, and
 from __future__ import annotations
 
 import math
+from collections.abc import Iterator
 from typing import Final
 
 from wampha.ledger.consensus.engine import Engine
@@ -18,13 +19,14 @@ from wampha.ledger.frames import PreVote, PreVoted, TimeoutNow
 class Election:
     """Runs the pre-vote rounds of this node and answers those of other voters."""
 
-    def __init__(self, context: LedgerContext, sender: RaftSender, engine: Engine) -> None:
+    def __init__(self, context: LedgerContext, sender: RaftSender, engine: Engine, rounds: Iterator[int]) -> None:
         self._name: Final = context.name
         self._voters: Final = context.voters
         self._timing: Final = context.timing
         self._now: Final = context.clock.now
         self._send: Final = sender.send_raft
         self._engine: Final = engine
+        self._rounds: Final = rounds
         self._round = 0
         self._asked_at: dict[int, float] = {}  # round whose answers may still count -> its start
         self._term = 0  # of this node in those rounds
@@ -35,7 +37,7 @@ class Election:
         if not engine.election_due():
             return
         engine.postpone(*self._timing.pre_vote_s)
-        self._round += 1
+        self._round = next(self._rounds)
         now = self._now()
         earlier = self._asked_at if self._term == engine.term else {}
         self._asked_at = {each: at for each, at in earlier.items() if now - at < self._timing.election_min_s}

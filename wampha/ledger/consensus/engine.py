@@ -336,6 +336,11 @@ class Engine:
         self._replica.become_follower()
         self._replica.election_deadline = self._now() + self.election_timeout()
 
+    def end_term(self) -> None:
+        """Enter the next term without a vote, so that this follower ignores its leader (protocol rule 411)."""
+        self._replica.enter_term(self.term + 1, None)
+        self._replica.lose_leader()
+
     # ---- called by the library; see `pysyncobj_adapter.Driver`
 
     @property

@@ -34,6 +34,7 @@ def main() -> int:
     parser.add_argument("--outdated", type=int, choices=(0, 1), default=0)
     parser.add_argument("--jobs", type=int, choices=(0, 1), default=0)
     parser.add_argument("--durability", type=int, choices=(0, 1), default=0)
+    parser.add_argument("--minority", type=int, choices=(0, 1), default=0)
     parser.add_argument("--bystanders", type=int, choices=(0, 1), default=0)
     parser.add_argument("--moves", type=int, choices=(0, 1), default=0)
     parser.add_argument("--small", type=int, choices=(0, 1), default=None)
@@ -52,6 +53,7 @@ def main() -> int:
                 "outdated",
                 "jobs",
                 "durability",
+                "minority",
                 "bystanders",
                 "moves",
             )

@@ -13,6 +13,7 @@ from tests.checkers.kept import check_kept
 from tests.simulation.bystanders.run import run_bystanders
 from tests.simulation.durability.run import run_durability
 from tests.simulation.jobs.run import run_jobs
+from tests.simulation.minority.run import run_minority
 from tests.simulation.nodes.client import Client
 from tests.simulation.nodes.editions import PLAIN
 from tests.simulation.nodes.faults import EVERYTHING, Faults
@@ -47,6 +48,7 @@ class Setting:
     outdated: bool = False  # the nodes' files differ in the settings for stored data (`simulation/outdated/`)
     jobs: bool = False  # job queues with all kinds of workers (`simulation/jobs/`)
     durability: bool = False  # long faults, and the check of G7 (`simulation/durability/`)
+    minority: bool = False  # a slow or damaged minority, and the check of G1f (`simulation/minority/`)
     bystanders: bool = False  # users and realms that must not get each other's events (`simulation/bystanders/`)
     moves: bool = False  # a fault at one step of a session's planned move (`simulation/moves/`)
     small: bool | None = None  # use small limits for snapshots and queues; None lets the seed decide
@@ -83,8 +85,8 @@ def run(seed: int, setting: Setting | None = None, load: type[Load] = Load) -> W
         moved = run_moves(seed)
         _report(moved, setting.command(seed))
         return moved
-    if setting.durability:
-        site = run_durability(seed)
+    if setting.durability or setting.minority:
+        site = run_minority(seed) if setting.minority else run_durability(seed)
         _report(site, setting.command(seed))
         return site
     if setting.outdated or setting.jobs:

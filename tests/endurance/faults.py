@@ -320,6 +320,19 @@ class Injector:
         finally:
             proxy.set(FAIR)
 
+    def slow_down(self, round_trip_s: float, onset_s: float) -> None:
+        """Delay the proxy's lines of one node. The delay grows evenly for `onset_s`."""
+        proxy = self._cluster.proxy
+        assert proxy
+        try:
+            for step in range(1, 11):
+                for pair in self._links(self._node):
+                    proxy.set(Weather(delay_s=round_trip_s / 2 * step / 10), *pair)
+                time.sleep(onset_s / 10)
+            self._last()
+        finally:
+            proxy.set(FAIR)
+
     def far(self) -> None:
         """Put a node at a distance from all others. It must keep serving."""
         round_trip_ms = self._chance.choice([20, 80, 150, 250])
@@ -476,6 +489,7 @@ ALL_KINDS: Final = KINDS | _by_name(
     *(Injector.step_clocks, Injector.mixture, Injector.add_observer, Injector.move, Injector.remove),
     *(Injector.flap, Injector.lose, Injector.weather, Injector.unplug, Injector.kill_beside_lag, Injector.power_off),
     *(Injector.restore, Injector.replace_voter, Injector.change_voters, Injector.infrastructure, Injector.none),
+    Injector.slow_down,
 )
 
 

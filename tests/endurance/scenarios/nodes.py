@@ -19,7 +19,7 @@ from tests.endurance.watches.failover import Failover
 from tests.endurance.watches.feeds import BUSY, Feeds
 from tests.endurance.watches.instances import OneInstance
 from tests.endurance.watches.members import FreshStart, Newcomer, Whole
-from tests.endurance.watches.network import Goodput, Minority, Noticed, Undisturbed
+from tests.endurance.watches.network import Goodput, Majority, Minority, Noticed, Undisturbed
 from tests.endurance.watches.pauses import FullSockets, StaleRequests
 from tests.endurance.watches.survivors import QuickDrain, Survivors, Workers
 from tests.endurance.watches.visitors import Visitors
@@ -127,6 +127,16 @@ def weather(size: Size) -> Rows:
         Step("cut", "a b", 3, "packets vanish", whole | noticed, watched_s=6, workloads=[Goodput(), Noticed()])
     )
     yield Row(Setup(proxied=True), [RandomClients(1, 10)], steps)
+
+
+def slow_leader(size: Size) -> Rows:
+    """The leader's round trips grow, suddenly or gradually. Each delay gets a new cluster, because of rule 412."""
+    for round_trip_s in size([0.6], [0.3, 0.4, 0.6, 1.0]):
+        steps = [
+            Step("slow-down", "leader", size(8, 15), options={"round_trip_s": round_trip_s, "onset_s": onset_s})
+            for onset_s in size([1], [0, 3])
+        ]
+        yield Row(Setup(proxied=True), [Majority()], steps, {"longest": 3.0}, f"{round_trip_s} s")
 
 
 def restarts(size: Size) -> Rows:
@@ -258,5 +268,5 @@ def mqtt_durable(size: Size) -> Rows:
 
 ALL: Final = (
     *(kills, node_loss, workers, availability, partitions, pauses, weather, restarts, clocks, components, mixture),
-    *(infrastructure, detours, recovery, backend_failover, backend_drains, mqtt_durable),
+    *(infrastructure, detours, recovery, backend_failover, backend_drains, mqtt_durable, slow_leader),
 )

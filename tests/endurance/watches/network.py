@@ -13,6 +13,7 @@ from tests.endurance.cluster import FeatureCluster
 from tests.endurance.feature import Feature
 from tests.endurance.trial import Phase, Trial, Watching, sleep_until
 from tests.endurance.watches.detours import carrier
+from tests.endurance.watches.survivors import judge_stream
 from tests.support.nodes import START_S, eventually
 
 _BEFORE_S: Final = 1.0
@@ -43,6 +44,23 @@ class Minority(Feature):
                 if max(served_s) > trial.cluster.death_s:
                     trial.broken("the minority still served when the others could declare it dead")
             yield Phase.REMOVED
+
+
+class Majority(Feature):
+    """Events and new subscriptions on the two healthy nodes beside a slow one (G1f)."""
+
+    def watch(self, trial: Trial) -> Watching:
+        with contextlib.ExitStack() as stack:
+            waiting = [stack.enter_context(Acknowledgements(node)) for node in trial.survivors]
+            stream = stack.enter_context(Stream(*trial.survivors))
+            time.sleep(_BEFORE_S)
+            yield Phase.HEALED
+        trial.most("longest wait for SUBSCRIBED", max(probe.stall_s(trial.began) for probe in waiting), "s")
+        judge_stream(trial, stream)
+        ended = stream.ended + sum(probe.ended is not None for probe in waiting)
+        trial.none("sessions of healthy nodes that ended", ended)
+        if ended:
+            trial.broken(f"G1: the healthy nodes ended {ended} sessions")
 
 
 class Goodput(Feature):

@@ -217,6 +217,8 @@ class State(Frame, frozen=True, tag=5):
     sealed: LogEnd | None = None  # at its clean stop (rule 261)
     in_memory: bool = False  # it offers stored data, but has no journal (rule 66)
     regained: dict[str, VoteTime] = {}  # when each voter of its cluster last regained its vote (rule 48)
+    acknowledges_on_disk: bool = False  # it has a journal and `limits.acknowledge_on_disk` (rule 416)
+    excused: tuple[str, ...] = ()  # the absent voters for which a founding need not wait (rule 416)
 
 
 class Found(Frame, frozen=True, tag=6):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from copy import deepcopy
 from itertools import permutations
 from typing import Any
 from unittest.mock import patch
@@ -25,9 +26,11 @@ class Cluster(DiskSite):
     def __init__(self, seed: int = 1, voters: int = 3, storage: str = MEMORY) -> None:
         super().__init__(seed, voters, on_disk=storage == SYNCED)
         self._systems.enter_context(patch.object(world, "LOOK_S", 0.5))  # the faults last for minutes
+        self.operated = True  # the nodes can reload
         self.storage = storage
         self.replaced = ""  # the machine whose name TWIN has taken
         self.cut_off: set[str] = set()
+        self.unsynced: set[str] = set()  # the machines whose files turn `limits.acknowledge_on_disk` off
         if storage == MEMORY:
             self.disks = {}
         elif storage == MIXED:
@@ -39,6 +42,8 @@ class Cluster(DiskSite):
         given = super().settings(name, certified).model_dump(exclude_unset=True, by_alias=True)
         for role in given["realms"][0]["roles"]:
             role["permissions"] = [*role["permissions"], {"uri": CLEAR, "allow": {"call": True}}]
+        if name in self.unsynced:
+            given["limits"]["acknowledge_on_disk"] = False
         if name == TWIN:
             given["node"]["name"] = self.replaced
         return Settings.model_validate(given)
@@ -67,6 +72,12 @@ class Cluster(DiskSite):
             self._directories[name].kill()
             if power:
                 self.disks[name].cut_power(self.chance)
+
+    def copy_disk(self, name: str) -> Disk:
+        """Return a snapshot of a running voter's disk."""
+        copy = deepcopy(self.disks[name])
+        copy.cut_power(self.chance)
+        return copy
 
     def restart(self, *names: str, after_s: float = 0.5) -> None:
         for name in names:

@@ -1,4 +1,4 @@
-"""Found a new cluster, and detect a cluster that has lost its quorum forever (protocol rules 48-56, 63-67, 77).
+"""Found a new cluster, and detect a cluster that has lost its quorum forever (protocol rules 48-56, 63-67, 77, 416).
 
 A voter starts with empty Raft state, and is *recovering* until it may vote. Recovering voters create (*found*) a
 cluster: one of them, the *founder*, proposes it, and the others promise (*pledge*) to join it. Each may pledge only
@@ -61,10 +61,10 @@ class Bootstrap:
         life: int,
         now: float,
         leader_at: float,
-        is_replaced: bool = False,
+        state: Free | Replaced | None = None,
     ) -> None:
         """`leader_at` is the time at which this process last heard a leader, or started."""
-        self.state: VoterState = Replaced() if is_replaced else Free()
+        self.state: VoterState = state or Free()
         self._context: Final = context
         self._life: Final = Life(life, now, context, host, storage)
         self._reports: Final = VoterReports(context, host)
@@ -85,6 +85,11 @@ class Bootstrap:
     @property
     def is_replaced(self) -> bool:
         return isinstance(self.state, Replaced)
+
+    @property
+    def next_state(self) -> Free | Replaced:
+        """The state in which this voter's next life begins."""
+        return self.state if isinstance(self.state, Free | Replaced) else Free()
 
     @property
     def pledge(self) -> int | None:
@@ -160,11 +165,30 @@ class Bootstrap:
             self.lineage = msgspec.structs.replace(self.lineage, alone=False)
         if isinstance(voting.pledge, Proposing):
             voting.pledge.send_initial_data(self._reports.fresh(now), now)
+        if member := self._life.host.member:
+            voting.survivor.observe(member, now)
         quorum = voting.quorum
         quorum.count_time(self._cluster, leaderless_s, now)
         has_failed = quorum.is_quorum_lost(self._cluster, leaderless_s, now) or quorum.is_majority_free(now)
         if has_failed or quorum.stuck_s > LONG_WAIT_S or self._gives_way(now):
             self._life.host.drop_life()  # rules 56, 67, 77
+        elif self._may_excuse_missing(voting, now):
+            self.state = Free(excused=tuple(sorted(voting.survivor.missing)))
+            self._log.warn(
+                "the running voters have all stored data, and continue without {voters}",
+                voters=", ".join(self.state.excused),
+            )
+            self._life.host.drop_life()
+
+    def _may_excuse_missing(self, voting: Voting, now: float) -> bool:
+        """Return True if the linked voters should found a new cluster without waiting for the others (rule 416)."""
+        member = self._life.host.member
+        timing = self._context.timing
+        if member is None or voting.quorum.stuck_s <= self._reports.valid_s or not voting.survivor.missing:
+            return False
+        if now - member.served_until <= timing.grace_s:
+            return False  # a returning voter could still save the sessions
+        return voting.survivor.doubt(member, self._report(self._cluster, now)) is None
 
     def _gives_way(self, now: float) -> bool:
         """Return True if this voter should leave its cluster, so that another voter's restored backup is used."""
@@ -277,7 +301,8 @@ class Bootstrap:
 
     def _begin_voting(self, cluster: int) -> None:
         self._cluster = cluster
-        self.state = Voting(QuorumWatch(self._context, self._reports, self._life.began_at), self._pledge)
+        quorum = QuorumWatch(self._context, self._reports, self._life.began_at)
+        self.state = Voting(quorum, survivor.Survivor(self._context, self._reports), self._pledge)
 
     def _on_votes_changed(self, now: float) -> None:
         """Give up this voter's vote if another process has taken it. Otherwise tell all voters the news (rule 48)."""
@@ -316,7 +341,25 @@ class Bootstrap:
             storage.loading_reason()
             or data_reports.waiting_reason(context.name, self._states(now))
             or FreeVoters(context, self._life.host, self.voter_states(now)).waiting_reason(LONG_WAIT_S)
+            or self._lacking_votes(now)
         )
+
+    def _lacking_votes(self, now: float) -> str | None:
+        """Return a message for the operator during the wait of rule 67, with its cause if this voter knows that."""
+        context = self._context
+        host = self._life.host
+        states = self._states(now)
+        reason = data_reports.lacking_votes(states, context.voters, LONG_WAIT_S)
+        has_leader = now - self.leader_at < context.timing.election_max_s
+        if reason is None or has_leader or context.name not in context.voters:
+            return None
+        if isinstance(self.state, Voting) and host.member:
+            doubt = self.state.survivor.doubt(host.member, states[context.name])
+            reason += f". That may be outdated, because {doubt}" if doubt else ""
+        for voter in context.voters:
+            if voter not in states and (refusal := host.refusal_by(voter)):
+                return f"{reason}. This node {refusal}"
+        return reason
 
     def problems(self, now: float) -> Iterator[Problem]:
         """Yield the problems with the other voters' stored data, while this voter may vote."""
@@ -366,11 +409,15 @@ class Bootstrap:
             pledged_cluster = pledge.proposal.cluster
         elif pledge is None and storage.loading and self.recovering:
             pledged_cluster = LOADING
+        uptime_s = now - self._life.began_at
+        excused: tuple[str, ...] = ()
+        if isinstance(self.state, Free) and uptime_s <= self._context.timing.grace_s:
+            excused = self.state.excused
         return State(
             life=self._life.id,
             recovering=self.recovering,
             cluster=cluster,
-            uptime=now - self._life.began_at,
+            uptime=uptime_s,
             pledge=pledged_cluster,
             position=storage.position,
             intact=storage.intact,
@@ -386,4 +433,6 @@ class Bootstrap:
             sealed=storage.seal.end if storage.seal else None,
             in_memory=storage.in_memory,
             regained=dict(self._votes.latest),
+            acknowledges_on_disk=storage.journal is not None and self._context.limits.acknowledge_on_disk,
+            excused=excused,
         )

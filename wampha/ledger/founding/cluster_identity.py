@@ -19,6 +19,7 @@ from wampha.ledger.disk.lineage import Lineage
 from wampha.ledger.disk.storage import Storage
 from wampha.ledger.disk.stored_data import StoredData, describe_content, has_events
 from wampha.ledger.founding.bootstrap import Bootstrap
+from wampha.ledger.founding.voter_states import Free, Replaced
 from wampha.ledger.frames import AnyFrame, Raft, RaftBody, Reply, VoterList, encode
 from wampha.ledger.member import RaftMember
 from wampha.ledger.roster import Roster, RosterLinks
@@ -283,7 +284,7 @@ class ClusterIdentity:
         self.life = self._context.rng.getrandbits(63)
         self._keep_offer()
         if self.bootstrap:
-            self.bootstrap = self._new_bootstrap(self.bootstrap.leader_at, is_replaced=self.bootstrap.is_replaced)
+            self.bootstrap = self._new_bootstrap(self.bootstrap.leader_at, self.bootstrap.next_state)
         self._exit(reason)
         if self.storage.growth and not self.storage.standalone:  # rule 72
             self.storage.growth = None
@@ -331,11 +332,9 @@ class ClusterIdentity:
             self._log.warn("{name} {sentence}", name=self._name, sentence=message)
             self._context.counters.problems.report("stored_data_dropped", message, for_s=_DROPPED_SHOWN_S)
 
-    def _new_bootstrap(self, leader_at: float, *, is_replaced: bool = False) -> Bootstrap:
+    def _new_bootstrap(self, leader_at: float, state: Free | Replaced | None = None) -> Bootstrap:
         now = self._context.clock.now()
-        return Bootstrap(
-            self._context, self, self.storage, life=self.life, now=now, leader_at=leader_at, is_replaced=is_replaced
-        )
+        return Bootstrap(self._context, self, self.storage, life=self.life, now=now, leader_at=leader_at, state=state)
 
     def _new_incarnation(self, incarnation_id: int | None = None) -> Incarnation:
         if incarnation_id is None:

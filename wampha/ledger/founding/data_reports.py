@@ -5,14 +5,14 @@ In each function, `states` has the `State` frames of this voter, whose name is `
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Final
 
 import msgspec
 
 from wampha.ledger.disk.lineage import UNKNOWN, Lineage, Version
 from wampha.ledger.disk.stored_data import NO_DATA, Position, generation_of
-from wampha.ledger.founding.data_choice import States
+from wampha.ledger.founding.data_choice import States, is_majority
 from wampha.ledger.frames import LOADING, State
 from wampha.problems import Problem
 
@@ -77,6 +77,20 @@ def waiting_reason(name: str, states: States) -> str | None:
     if loading and not voting:
         return f"waiting for {', '.join(loading)} to load the stored data"
     return None
+
+
+def lacking_votes(states: States, voters: Collection[str], wait_s: float) -> str | None:
+    """Return a message if a majority is linked, but restarts have left it too few votes (rule 67). `wait_s` is W."""
+    voting = [voter for voter, state in states.items() if not state.recovering]
+    restarted = ", ".join(sorted(states.keys() - voting))
+    missing = ", ".join(sorted(set(voters) - states.keys()))
+    is_stuck = is_majority(states, voters) and not is_majority(voting, voters)
+    if not (is_stuck and voting and missing):
+        return None
+    return (
+        f"no link to {missing}, and {restarted} cannot vote after a restart, so the voters can elect no leader. They "
+        f"wait up to {wait_s:.0f} s for {missing}, and then continue with their own newest data"
+    )
 
 
 def _unused_restores(member: State, states: States) -> list[str]:

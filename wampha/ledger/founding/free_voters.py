@@ -63,11 +63,13 @@ class FreeVoters:
     def _deciders(self) -> States:
         """Return the voters that may found a cluster: all if all are free, or else the free ones that have waited.
 
-        Once those are a majority, a voter with data in memory joins them at once, so that its data costs no time.
+        The voters that a survivor has excused do not count for "all" (rule 416).
+        Once those that have waited are a majority, a voter with data in memory joins them at once, to save time.
         """
         free = self._free
         context = self._context
-        if free.keys() >= set(context.voters):
+        lacking = set(context.voters) - free.keys()
+        if any(lacking.issubset(state.excused) for state in free.values()):
             return free
         deciders = {voter: state for voter, state in free.items() if state.uptime > context.timing.grace_s}
         if is_majority(deciders, context.voters):

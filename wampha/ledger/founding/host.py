@@ -6,9 +6,12 @@ from typing import Protocol
 
 from wampha.ledger.disk.stored_data import StoredData
 from wampha.ledger.frames import AnyFrame
+from wampha.ledger.member import RaftMember
 
 
 class BootstrapHost(Protocol):
+    member: RaftMember | None  # None outside a cluster
+
     def send(self, peer: str, frame: AnyFrame) -> bool: ...
 
     def refusal_by(self, peer: str) -> str | None:

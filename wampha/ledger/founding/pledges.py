@@ -144,8 +144,8 @@ class Proposing(Pledge):
     def __init__(self, life: Life, proposal: Proposal, choice: DataChoice, now: float) -> None:
         super().__init__(life, proposal, now)
         self.grants_from: float | None = None  # the earliest time of the first lease; None until the cluster starts
+        self._choice: Final = choice
         self._keeps_cookies: Final = choice.keeps_cookies or life.storage.standalone
-        self._uptime_min_s: Final = life.context.timing.grace_s if choice.missing else 0.0  # of the voters to ask
         self._sender: InitialDataSender | None = None
 
     def advance(self, states: States, now: float) -> None:
@@ -190,8 +190,14 @@ class Proposing(Pledge):
     def _ask_for_pledges(self, states: States) -> None:
         proposal = self.proposal
         for voter, state in states.items():
-            if is_free(state) and state.uptime >= self._uptime_min_s:
+            if is_free(state) and self._may_ask(voter, state):
                 self._life.host.send(voter, Found(proposal.cluster, state.life, proposal.position, proposal.lineage))
+
+    def _may_ask(self, voter: str, state: State) -> bool:
+        """Return True if this life of the voter took part in the choice, or needs no grace period (rule 52)."""
+        decider = self._choice.states.get(voter)
+        took_part = decider is not None and decider.life == state.life
+        return took_part or not self._choice.missing or state.uptime >= self._life.context.timing.grace_s
 
     def _may_decide(self, pledged: States) -> bool:
         """Return True if these voters alone would choose this voter's data, without waiting for others (rule 65)."""

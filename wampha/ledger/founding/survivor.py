@@ -1,11 +1,65 @@
-"""Decide whether a voter that kept running may have missed changes to the stored data (protocol rule 66)."""
+"""Decide whether a voter that kept running may have missed changes to the stored data (rules 66, 415-417)."""
 
 from __future__ import annotations
 
+from typing import Final
+
 from wampha.ledger.context import LedgerContext
+from wampha.ledger.disk.lineage import Lineage, Version
 from wampha.ledger.disk.storage import Storage
-from wampha.ledger.disk.stored_data import NO_DATA
-from wampha.ledger.founding.data_choice import States, is_majority, position_of
+from wampha.ledger.disk.stored_data import NO_DATA, generation_of
+from wampha.ledger.founding.data_choice import States, is_majority, position_of, version_of
+from wampha.ledger.founding.voter_reports import VoterReports, is_free
+from wampha.ledger.frames import State
+from wampha.ledger.member import RaftMember
+
+
+class Survivor:
+    """The evidence in a running voter's memory about the voters that its cluster has done without."""
+
+    def __init__(self, context: LedgerContext, reports: VoterReports) -> None:
+        self.absent: set[str] = set()  # the voters without membership and link at this voter's last lease (rule 415)
+        self._context: Final = context
+        self._reports: Final = reports
+
+    @property
+    def missing(self) -> set[str]:
+        """The voters that have no link now."""
+        return set(self._context.voters) - {self._context.name, *self._reports.linked}
+
+    def observe(self, member: RaftMember, now: float) -> None:
+        """Update `absent`. Without a lease, this voter may be the partitioned one, so the set can only shrink."""
+        if now < member.lease_end:
+            self.absent = self.missing
+        if self.absent:
+            self.absent -= {incarnation.name for incarnation in member.tables.up}
+            self.absent -= {voter for voter, state in self._reports.linked.items() if not state.recovering}
+
+    def doubt(self, member: RaftMember, own: State) -> str | None:
+        """Return the reason why the missing voters may have data that the linked ones lack, or None (rule 416)."""
+        context = self._context
+        unsynced = self._reports.without_disk_waits.intersection(context.voters)
+        if not own.acknowledges_on_disk:
+            unsynced.add(context.name)
+        if unsynced:
+            return f"{', '.join(sorted(unsynced))} did not report both node.data_dir and limits.acknowledge_on_disk"
+        if recent := self.missing - self.absent:
+            return f"this node has not served without {', '.join(sorted(recent))}"
+        log_end = Version(own.lineage or Lineage(), generation_of(member.cluster), member.engine.log_end[1])
+        voting = self._reports.voting_in(member.cluster)
+        intact = [context.name, *voting]
+        for voter, state in self._reports.linked.items():
+            if voter in voting:
+                continue
+            if not is_free(state):
+                return f"{voter} is loading its journal, or is in another cluster"
+            if state.intact:
+                if not log_end.contains(version_of(state).point):
+                    return f"the journal of {voter} has changes that this node has missed"
+                intact.append(voter)
+        if not is_majority(intact, context.voters):
+            return "the disk of a running voter is new, damaged, or was full"
+        return None
 
 
 def may_undo_deletions(context: LedgerContext, storage: Storage, others: States, now: float) -> bool:

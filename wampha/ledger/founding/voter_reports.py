@@ -22,6 +22,7 @@ class VoterReports:
         self.linked: Final[dict[str, State]] = {}  # voter -> its last state
         self._arrived_at: Final[dict[str, float]] = {}  # voter -> when that state arrived
         self._sent: Final[dict[str, State]] = {}  # voter -> the state that it was last sent
+        self.without_disk_waits: Final[set[str]] = set()  # by each voter's last report, even if its link is gone
         self._context: Final = context
         self._host: Final = host
         self.valid_s: Final = FRESH_PINGS * context.timing.ping_s
@@ -29,6 +30,10 @@ class VoterReports:
     def record(self, voter: str, state: State, now: float) -> None:
         self.linked[voter] = state
         self._arrived_at[voter] = now
+        if state.acknowledges_on_disk:
+            self.without_disk_waits.discard(voter)
+        else:
+            self.without_disk_waits.add(voter)
 
     def forget(self, voter: str) -> None:
         self.linked.pop(voter, None)
@@ -61,4 +66,4 @@ class VoterReports:
         theirs = self.linked.get(voter)
         if sent is None or theirs is None or sent.recovering or own.recovering or theirs.recovering:
             return False
-        return sent.cluster == own.cluster == theirs.cluster
+        return sent.cluster == own.cluster == theirs.cluster and sent.acknowledges_on_disk == own.acknowledges_on_disk

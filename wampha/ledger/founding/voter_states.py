@@ -7,8 +7,7 @@
                             ^
     Replaced <--------------+      another process takes its vote, or a leader restores it (rule 48)
 
-A voter is *recovering* in every state but `Voting`. No state leads back to `Free`: the voter drops its life instead.
-The next life begins as `Replaced` if the last one ended so, and otherwise as `Free`.
+A voter is *recovering* in every state but `Voting`. It becomes `Free` again, or `Replaced`, only by dropping its life.
 """
 
 from __future__ import annotations
@@ -17,11 +16,14 @@ import attrs
 
 from wampha.ledger.founding.pledges import Pledge, Pledged, Proposing
 from wampha.ledger.founding.quorum_watch import QuorumWatch
+from wampha.ledger.founding.survivor import Survivor
 
 
 @attrs.frozen
 class Free:
     """The voter has neither a vote nor a pledge."""
+
+    excused: tuple[str, ...] = ()  # the absent voters without which it has given up its vote (rule 416)
 
 
 @attrs.frozen
@@ -34,6 +36,7 @@ class Voting:
     """The voter has its vote in a cluster."""
 
     quorum: QuorumWatch
+    survivor: Survivor
     pledge: Pledge | None  # if it has helped to found that cluster; a founder still answers late voters
 
 

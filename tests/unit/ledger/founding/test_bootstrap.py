@@ -31,6 +31,7 @@ class Bench:
         self.sent: list[tuple[str, AnyFrame]] = []
         self.founded: list[tuple[int, float]] = []
         self.dropped = 0
+        self.member = None
         context = make_context(VirtualClock(), name, voters)
         self.bootstrap = Bootstrap(context, self, Storage(None), life=1, now=100.0, leader_at=100.0)
 

@@ -114,3 +114,84 @@ def test_a_survivor_keeps_its_vote_beside_a_new_disk() -> None:
         cluster.start("v1")
         assert_waits(cluster, "v0", "the disk of a running voter is new")
         assert not cluster.hosts["v0"].node.ledger.recovering
+
+
+# ---- without disks
+
+
+@pytest.mark.parametrize(
+    ("voters", "stopped", "starts"),
+    [(3, "v1", "v1 v2"), (3, "v1", "v2 v1"), (3, "v2", "v1 v2"), (5, "v1 v2", "v3 v1 v2")],
+)
+def test_a_survivor_keeps_its_copy_after_clean_stops(voters: int, stopped: str, starts: str) -> None:
+    with Cluster(voters=voters) as cluster:
+        for key, name in enumerate(sorted(starts.split())):
+            assert cluster.put("v0", key)
+            if name in stopped:
+                cluster.shut_down(name)
+            else:
+                take_down(cluster, name)
+        for name in starts.split():
+            cluster.run(8)
+            cluster.start(name)
+        cluster.until_ready(cluster.voters)
+        keys = set(range(voters // 2 + 1))
+        assert cluster.read("v1") == (keys, keys)
+        assert not any(map(cluster.problems, cluster.voters))
+
+
+def test_the_advice_keeps_the_data_after_crashes() -> None:
+    with Cluster() as cluster:
+        take_down(cluster, "v2")
+        assert cluster.put("v0", 1)
+        cluster.restart("v1", after_s=10)
+        assert_waits(cluster, "v1", "start no stopped voter until then")
+        cluster.until_ready(["v0", "v1"], 60)
+        cluster.serve()
+        assert cluster.read("v2") == ({1}, {1})
+
+
+def delete_without_v0_and_restart(cluster: Cluster) -> None:
+    cluster.split(["v0"])
+    cluster.run(7)
+    cluster.until_ready(["v1"])
+    assert cluster.clear("v1", 1)
+    cluster.restart(*cluster.voters[1:])
+    cluster.split([])
+    cluster.until_ready(cluster.voters)
+
+
+def test_one_clean_stop_among_five_voters_proves_nothing() -> None:
+    with Cluster(voters=5) as cluster:
+        assert cluster.put("v0", 1)
+        cluster.shut_down("v4")
+        cluster.run(2)
+        delete_without_v0_and_restart(cluster)
+        assert cluster.read("v0") == (set(), set())
+
+
+def test_a_clean_stop_proves_nothing_after_the_voters_return() -> None:
+    with Cluster() as cluster:
+        assert cluster.put("v0", 1)
+        cluster.shut_down("v2")
+        cluster.start("v2")
+        cluster.until_ready(cluster.voters)
+        cluster.split(["v2"])
+        cluster.run(8)
+        delete_without_v0_and_restart(cluster)
+        assert cluster.read("v0") == (set(), set())
+
+
+def test_a_clean_stop_proves_nothing_once_the_survivor_has_seen_another_cluster() -> None:
+    with Cluster() as cluster:
+        assert cluster.put("v0", 1)
+        cluster.shut_down("v2")
+        cluster.run(2)
+        cluster.split(["v0"])
+        cluster.restart("v1", "v2")
+        cluster.until_ready(["v1", "v2"])
+        cluster.split([])
+        assert cluster.run(20, lambda: cluster.hosts["v0"].node.ledger.recovering)
+        cluster.run(0.3)
+        delete_without_v0_and_restart(cluster)
+        assert cluster.read("v0") == (set(), set())

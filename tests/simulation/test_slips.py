@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator
+from copy import deepcopy
 from itertools import permutations
 from typing import Final
 from unittest.mock import patch
@@ -391,3 +392,23 @@ def test_voters_without_a_data_dir_are_reported() -> None:
     world.cut_power("v1")
     expect(world, [1])
     assert not world.problems("v0")
+
+
+@pytest.mark.slow
+def test_unrelated_standalone_journals_wait_for_the_operator() -> None:
+    world = SlipWorld()
+    world.cut_power()
+    for name in world.voters:
+        world.attach(name, Disk())
+    for name in ("v0", "v1", "v1"):
+        world.run(1.0)
+        world.run_standalone(name, writes=True)
+    world.attach("v2", deepcopy(world.disks["v1"]))
+    world.start_all()
+    assert_waits(world, LONG_WAIT_S + 2, "the journals of v0, v1 and v2 come from")
+    for name in ("v1", "v2"):
+        world.cut_power(name)
+        world.attach(name, Disk())
+        world.start(name)
+        world.run(1.0)
+    expect(world, [1])

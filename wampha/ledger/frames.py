@@ -219,6 +219,7 @@ class State(Frame, frozen=True, tag=5):
     regained: dict[str, VoteTime] = {}  # when each voter of its cluster last regained its vote (rule 48)
     acknowledges_on_disk: bool = False  # it has a journal and `limits.acknowledge_on_disk` (rule 416)
     excused: tuple[str, ...] = ()  # the absent voters for which a founding need not wait (rule 416)
+    standalone_ms: Count = 0  # the time of the last write, if it offers a standalone node's journal (rule 418)
 
 
 class Found(Frame, frozen=True, tag=6):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Mapping
 from typing import Any, Final, Protocol
 
@@ -9,7 +10,7 @@ from wampha.metrics import Counters
 from wampha.state.changes import Change
 from wampha.state.commands import Command, Incarnation, Outcome
 from wampha.state.snapshot import Encoder
-from wampha.state.tables import Route, Tables
+from wampha.state.tables import DEAD_MAX, Route, Tables
 
 Handler = Callable[[int, Any], Outcome]  # (log index, command) -> outcome
 
@@ -39,6 +40,7 @@ class ApplyContext:
         self.unreported = 0  # changes that were left out of `changes` since then
         self.local_name: str | None = None  # see `Machine.report_for`
         self.encoders: Final[dict[str, Encoder]] = {}  # purpose -> the latest snapshot for it
+        self.stopped: Final[deque[str]] = deque(maxlen=DEAD_MAX)  # see `Machine.stopped_nodes`
 
     def admit(self, owner: Incarnation, number: int) -> Outcome:
         """Check a command's sender and sequence number, so that no command takes effect twice (protocol rule 30).

@@ -67,6 +67,8 @@ class NodeRules:
             tables.up[up.owner] = index
             tables.nodes[up.owner] = NodeRow(up.address, up.version, up.reads)
             tables.number[up.owner] = 0
+            if up.owner.name in self._apply_context.stopped:
+                self._apply_context.stopped.remove(up.owner.name)
             self._apply_context.changes.append(NodeUp(up.owner, other_worker_up))
         return Outcome.OK
 
@@ -77,7 +79,12 @@ class NodeRules:
         return self._end(index, down.owner, "down")
 
     def _leave(self, index: int, leave: Leave) -> Outcome:
-        return self._end(index, leave.owner, "left")
+        context = self._apply_context
+        outcome = self._end(index, leave.owner, "left")
+        name = leave.owner.name
+        if outcome is Outcome.OK and all(member.name != name for member in context.tables.up):
+            context.stopped.append(name)
+        return outcome
 
     def _end(self, index: int, incarnation: Incarnation, reason: str) -> Outcome:
         if incarnation not in self._apply_context.tables.up:

@@ -121,6 +121,13 @@ class Machine:
         """Apply a command object without encoding it or checking its format version. A standalone node uses this."""
         return self._handlers[type(command)](index, command)
 
+    def stopped_nodes(self) -> set[str]:
+        """Return the names of the nodes that have stopped cleanly, and have not joined again (protocol rule 417).
+
+        No snapshot has them, so the result covers only the entries that this machine has applied since the last one.
+        """
+        return set(self._apply_context.stopped)
+
     def has_many_changes(self) -> bool:
         """Return True if so many changes wait for `take_changes` that one event-loop iteration should add no more."""
         return len(self._apply_context.changes) + self._apply_context.unreported >= CHANGES_MAX
@@ -166,6 +173,7 @@ class Machine:
         because no other node does.
         """
         former = self.tables
+        self._apply_context.stopped.clear()  # the snapshot may hide a return
         self.tables = self._apply_context.tables = tables
         kept = [change for change in self._apply_context.changes if isinstance(change, SESSION_EVENTS)]
         skipped = (*kept, *difference(former.session_table, tables.session_table))

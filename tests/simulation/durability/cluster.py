@@ -31,6 +31,7 @@ class Cluster(DiskSite):
         self.replaced = ""  # the machine whose name TWIN has taken
         self.cut_off: set[str] = set()
         self.unsynced: set[str] = set()  # the machines whose files turn `limits.acknowledge_on_disk` off
+        self.is_slow = False
         if storage == MEMORY:
             self.disks = {}
         elif storage == MIXED:
@@ -63,6 +64,7 @@ class Cluster(DiskSite):
     def slow_down(self, one_way_s: float) -> None:
         """Delay all packets between the voters. 0 ends that."""
         self.note(f"links need {one_way_s} s")
+        self.is_slow = one_way_s > 0
         for pair in permutations([*self.names, TWIN], 2):
             self.network.path(*pair).delay_s = (0.9 * one_way_s, 1.1 * one_way_s) if one_way_s else LAN_S
 
@@ -72,6 +74,13 @@ class Cluster(DiskSite):
             self._directories[name].kill()
             if power:
                 self.disks[name].cut_power(self.chance)
+
+    def shut_down(self, name: str) -> None:
+        """Stop a node cleanly, and wait for the end of its process."""
+        self.note(f"{name} shuts down")
+        host = self.hosts[name]
+        host.stop()
+        assert self.run(60, lambda: host.gone), f"{name} does not stop"
 
     def copy_disk(self, name: str) -> Disk:
         """Return a snapshot of a running voter's disk."""

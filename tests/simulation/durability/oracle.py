@@ -14,6 +14,7 @@ LOOK_S = 0.25
 UNSYNCED_S = 2.0  # G7b
 UNDONE_S = 6.0  # G7a
 UNREACHABLE_S = 58.0  # G7e: a minute, on a fast clock and counted from the last heartbeat
+SETTLED_S = 10.0  # after a partition, a pause or slow links, the voters have caught up in this time
 
 
 @dataclass
@@ -26,6 +27,7 @@ class Change:
     holders: dict[str, float] = field(default_factory=dict)  # machine that has it -> since when
     witnesses: set[Host] = field(default_factory=set)  # the processes that were ready at its acknowledgement
     exception: str = ""
+    is_guarded: bool = True  # a survivor had it whenever a majority was down, so no exception applies
 
 
 class Oracle:
@@ -34,6 +36,9 @@ class Oracle:
         self._cluster = cluster
         self._crashed: set[str] = set()  # the voters that have not been ready since their crash (G7c)
         self._ready_at: dict[str, float] = {}  # machine -> when it was last ready
+        self._stops: dict[str, set[Host]] = {}  # cleanly stopped voter -> the processes that saw it leave
+        self._has_stops = False
+        self._disturbed_at = -SETTLED_S
         self._look()
 
     def on_acknowledged(self, key: int, *, is_deletion: bool = False) -> None:
@@ -41,6 +46,14 @@ class Oracle:
         ready = list(filter(cluster.is_ready, cluster.hosts))
         witnesses = {cluster.hosts[name] for name in ready}
         self.changes.append(Change(key, is_deletion, cluster.time, dict.fromkeys(ready, cluster.time), witnesses))
+
+    def on_clean_stop(self, name: str) -> None:
+        cluster = self._cluster
+        ready = set(filter(cluster.is_ready, cluster.hosts))
+        self._has_stops = True
+        if name in ready and self._is_majority(ready) and self._is_calm:
+            self._stops[name] = {cluster.hosts[each] for each in ready}
+        self.on_crash(name)
 
     def on_crash(self, name: str) -> None:
         cluster = self._cluster
@@ -59,11 +72,16 @@ class Oracle:
             return "G7a"
         if storage == MEMORY:
             is_recent = self._cluster.time - change.time < UNDONE_S
-            return "G7a" if is_recent or not change.is_deletion else ""
+            event = next(each for each in self.changes if each.key == change.key)
+            may_be_of_unseen_cluster = (
+                self._has_stops and not event.is_guarded and not change.witnesses & event.witnesses
+            )
+            return "G7a" if is_recent or not change.is_deletion or may_be_of_unseen_cluster else ""
         return "G7b" if age_s < UNSYNCED_S and (storage == DISK or change.is_deletion) else ""
 
     def _look(self) -> None:
         cluster = self._cluster
+        self._watch_survivors()
         for name in filter(cluster.is_ready, cluster.hosts):
             self._crashed.discard(name)
             self._ready_at[name] = cluster.time
@@ -76,7 +94,35 @@ class Oracle:
                 is_on_disks = cluster.storage == SYNCED and not change.is_deletion
                 if reachable.isdisjoint(change.holders) and not is_on_disks:
                     change.exception = change.exception or "G7e"
+                    change.is_guarded = False
         cluster.timeline.after(LOOK_S, self._look)
+
+    @property
+    def _is_calm(self) -> bool:
+        return self._cluster.time - self._disturbed_at > SETTLED_S
+
+    def _watch_survivors(self) -> None:
+        """Allow G7a and G7b only for the changes that no survivor is sure to contribute."""
+        cluster = self._cluster
+        if cluster.cut_off or cluster.is_slow or any(host.process.stopped for host in cluster.hosts.values()):
+            self._disturbed_at = cluster.time
+            self._stops.clear()
+        if self._is_majority(self._crashed):
+            survivors = set(filter(self._is_trusted, cluster.running))
+            for change in self.changes:
+                if survivors.isdisjoint(change.witnesses):
+                    change.is_guarded = False
+        has_returned = any(cluster.hosts[name].running for name in self._crashed)
+        if has_returned and any(map(cluster.is_ready, cluster.hosts)):
+            self._stops.clear()  # that voter may regain its vote
+
+    def _is_trusted(self, survivor: Host) -> bool:
+        """Return True if a new cluster must have the data of this running process."""
+        cluster = self._cluster
+        if not self._is_calm or cluster.storage == MIXED:
+            return False
+        stopped = {name for name, witnesses in self._stops.items() if survivor in witnesses}
+        return cluster.storage != MEMORY or not self._is_majority(set(cluster.voters) - {survivor.name, *stopped})
 
     def check(self, node: str, deletions_tried: set[int]) -> None:
         """Compare the changes with what a client reads. Count the losses that have an exception."""
@@ -89,7 +135,7 @@ class Oracle:
                 is_lost = change.key not in history or change.key not in retained | deletions_tried
             if not is_lost:
                 cluster.counts["kept"] += 1
-            elif change.exception:
+            elif change.exception and not change.is_guarded:
                 cluster.counts[change.exception] += 1
                 self._check_reported(change)
             else:

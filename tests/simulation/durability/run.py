@@ -17,7 +17,7 @@ ONE_WAY_S = (0.15, 0.3, 0.4, 0.8, 1.5)
 def run_durability(seed: int) -> Cluster:
     """Run a seed, and return its closed cluster with the violations. The seed also draws the voters and their disks."""
     draw = random.Random(f"durability {seed}")
-    storage = draw.choice((MEMORY, MEMORY, MEMORY, MIXED, DISK, SYNCED))
+    storage = draw.choice((MEMORY, MEMORY, MEMORY, MIXED, DISK, SYNCED, SYNCED))
     with Cluster(seed, draw.choice((3, 3, 5)), storage) as cluster:
         cluster.note(f"{len(cluster.voters)} voters, {storage}, with disks: {sorted(cluster.disks)}")
         try:
@@ -43,9 +43,13 @@ class Schedule:
     def run(self) -> None:
         draw = self._draw
         self._write()
-        if draw.random() < 0.15:
+        kind = draw.random()
+        if kind < 0.15:
             self._replace_a_running_voter()
             self._outlast_a_timer()
+        elif kind < 0.45:
+            self._lose_a_majority_one_by_one()
+            self._inject(draw.choice((0, 0, 1, 2)))
         else:
             self._inject(draw.randint(1, 4))
             self._outlast_a_timer()
@@ -61,6 +65,7 @@ class Schedule:
             self._move_cut: 2,
             self._crash: 1,
             self._pause: 1,
+            self._stop: 1,
         }
         for fault in self._draw.choices(list(kinds), list(kinds.values()), k=faults):
             fault()
@@ -108,6 +113,35 @@ class Schedule:
                 self._cluster.crash(name, power=self._draw.random() < 0.5)
                 self._oracle.on_crash(name)
         return names
+
+    def _stop(self) -> None:
+        name = self._draw.choice(self._machines)
+        if self._cluster.hosts[name].running:
+            self._shut_down(name)
+
+    def _shut_down(self, name: str) -> None:
+        self._oracle.on_clean_stop(name)
+        self._cluster.shut_down(name)
+
+    def _lose_a_majority_one_by_one(self) -> None:
+        """Stop or crash voters until too few are left. Then start some of them, in any order (rules 415-417)."""
+        cluster = self._cluster
+        draw = self._draw
+        names = draw.sample(self._machines, self._minority + 1)
+        for name in names:
+            self._write()
+            if draw.random() < 0.5:
+                self._shut_down(name)
+            else:
+                cluster.crash(name, power=draw.random() < 0.5)
+                self._oracle.on_crash(name)
+            cluster.run(draw.uniform(8, 12))
+        for name in draw.sample(names, draw.randint(1, len(names))):
+            cluster.start(name)
+            if cluster.storage == SYNCED and name == names[-1]:
+                cluster.until_ready([name], 8)  # G7h
+            cluster.run(draw.choice(SHORT_S))
+        self._write()
 
     def _restart(self) -> None:
         names = self._crash()

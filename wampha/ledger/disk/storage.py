@@ -50,6 +50,7 @@ class Storage:
         self.stalled = False  # the loading has failed, or makes no progress
         self.storing = journal is None  # the first journal of this run has been written, or the disk has failed
         self.current_until = -math.inf  # an offer in memory has all changes that were acknowledged before this time
+        self.stopped_voters: set[str] = set()  # those that had stopped cleanly by then (rule 417)
         self._former: StoredData | None = None  # without a journal: the data of the cluster that this voter has left
         self._former_changed = 0  # the log index of its last batch of events and clears
         self._is_known = journal is None  # the journal has been read once
@@ -83,6 +84,12 @@ class Storage:
     @property
     def lineage(self) -> Lineage | None:
         return None if self.position is None else self.offer.lineage
+
+    @property
+    def standalone_ms(self) -> int:
+        """The time of the last write to the offered journal if a standalone node began it, or else 0 (rule 418)."""
+        is_standalone = self.journal is not None and self.journal.generation is None and self.offer.lineage.alone
+        return self.offer.time_ms if is_standalone else 0
 
     @property
     def has_events(self) -> bool:

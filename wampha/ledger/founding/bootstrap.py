@@ -92,6 +92,11 @@ class Bootstrap:
         return self.state if isinstance(self.state, Free | Replaced) else Free()
 
     @property
+    def absent_voters(self) -> set[str]:
+        """The voters without which this voter last served, while it has its vote (protocol rule 415)."""
+        return self.state.survivor.absent if isinstance(self.state, Voting) else set()
+
+    @property
     def pledge(self) -> int | None:
         """The cluster that this life has promised to join, even after that cluster's start."""
         return self._pledge.proposal.cluster if self._pledge else None
@@ -215,6 +220,7 @@ class Bootstrap:
             return
         previous = self._reports.linked.get(voter, state)
         self._reports.record(voter, state, now)
+        survivor.review_stops(self._life.storage, voter, state)
         if state.pledge == LOADING or self._is_other_cluster_alive(state.cluster):
             self.leader_at = now  # rules 66, 75: W starts again
         if not state.recovering and state.cluster == self._cluster and self._cluster is not None:
@@ -435,4 +441,5 @@ class Bootstrap:
             regained=dict(self._votes.latest),
             acknowledges_on_disk=storage.journal is not None and self._context.limits.acknowledge_on_disk,
             excused=excused,
+            standalone_ms=storage.standalone_ms,
         )

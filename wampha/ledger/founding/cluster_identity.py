@@ -323,6 +323,7 @@ class ClusterIdentity:
         """Keep the stored data of the cluster that this voter is about to leave, if it has its vote (rule 66)."""
         if self.member and self.bootstrap and not self.member.engine.recovering:
             self.storage.offer_tables(self.member, self.bootstrap.lineage, self._context.clock.wall_ms())
+            self.storage.stopped_voters = self.bootstrap.absent_voters & self.member.machine.stopped_nodes()
 
     def _end_offer(self, member: RaftMember, lineage: Lineage) -> None:
         """Free the data that this voter has kept in memory. Report if the cluster lacks some of it (rule 76)."""

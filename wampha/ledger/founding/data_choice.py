@@ -1,4 +1,4 @@
-"""Choose the stored data that a new cluster starts with, and decide whether to wait (protocol rules 63, 74-78).
+"""Choose the stored data that a new cluster starts with, and decide whether to wait (protocol rules 63, 74-78, 418).
 
 Each voter makes this choice from the `State` frames of the voters that may found a cluster, and gets the same result.
 """
@@ -65,11 +65,13 @@ class DataChoice:
             return None
         missing = ", ".join(self.missing)
         if self.wait is Wait.RIVALS:
-            *rivals, last = sorted(_rivals(_heads(_ranked(self.states))))
+            heads = _rivals(_heads(_ranked(self.states)))
+            copies = [voter for voter, state in _rivals(self.states).items() if state.standalone_ms]
+            *rivals, last = sorted({*heads, *copies})
             return (
                 f"the journals of {', '.join(rivals)} and {last} come from different clusters or standalone runs, and "
-                f"none has a majority; {f'start {missing}, or ' if missing else ''}stop each voter with the wrong "
-                "data, move its journal away, and start it. `wampha stored --file` shows what a journal contains"
+                f"no cluster has a majority; {f'start {missing}, or ' if missing else ''}stop each voter with the "
+                "wrong data, move its journal away, and start it. `wampha stored --file` shows what a journal contains"
             )
         if self.wait is Wait.EMPTIED:
             emptied = ", ".join(_emptied(self.states))
@@ -113,9 +115,10 @@ def choose_data(states: States, voters: Collection[str]) -> DataChoice:
         return DataChoice(states=states, missing=missing, founder=None, wait=Wait.RIVALS)
     chosen = states[founder]
     is_confirmed = _is_confirmed(chosen, ranked, voters)
+    is_newest = is_confirmed and not chosen.standalone_ms  # copies of a standalone journal rule out no other one
     if not is_majority(states, voters):
         wait: Wait | None = Wait.MINORITY
-    elif not missing or _has_backup(chosen) or is_confirmed:
+    elif not missing or _has_backup(chosen) or is_newest:
         wait = None
     else:
         wait = _wait_for_missing(states, voters)
@@ -156,7 +159,8 @@ def _best(ranked: States, voters: Collection[str]) -> str | None:
     """Choose among these voters' journals. Return None for different lineages without a majority (rule 74)."""
     for voter, state in ranked.items():
         contained = [other for other in ranked if _contains(state, ranked[other])]
-        if len(contained) == len(ranked) or is_majority(contained, voters):
+        overrules_others = is_majority(contained, voters) and not state.standalone_ms
+        if len(contained) == len(ranked) or overrules_others:
             return voter
     heads = _heads(ranked)
     ids = {_lineage_id(state) for state in _rivals(heads).values()}
@@ -227,10 +231,13 @@ def version_of(state: State) -> Version:
 
 
 def _lineage_id(state: State) -> int:
-    return version_of(state).lineage.id
+    """Return a number that differs between unrelated copies. A standalone journal has only its time (rule 418)."""
+    return state.standalone_ms or version_of(state).lineage.id
 
 
 def _contains(state: State, other: State) -> bool:
+    if state.standalone_ms and other.standalone_ms and state.standalone_ms != other.standalone_ms:
+        return False
     return version_of(state).contains(version_of(other).point)
 
 

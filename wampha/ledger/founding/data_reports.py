@@ -87,9 +87,12 @@ def lacking_votes(states: States, voters: Collection[str], wait_s: float) -> str
     is_stuck = is_majority(states, voters) and not is_majority(voting, voters)
     if not (is_stuck and voting and missing):
         return None
+    warning = ""
+    if any(states[voter].position is None for voter in voting):
+        warning = " (start no stopped voter until then: without node.data_dir, that can erase the stored data)"
     return (
         f"no link to {missing}, and {restarted} cannot vote after a restart, so the voters can elect no leader. They "
-        f"wait up to {wait_s:.0f} s for {missing}, and then continue with their own newest data"
+        f"wait up to {wait_s:.0f} s for {missing}{warning}, and then continue with their own newest data"
     )
 
 

@@ -66,11 +66,23 @@ def may_undo_deletions(context: LedgerContext, storage: Storage, others: States,
     """Return True if a majority has lost its data, and may have served without this voter before (rule 66).
 
     A voter that has been recovering since about this voter's last lease cannot have helped to commit anything.
+    Neither can the voters that had stopped cleanly, if the others could not restore their votes (rule 417).
     """
     voters = context.voters
+    if not is_majority(set(voters) - {context.name, *storage.stopped_voters}, voters):
+        return False
     recovering = {voter: state for voter, state in others.items() if state.recovering}
     if not is_majority([voter for voter, state in recovering.items() if position_of(state) == NO_DATA], voters):
         return False
     unknown_s = now - storage.current_until - context.timing.grace_s
     idle = [voter for voter, state in recovering.items() if state.uptime > unknown_s]
     return is_majority(set(voters) - {context.name, *idle}, voters)
+
+
+def review_stops(storage: Storage, voter: str, state: State) -> None:
+    """Forget the clean stops if a voter's report shows that a majority has formed without this voter (rule 417)."""
+    if state.recovering:
+        return
+    is_other_cluster = generation_of(state.cluster or 0) != storage.offer.position.generation
+    if is_other_cluster or voter in storage.stopped_voters:
+        storage.stopped_voters.clear()

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from typing import Any
 
-import msgspec
 import pytest
+from msgspec.structs import replace
 
 from wampha.ledger.disk.lineage import Lineage, Point
 from wampha.ledger.founding.data_choice import DataChoice, Wait, choose_data
@@ -22,18 +22,18 @@ FREE = State(1, True, None, 9.0, None)
 def voter(lineage: Lineage, generation: int, index: int, **changes: Any) -> State:
     """Return the state of a voter with an intact journal."""
     fields = {"position": (generation, index), "lineage": lineage, "intact": True, "has_events": True}
-    return msgspec.structs.replace(FREE, **{**fields, **changes})
+    return replace(FREE, **{**fields, **changes})
 
 
 NEW = voter(UNKNOWN, 0, 0, intact=False, has_events=False)
-EMPTIED = msgspec.structs.replace(NEW, emptied=True)
+EMPTIED = replace(NEW, emptied=True)
 BACKUP = voter(UNKNOWN, 0, 5, restored_ms=7000)
 RESTORED = Lineage(4, restored_ms=7000)
 
 
 def choice(*states: State | None, waited: bool = False) -> DataChoice:
     named = zip(VOTERS, states, strict=True)
-    return choose_data({name: msgspec.structs.replace(each, waited=waited) for name, each in named if each}, VOTERS)
+    return choose_data({name: replace(each, waited=waited) for name, each in named if each}, VOTERS)
 
 
 CHOICES = {  # the states of a, b and c; the founder; whether login cookies stay valid
@@ -89,10 +89,12 @@ def test_a_majority_waits_if_the_missing_voter_may_decide(
 OLD = voter(OURS, 10, 50)
 DAMAGED = voter(OURS, 10, 50, intact=False)
 IN_MEMORY = voter(OURS, 10, 60, in_memory=True, has_events=False)
+REAL = voter(Lineage(alone=True), 0, 20, standalone_ms=2000)
+TRIAL = voter(Lineage(alone=True), 0, 60, standalone_ms=1000)
 
 
 def waited(state: State) -> State:
-    return msgspec.structs.replace(state, waited=True)
+    return replace(state, waited=True)
 
 
 OF_FIVE = {  # the states of the first voters of a to e; the founder; the wait
@@ -104,6 +106,16 @@ OF_FIVE = {  # the states of the first voters of a to e; the founder; the wait
     "a minority has waited": ((NEW, waited(OLD), waited(OLD)), "b", Wait.DISK),
     "a majority has waited": ((waited(NEW), waited(OLD), waited(OLD), NEW), "b", None),
     "two against two": ((OLD, OLD, voter(THEIRS, 20, 9), voter(THEIRS, 20, 9)), None, Wait.RIVALS),
+    "two standalone journals": ((REAL, TRIAL, NEW, NEW, NEW), None, Wait.RIVALS),
+    "equally long standalone journals": ((REAL, replace(TRIAL, position=(0, 20)), NEW), None, Wait.RIVALS),
+    "a damaged standalone journal": ((replace(REAL, intact=False), TRIAL, NEW), None, Wait.RIVALS),
+    "four copies of a trial": ((REAL, *[TRIAL] * 4), None, Wait.RIVALS),
+    "four copies of a trial, and a cluster": ((OLD, *[TRIAL] * 4), None, Wait.RIVALS),
+    "four copies of a trial, and a missing voter": ((TRIAL,) * 4, "a", Wait.DISK),
+    "five copies of one journal": ((REAL,) * 5, "a", None),
+    "trials without events": ((*[replace(TRIAL, has_events=False)] * 4, REAL), "e", None),
+    "a cluster's majority beside trials": ((TRIAL, REAL, OLD, OLD, OLD), "c", None),
+    "a backup beside trials": ((TRIAL, REAL, BACKUP), "c", None),
     "a removed journal": ((waited(NEW), waited(NEW), waited(EMPTIED)), "a", Wait.EMPTIED),
     "memory beside an empty minority": ((FREE, FREE, IN_MEMORY), "c", Wait.MEMORY),
     "memory beside an empty majority": ((FREE, FREE, FREE, IN_MEMORY), "d", None),

@@ -212,3 +212,13 @@ def test_an_unfinished_change_fails_only_with_strict(
 def test_the_oldest_release_that_reads_the_log_is_shown(version: int, release: str) -> None:
     status = cluster(node("a"), node("b", oldest_release=oldest_release(version)), node("c"))
     assert f"oldest release that can still join: {release}" in lines(status, None)
+
+
+@pytest.mark.parametrize(
+    ("changes", "warns"),
+    [({}, True), ({"has_leader": True}, False), ({"recovering": True}, False), ({"storage": {}}, False)],
+)
+def test_the_advice_to_start_a_voter_protects_the_data_in_memory(changes: dict[str, Any], warns: bool) -> None:
+    survivor = node("a", **{"links": {}, "has_leader": False, "storage": None, **changes})
+    text = " ".join(lines(cluster(survivor, leader=None), None))
+    assert ("start only enough voters" in text, "start it" in text) == (warns, not warns)

@@ -163,6 +163,22 @@ def test_equally_far_nodes_have_no_culprit() -> None:
         assert ["both nodes" in each["message"] for each in _late(world.reports[0])] == [True, True]
 
 
+def test_observers_are_not_blamed_for_their_only_voter() -> None:
+    with Watched(voters=1, observers=2, doubled=1) as world:
+        world.delay("v0", 0.2)
+        world.expect_until_repair(set())
+        world.delay("w0", 0.2)
+        world.expect({("w0", "link")})
+
+
+def test_the_former_round_trips_to_a_stopped_voter_blame_no_follower() -> None:
+    with Watched() as world:
+        world.ask()
+        world.kill(world.followers[0])
+        world.delay(world.leader.name, 0.2)
+        assert world.observe(set()) == [set(), set()]
+
+
 def test_packet_loss_everywhere_is_not_blamed_on_the_leader() -> None:
     with Watched() as world:
         for name in world.nodes:

@@ -91,7 +91,13 @@ def _remote_processes(delays: _Delays, voters: Sequence[str]) -> dict[str, float
 
 
 def _round_trip_to_majority_s(name: str, delays: _Delays, voters: Sequence[str]) -> float:
-    """Return the time in which a process hears from a majority of the voters, or infinity if that is unknown."""
+    """Return the time in which a process hears from a majority of the voters, or infinity if that is unknown.
+
+    A sole voter's best link to another node counts instead. Otherwise its observers would be blamed for its delays.
+    """
+    if list(voters) == [name]:
+        others = [other for other in delays if node_of(other) != name]
+        return min((_round_trip_s(name, other, delays) for other in others), default=math.inf)
     round_trips_s = sorted(_round_trip_s(name, voter, delays) for voter in voters)
     return round_trips_s[len(voters) // 2]
 
@@ -100,9 +106,11 @@ def _round_trip_s(one: str, other: str, delays: _Delays) -> float:
     """Return the average time of the pings between two processes, or else that of status queries, or infinity."""
     if one == other:
         return 0.0
+    if other not in delays:  # the last queries to a stopped voter say nothing about the current links
+        return math.inf
     queries_s = []
     for source, target in ((one, other), (other, one)):
-        own = delays.get(source, {})
+        own = delays[source]
         ping_s = own.get("round_trip_s")
         if own.get("leader") == target and ping_s is not None:
             return ping_s

@@ -79,6 +79,7 @@ def test_a_cut_link_loses_nothing_and_is_used_again_after_its_repair(network, ho
     assert detours(one)["n2"].startswith("reaches n2 only through n3; repair the network")
     assert "one:1 cannot be reached" in detours(two)["n1"]
     assert one.links.status()["n2"]["via"] == "n3"
+    assert one.links.describe_indirect("n2").startswith("reaches n2 only through n3")
     assert one.links.send_control("n2", b"ping")
     network.cuts.clear()
     assert_whole(one, two, exchange(network, one, two, 2, count))

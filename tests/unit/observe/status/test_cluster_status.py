@@ -90,6 +90,18 @@ def test_a_late_answer_counts_for_the_next_five_round_trips() -> None:
     assert watch.overviews["a"].round_trips_s(["b"]) == {}
 
 
+def test_the_answer_of_a_former_member_is_forgotten() -> None:
+    watch = Watch("a", "b", "c")
+    watch.ask("a")
+    watch.cluster.settle()
+    watch.cluster.die("c")
+    watch.cluster.settle()
+    watch.cluster["a"].clock.advance(71.0)
+    watch.ask("a")
+    watch.cluster.settle()
+    assert list(watch.overviews["a"]._answers) == ["b"]
+
+
 def test_an_answer_to_an_earlier_round_is_ignored() -> None:
     watch = Watch("a", "b")
     watch.cluster.hold("b")

@@ -128,8 +128,9 @@ def test_workers_without_other_nodes_appear_as_a_standalone_node() -> None:
     names = ["a", "worker-2.a", "worker-3.a"]
     nodes = [report(name, workers=2, role="voter", members=[f"{each}/1" for each in names]) for name in names]
     found = {"node": "a", "cluster": "a", "voters": names, "leader": "worker-3.a", "missing": [], "nodes": nodes}
-    merged = merge_cluster_status(found)
+    merged = merge_cluster_status({**found, "slow_nodes": [{"node": "a", "cause": "cpu", "delay_s": 0.2}]})
     assert (merged["cluster"], merged["voters"], merged["leader"]) == (None, [], None)
+    assert "slow_nodes" not in merged, "the note would advise stopping the only node"
     assert [(node["name"], node["role"], node["nodes"]) for node in merged["nodes"]] == [("a", "single", 1)]
     assert (merged["nodes"][0]["ready"], merged["nodes"][0]["reasons"]) == (True, [])
 

@@ -76,7 +76,7 @@ class ClusterSettings(Section):
         None,
         description="a starting voter reports that it is ready only once it reaches all running voters without a "
         f"detour, or after 45 s. Default: false, unless the environment has `{DIRECT_LINKS_VARIABLE}=true`, as in "
-        "the Helm chart",
+        "a new installation of the Helm chart",
     )
 
     @field_validator("voters")

@@ -34,6 +34,8 @@ WAIT_S: Final = 300
 ANONYMOUS: Final = {"anonymous": {"role": "anonymous"}}
 # The README's value for a rollback to 0.12.0, whose voters are ready while DNS still has the pods' former addresses.
 SLOWER_THAN_DNS: Final = {"minReadySeconds": 20}
+# The README's value for a release that began with the chart of 0.12.0.
+WAITS_FOR_LINKS: Final = {"extraEnv": [{"name": "WAMPHA_WAIT_FOR_DIRECT_LINKS", "value": "true"}]}
 
 own_cluster_only: Final = pytest.mark.skipif(
     bool(CONTEXT), reason="it needs the machines or volumes of the own cluster"

@@ -22,6 +22,7 @@ from tests.helm.kubernetes.release import (
     SCRIPTS,
     SLOWER_THAN_DNS,
     VOTERS,
+    WAITS_FOR_LINKS,
     Release,
     earlier_chart,
     helm3,
@@ -63,7 +64,7 @@ def out_of_service(release: Release, machine: str) -> Iterator[None]:
 
 
 def test_upgrade_from_the_last_release_and_rollback(release: Release) -> None:
-    values = traffic.values()
+    values = {**traffic.values(), **WAITS_FOR_LINKS}
     release.apply({**values, **SLOWER_THAN_DNS, **image("-earlier")}, earlier_chart(release.directory))
     release.settle("the last release is installed")
     with traffic.running(release):

@@ -342,6 +342,11 @@ class Limits(BaseModel):
         False,
         description="acknowledge a stored event only when a majority of the voters has synced it to `node.data_dir`",
     )
+    abandon_slow_rewrites: Live[Added[bool]] = Field(
+        False,
+        description="never pause publishers for this voter's slow disk while a majority stores without it. Under a "
+        "steady load, its journal may then grow and keep erased data, and after a restart it may stay unready",
+    )
     expire_leftovers: Live[Added[bool]] = Field(
         False,
         description="if a reload removes a history, let its events still expire by its last `age_s`. Also forget the "

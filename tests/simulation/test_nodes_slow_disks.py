@@ -1,4 +1,4 @@
-"""Publishers pause only for a slow disk that the majority needs (protocol rules 259, 425)."""
+"""Publishers pause later, or never, for a slow disk that the majority does not need (protocol rules 259, 425)."""
 
 from __future__ import annotations
 
@@ -35,7 +35,8 @@ def scaled(monkeypatch: pytest.MonkeyPatch) -> None:
 class SlowSite(DiskSite):
     """Voters with a filled store, and a publisher on the last one of `order`. The leader is the first."""
 
-    def fill(self) -> None:
+    def fill(self, *, abandons: bool = False) -> None:
+        self.limits["abandon_slow_rewrites"] = abandons
         self.slow: set[str] = set()
         self.serve()
         self.order = [self.leader.name, *self.followers] if len(self.voters) > 1 else self.voters
@@ -114,7 +115,7 @@ def test_publishers_pause_only_if_the_other_disks_are_no_majority(states: str, p
 
 def test_an_outpaced_rewrite_frees_its_memory_and_loses_no_acknowledged_event() -> None:
     with SlowSite() as site:
-        site.fill()
+        site.fill(abandons=True)
         slow, other, _ = site.order
         site.rewrite_slowly([slow])
         assert site.accepted_share(13) == 1
@@ -142,7 +143,7 @@ def test_a_disk_that_becomes_needed_slows_the_publishers_but_does_not_stop_them(
 
 def test_a_restarted_voter_is_not_ready_until_its_slow_disk_has_a_journal() -> None:
     with SlowSite(on_disk=False) as site, pytest.MonkeyPatch.context() as patch:
-        site.fill()
+        site.fill(abandons=True)
         patch.setattr(f"{__name__}.SLOW_BYTES_PER_S", 20_000)
         slow = site.order[1]
         site.kill(slow)
@@ -155,3 +156,40 @@ def test_a_restarted_voter_is_not_ready_until_its_slow_disk_has_a_journal() -> N
         assert ledger.journal.failure == "the disk is too slow" and not ledger.storing
         site.slow.clear()
         assert site.run(15, lambda: ledger.storing) and not ledger.journal.failure
+
+
+@pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
+def test_by_default_the_first_rewrite_ends_under_a_steady_load(restarts: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    with SlowSite(on_disk=False) as site:
+        site.fill()
+        slow = site.order[1]
+        if restarts:
+            monkeypatch.setattr(f"{__name__}.SLOW_BYTES_PER_S", 30_000)
+            site.kill(slow)
+            site._directories[slow].kill()
+            site.slow.add(slow)
+            site.serve(slow)
+            site.run(1)
+        else:
+            site.rewrite_slowly([slow])
+        journal = site.journal(slow)
+        assert site.accepted_share(5) == 1 and journal.busy
+        for _ in range(20):
+            site.accepted_share(1)
+            assert not list(journal.problems())
+        assert not journal.busy and site.hosts[slow].node.ledger.storing
+
+
+@pytest.mark.parametrize("risk", ["nearly full", "long queue", "abandoned before"])
+def test_by_default_publishers_pause_early_for_a_rewrite_at_risk(risk: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    with SlowSite(on_disk=False) as site:
+        site.fill()
+        slow = site.order[1]
+        if risk == "nearly full":
+            site._directories[slow].space = lambda: (1000, 10**9)
+        elif risk == "long queue":
+            monkeypatch.setattr(f"{__name__}.SLOW_BYTES_PER_S", 8000)
+        else:
+            site.journal(slow)._abandon_slow_rewrite()
+        site.rewrite_slowly([slow])
+        assert site.accepted_share(5) < 0.8

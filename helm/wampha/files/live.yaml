@@ -3,6 +3,7 @@
 - /cluster/tls/mode
 - /cluster/voters
 - /components
+- /limits/abandon_slow_rewrites
 - /limits/acknowledge_on_disk
 - /limits/address_connections_max
 - /limits/authenticator_wait_s

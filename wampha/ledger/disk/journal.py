@@ -94,7 +94,8 @@ _NOT_REWRITTEN: Final = (
 )
 _OUTPACED: Final = (
     "node.data_dir: cannot rewrite {path}: the disk is too slow for the new events; the old file keeps growing, and "
-    "keeps deleted data; the node tries again; repair the disk, or store fewer events"
+    "keeps deleted data; the node tries again; repair the disk, store fewer events, or leave "
+    "limits.abandon_slow_rewrites off"
 )
 
 
@@ -464,6 +465,15 @@ class Journal:
     def is_behind(self) -> bool:
         """True if the file lacks changes only because the disk is too slow."""
         return self.failure == _TOO_SLOW
+
+    @property
+    def can_afford_lag(self) -> bool:
+        """True if the rewrite can still end although the publishers pause only later (protocol rule 425)."""
+        if self._rewrite_error or self._writer.survey.is_nearly_full():
+            return False
+        reserve_bytes = WAITING_BYTES_MAX // 4
+        has_short_queue = self._writer.queued_bytes < reserve_bytes  # a pause lasts until the queue is written
+        return has_short_queue and self._lag.size_bytes < WAITING_BYTES_MAX - reserve_bytes
 
     def excuse_lag(self) -> None:
         """Pause no publisher for the rewrite's lag so far, because a majority has stored those commands."""

@@ -24,6 +24,7 @@ _FINDINGS: Final = {  # by cause
     "disk": "its disk is too slow for its writes (a sync takes {:.2f} s); give node.data_dir a faster disk of its own",
 }
 _REMEDY: Final = "If it delays other nodes' clients, and a majority of the voters is healthy without it, stop it"
+_DISK_REMEDY: Final = "If publishers pause for it, and a majority has healthy disks, see limits.abandon_slow_rewrites"
 
 _Delays = Mapping[str, DelaysStatus]  # by process
 
@@ -51,9 +52,8 @@ def slow_nodes(delays: _Delays, voters: Sequence[str]) -> list[SlowNode]:
 def slow_node_note(slow: SlowNode) -> Problem:
     finding = _FINDINGS.get(slow["cause"], "it is slow by {:.2f} s")  # a later release may know more causes
     message = finding.format(slow["delay_s"])
-    if slow["cause"] != "disk":  # clients wait only for a disk that the majority needs, so a stop cannot help them
-        message += f". {_REMEDY}"
-    return Problem("node_slow", message, slow["cause"])
+    remedy = _DISK_REMEDY if slow["cause"] == "disk" else _REMEDY
+    return Problem("node_slow", f"{message}. {remedy}", slow["cause"])
 
 
 def _causes(own: DelaysStatus, round_trip_s: float | None) -> Iterator[tuple[str, float]]:

@@ -18,11 +18,12 @@ _VALID_S: Final = 2.0  # P13 needs each change on a majority of the disks within
 
 
 class RewritePause(Part):
-    """Slows all publishers while a rewrite lags, unless this node's disk is slow and a majority stores without it."""
+    """Slows all publishers while a rewrite lags. A slow disk may lag further while a majority stores without it."""
 
     def __init__(self, ports: Ports, *, cluster_queries: ClusterQueries, pace: Pace) -> None:
         self._stores_until: Final[dict[str, float]] = {}  # other voter -> until when its disk counts as keeping up
         self._ledger: Final = ports.ledger
+        self._limits: Final = ports.limits
         self._clock: Final = ports.clock
         self._queries: Final = cluster_queries
         self._pace: Final = pace
@@ -34,7 +35,8 @@ class RewritePause(Part):
             return
         if journal.is_slow:
             self._ask_voters()
-            if self._others_are_majority():
+            may_lag = self._limits.abandon_slow_rewrites or journal.can_afford_lag
+            if may_lag and self._others_are_majority():
                 journal.excuse_lag()
         if journal.needs_pause:
             self._pace.slow_down()

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from wampha.observe.status.slow_nodes import delays_in, slow_nodes
+from wampha.observe.status.slow_nodes import delays_in, slow_node_note, slow_nodes
 
 
 def process(round_trip_s: float | None = 0.001, cpu_s: float = 0.001, **more: Any) -> dict[str, Any]:
@@ -51,3 +51,7 @@ def test_the_slow_node_and_its_cause(case: str) -> None:
     reports = {"a": process(None), "b": process(), "c": process(), **changed}
     found = slow_nodes({name: delays_in(report) for name, report in reports.items()}, ["a", "b", "c"])
     assert [f"{each['node']} {each['cause']}" for each in found] == expected
+
+
+def test_the_note_for_a_disk_names_the_setting_that_ends_the_pauses() -> None:
+    assert "limits.abandon_slow_rewrites" in slow_node_note({"node": "c", "cause": "disk", "delay_s": 1.0}).message

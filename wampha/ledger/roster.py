@@ -80,7 +80,7 @@ class Roster:
         """Return True if a node in `cluster`, or in none, must adopt this list (protocol rule 92)."""
         if cluster is None:
             return self._rank(voters) > self._rank(self.current)
-        return cluster == voters.cluster and _version(voters) > _version(self.current)
+        return cluster == voters.cluster and self._precedence(voters) > self._precedence(self.current)
 
     def list_of(self, cluster: int) -> VoterList:
         """Return the newest known list of a cluster that this node enters.
@@ -91,13 +91,17 @@ class Roster:
         first = VoterList(cluster, 0, 0, tuple(self.addresses.items()))
         return max((each for each in known if each.cluster == cluster), key=self._rank, default=first)
 
-    def _rank(self, voters: VoterList) -> tuple[tuple[int, int, int], bool, int, list[str]]:
-        """Order lists by version. Configured lists have equal versions, so all nodes settle on the shortest one.
+    def _precedence(self, voters: VoterList) -> tuple[int, int, int, bool]:
+        """Order lists by version. Among a cluster's lists of equal versions, this node's configuration decides.
 
-        A cluster's lists of equal versions differ only if one is damaged. Then this node's configuration decides.
+        Such lists differ if one is damaged, or if the founding voters came from different clusters.
         """
         is_wanted = voters.cluster != 0 and self.wanted.keys() == set(voters.names())
-        return _version(voters), is_wanted, -len(voters.voters), sorted(voters.names())
+        return *_version(voters), is_wanted
+
+    def _rank(self, voters: VoterList) -> tuple[tuple[int, int, int, bool], int, list[str]]:
+        """Order all lists. Configured lists have equal versions, so all nodes settle on the shortest one."""
+        return self._precedence(voters), -len(voters.voters), sorted(voters.names())
 
     # ---- changes
 

@@ -112,9 +112,8 @@ class LatePublications:
                 return
             queue = self.queues[publisher] = PublisherQueue()
             queue.append(publication, started=starts)
-        has_expired = queue.step is not None and queue.step.pipeline is None
-        if has_expired and publication.outcome is None and not queue.is_confirming:  # rule 102
-            queue.step = None  # later messages have stopped waiting for the earlier events, but not for this one
+        if publication.outcome is None and queue.step is not None and queue.step.pipeline is None:
+            queue.renew_wait()  # later messages have stopped waiting for the earlier events, but not for this one
         self._advance(publisher, queue)
 
     def _may_exceed(self, publisher: Session, queue: PublisherQueue) -> bool:
@@ -214,7 +213,7 @@ class LatePublications:
             self._advance(publication.publisher, queue)
 
     def _on_confirmed(self, publisher: Session, queue: PublisherQueue) -> None:
-        queue.is_confirming = False
+        queue.on_confirmed()
         self._advance(publisher, queue)
 
     def _advance(self, publisher: Session, queue: PublisherQueue) -> None:

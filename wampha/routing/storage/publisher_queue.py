@@ -52,6 +52,7 @@ class PublisherQueue:
         self.is_advancing = False
         self.is_confirming = False  # other nodes have yet to confirm that the session's earlier events arrived
         self.step: Step | None = None  # makes the publisher's other messages wait
+        self._owes_wait = False  # `renew_wait` was called during the confirmation
         self.watchers: tuple[Callable[[], None], ...] = ()  # they wait until the queue is empty
 
     def append(self, publication: Publication, started: bool) -> None:
@@ -70,6 +71,17 @@ class PublisherQueue:
         if self.unstarted or self.is_confirming or self.blockers:
             return False
         return self.step is not None and self.step.pipeline is not None
+
+    def renew_wait(self) -> None:
+        """Drop the expired step, so that a new one follows. Wait for a silent node only once (protocol rule 102)."""
+        self._owes_wait = self.is_confirming
+        if not self.is_confirming and self.step is not None and self.step.pipeline is None:
+            self.step = None
+
+    def on_confirmed(self) -> None:
+        self.is_confirming = False
+        if self._owes_wait:
+            self.renew_wait()
 
     def start_next(self) -> Publication:
         """Mark the first unstarted publication as started, and return it."""

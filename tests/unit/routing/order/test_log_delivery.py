@@ -127,6 +127,28 @@ def test_later_messages_wait_for_a_silent_node_once_and_not_for_each_stored_even
     assert got(callee) == [], "the node has answered, so the order holds again"
 
 
+@pytest.mark.parametrize("has_further_event", [True, False])
+def test_a_further_stored_event_gets_its_wait_once_that_node_answers(cluster: Cluster, has_further_event: bool) -> None:
+    subscriber(cluster, "b")
+    publisher, callee = cluster["a"].join(), cluster["a"].join()
+    callee.register("p")
+    cluster.settle()
+    callee.take()
+    cluster.hold("b")
+    publish(publisher, 0, PLAIN), publish(publisher, 1), publisher.call("p")
+    run(cluster, 1.2)
+    assert got(callee) == [Invocation]
+    if has_further_event:
+        publish(publisher, 2)
+    cluster.held.clear()
+    cluster.carry("a", "b")
+    cluster.carry("b", "a")
+    publisher.call("p")
+    before_commit = got(callee)
+    cluster.settle()
+    assert (before_commit, got(callee)) == (([], [Invocation]) if has_further_event else ([Invocation], []))
+
+
 def test_a_gap_ends_that_wait(cluster: Cluster) -> None:
     peer, publisher = subscriber(cluster, "b"), cluster["a"].join()
     publish(publisher, 1, PLAIN), publish(publisher, 2)

@@ -490,6 +490,17 @@ def test_messages_dropped_for_an_unconnected_member_are_reported_once(network, c
     assert one.counters["link_gaps"] == 1
 
 
+def test_an_outage_that_began_while_joining_is_a_gap_for_later_messages(network, clock):
+    one, two = Peer(network, "n1").start(), Peer(network, "n2")
+    one.links.member_up(two.incarnation)
+    settle(clock, 3.5)
+    for is_joining, gaps in ((True, []), (False, [("gap", "n1", "n2", None)])):
+        one.links.set_joining(is_joining)
+        assert not one.links.forward(two.incarnation, forward(1))
+        settle(clock)
+        assert one.of_kind("gap") == gaps
+
+
 def test_a_gap_is_reported_before_later_messages(network, clock):
     one, two = _pair(network, limits=_small())
     network.down.add("one:1")

@@ -113,6 +113,7 @@ def test_publishers_pause_only_if_the_other_disks_are_no_majority(states: str, p
         assert all(site.journal(name).status()["lags"] for name in site.slow)
 
 
+@pytest.mark.limit("abandon_slow_rewrites")
 def test_an_outpaced_rewrite_frees_its_memory_and_loses_no_acknowledged_event() -> None:
     with SlowSite() as site:
         site.fill(abandons=True)
@@ -193,3 +194,14 @@ def test_by_default_publishers_pause_early_for_a_rewrite_at_risk(risk: str, monk
             site.journal(slow)._abandon_slow_rewrite()
         site.rewrite_slowly([slow])
         assert site.accepted_share(5) < 0.8
+
+
+def test_turning_the_setting_off_lets_an_abandoned_rewrite_end() -> None:
+    with SlowSite(on_disk=False) as site:
+        site.fill(abandons=True)
+        slow = site.order[1]
+        site.rewrite_slowly([slow])
+        assert site.accepted_share(13) == 1 and list(site.journal(slow).problems())
+        limits = site.hosts[slow].node.router._ports.limits
+        limits.replace(limits.model_copy(update={"abandon_slow_rewrites": False}))
+        assert site.accepted_share(25) < 1 and not list(site.journal(slow).problems())

@@ -10,7 +10,9 @@ from tests.simulation.durability.cluster import MEMORY, MIXED, SYNCED, TWIN, Clu
 from tests.simulation.nodes.run import Setting, first_found, run
 from wampha.ledger.disk.storage import Storage
 from wampha.ledger.founding.bootstrap import LONG_WAIT_S
+from wampha.ledger.founding.survivor import Survivor
 from wampha.ledger.frames import PreVote
+from wampha.state.machine import Machine
 
 DURABILITY = Setting(durability=True)
 DROPPED = "stored_data_dropped"
@@ -29,8 +31,20 @@ def test_acknowledged_data_vanishes_only_as_an_exception_of_g7_says(seed: int) -
 @pytest.mark.release
 def test_the_seeds_notice_a_voter_that_discards_its_tables() -> None:
     with patch.object(Storage, "offer_tables", lambda *_: None):
-        found = first_found(DURABILITY, 1, range(100))
+        found = first_found(DURABILITY, 2, range(100))
     assert {violation.rule for violation in found.world.violations} <= {"G7", "silent loss"}
+
+
+@pytest.mark.release
+def test_the_seeds_notice_a_survivor_that_ignores_clean_stops() -> None:
+    with patch.object(Machine, "stopped_nodes", lambda _: set()):
+        assert first_found(DURABILITY, 8, range(100))
+
+
+@pytest.mark.release
+def test_the_seeds_notice_a_survivor_that_always_waits() -> None:
+    with patch.object(Survivor, "doubt", lambda *_: "it always doubts"):
+        assert first_found(DURABILITY, 56, range(200))
 
 
 @pytest.mark.slow

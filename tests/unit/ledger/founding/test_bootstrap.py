@@ -10,11 +10,14 @@ from tests.simulation.clock import VirtualClock
 from tests.unit.ledger.harness import make_context
 from wampha.ledger.disk.lineage import Lineage
 from wampha.ledger.disk.storage import Storage
-from wampha.ledger.disk.stored_data import cluster_id
+from wampha.ledger.disk.stored_data import Position, StoredData, cluster_id
 from wampha.ledger.founding.bootstrap import Bootstrap
 from wampha.ledger.founding.voter_reports import FRESH_PINGS
 from wampha.ledger.frames import AnyFrame, Found, Go, Piece, State
 from wampha.ledger.timing import Timing
+from wampha.metrics import Counters
+from wampha.state.commands import Incarnation, Leave, Up
+from wampha.state.machine import Machine
 from wampha.state.snapshot import encode
 from wampha.state.tables import Tables
 
@@ -33,7 +36,8 @@ class Bench:
         self.dropped = 0
         self.member = None
         context = make_context(VirtualClock(), name, voters)
-        self.bootstrap = Bootstrap(context, self, Storage(None), life=1, now=100.0, leader_at=100.0)
+        self.storage = Storage(None)
+        self.bootstrap = Bootstrap(context, self, self.storage, life=1, now=100.0, leader_at=100.0)
 
     def send(self, voter: str, frame: AnyFrame) -> None:
         self.sent.append((voter, frame))
@@ -320,3 +324,35 @@ def test_rule_65_a_pledge_lasts_while_the_founder_repeats_the_pieces() -> None:
     assert not bench.dropped
     bench.tick(110 + TIMING.pledge_s)
     assert bench.dropped
+
+
+@pytest.mark.parametrize(("excused", "proposes"), [(("d", "e"), True), (("e",), False)])
+def test_rule_416_young_voters_propose_once_all_but_the_excused_ones_are_free(
+    excused: tuple[str, ...], proposes: bool
+) -> None:
+    bench = Bench("a", tuple("abcde"))
+    bench.bootstrap.on_state("b", State(2, True, None, 0.1, None, excused=excused), 101.0)
+    bench.bootstrap.on_state("c", FREE, 101.0)
+    bench.tick(101.0)
+    assert bool(bench.taken(Found)) is proposes
+
+
+def test_rule_417_a_snapshot_ends_the_record_of_clean_stops() -> None:
+    machine = Machine(Counters())
+    voter = Incarnation("c", 1)
+    machine.execute(1, Up(voter, (), "", "", machine.reads))
+    machine.execute(2, Leave(voter))
+    assert machine.stopped_nodes() == {"c"}
+    machine.restore(machine.snapshot())
+    assert not machine.stopped_nodes()
+
+
+@pytest.mark.parametrize(
+    ("voter", "cluster", "stays"), [("b", CLUSTER, True), ("b", OTHER, False), ("c", CLUSTER, False)]
+)
+def test_rule_417_an_unexpected_vote_ends_the_proof(voter: str, cluster: int, stays: bool) -> None:
+    bench = Bench()
+    bench.storage.offer = StoredData(position=Position(1, 9))
+    bench.storage.stopped_voters = {"c"}
+    bench.bootstrap.on_state(voter, State(2, False, cluster, 9.0, None), 101.0)
+    assert bool(bench.storage.stopped_voters) is stays

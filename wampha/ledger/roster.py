@@ -79,8 +79,8 @@ class Roster:
     def is_newer(self, voters: VoterList, cluster: int | None) -> bool:
         """Return True if a node in `cluster`, or in none, must adopt this list (protocol rule 92)."""
         if cluster is None:
-            return self._rank(voters) > self._rank(self.current)
-        return cluster == voters.cluster and self._precedence(voters) > self._precedence(self.current)
+            return self._preference(voters) > self._preference(self.current)
+        return cluster == voters.cluster and _rank(voters) > _rank(self.current)
 
     def list_of(self, cluster: int) -> VoterList:
         """Return the newest known list of a cluster that this node enters.
@@ -89,19 +89,12 @@ class Roster:
         """
         known = (self._reported_list(), *(each.voters for each in self.heard.values()))
         first = VoterList(cluster, 0, 0, tuple(self.addresses.items()))
-        return max((each for each in known if each.cluster == cluster), key=self._rank, default=first)
+        return max((each for each in known if each.cluster == cluster), key=self._preference, default=first)
 
-    def _precedence(self, voters: VoterList) -> tuple[int, int, int, bool]:
-        """Order lists by version. Among a cluster's lists of equal versions, this node's configuration decides.
-
-        Such lists differ if one is damaged, or if the founding voters came from different clusters.
-        """
+    def _preference(self, voters: VoterList) -> tuple[object, ...]:
+        """Order lists outside a cluster. If stored lists of one version differ, the unwanted one is damaged."""
         is_wanted = voters.cluster != 0 and self.wanted.keys() == set(voters.names())
-        return *_version(voters), is_wanted
-
-    def _rank(self, voters: VoterList) -> tuple[tuple[int, int, int, bool], int, list[str]]:
-        """Order all lists. Configured lists have equal versions, so all nodes settle on the shortest one."""
-        return self._precedence(voters), -len(voters.voters), sorted(voters.names())
+        return _version(voters), is_wanted, _rank(voters)
 
     # ---- changes
 
@@ -186,6 +179,11 @@ def first_list(wanted: Mapping[str, str], store: VoterListStore | None) -> Voter
     if stored and share_majority(stored.names(), wanted):
         return stored
     return VoterList(0, 0, 0, tuple(wanted.items()))
+
+
+def _rank(voters: VoterList) -> tuple[int, int, int, int, list[str]]:
+    """Order lists by version, and alike on all nodes. Among equal versions, all settle on the shortest list."""
+    return *_version(voters), -len(voters.voters), sorted(voters.names())
 
 
 def _version(voters: VoterList) -> tuple[int, int, int]:

@@ -171,6 +171,10 @@ class Engine:
     def log_length(self) -> int:
         return len(self._replica.log)
 
+    def log_bytes_after(self, index: int) -> int:
+        offset = max(0, index + 1 - self._replica.log_begin)
+        return sum(len(command) for command, _, _ in self._replica.log[offset:])
+
     # ---- input
 
     def start_after(self, index: int) -> None:

@@ -13,9 +13,11 @@ from typing import Final
 from wampha.ledger.consensus.engine import Engine
 from wampha.ledger.context import LedgerContext, RaftSender
 from wampha.ledger.frames import PreVote, PreVoted, RequestVote
+from wampha.limits import KIB
 from wampha.system.logger import Logger
 
 RESTRAINT_S: Final = 300.0  # a voter remembers a replacement for this time (rule 412)
+LOG_BYTES_MAX: Final = 32 * KIB  # more entries can fill a narrow link, and would delay any leader
 
 
 @dataclass
@@ -25,7 +27,15 @@ class _Poll:
     round: int
     asked_at: float
     agreed: set[str]  # the voters that have agreed promptly, and this one
-    series_began_at: float  # a majority has agreed to each poll since this time
+    log_index: int  # of this voter's last entry at that time
+
+
+@dataclass
+class _Evidence:
+    """The result of a series of polls."""
+
+    support_s: float = 0.0  # the duration of the polls to which a majority agreed, minus that of the others
+    log_bytes: int = 0  # of the entries that arrived meanwhile
 
 
 class SlowLeader:
@@ -50,6 +60,7 @@ class SlowLeader:
         self._late_at = -math.inf  # when a reply was last overdue
         self._failed_at = -math.inf  # when a reply was last overdue while this node had no lease
         self._poll: _Poll | None = None
+        self._evidence = _Evidence()
 
     def on_reply(self, answered_at: float, lease_end: float, now: float) -> None:
         """Note a reply before it extends the lease. Without any delay, it would have arrived at `answered_at`."""
@@ -68,14 +79,16 @@ class SlowLeader:
             self._poll = None
             return
         poll = self._poll
-        if poll is not None and now - poll.asked_at < self._timing.poll_s:
-            return
-        if poll is None or not self._continues_series(poll, now):
-            self._ask(now, series_began_at=now)
-        elif self._failed_at - poll.series_began_at < self._timing.slow_leader_s:
-            self._ask(now, series_began_at=poll.series_began_at)
-        else:
-            self._end_term()
+        if poll is None:
+            self._evidence = _Evidence()
+            self._ask(now)
+        elif now - poll.asked_at >= self._timing.poll_s:
+            self._count(poll, now)
+            support_at_last_failure_s = self._evidence.support_s - (now - self._failed_at)
+            if support_at_last_failure_s >= self._timing.slow_leader_s:
+                self._end_term()
+            else:
+                self._ask(now)
 
     def on_poll(self, peer: str, poll: PreVote) -> None:
         """Agree if this voter's leader was late a moment ago, or is gone. Otherwise send no answer."""
@@ -127,10 +140,19 @@ class SlowLeader:
                 self._failed_at = now
                 self.is_suspected = True
 
-    def _continues_series(self, poll: _Poll, now: float) -> bool:
-        if now - poll.asked_at > 2 * self._timing.poll_s:
-            return False  # this process is slow itself
-        return 2 * len(poll.agreed.intersection(self._voters)) > len(self._voters)
+    def _count(self, poll: _Poll, now: float) -> None:
+        """Add a finished poll to the evidence. Start over if the log itself may cause the delay (rule 412)."""
+        evidence = self._evidence
+        lasted_s = now - poll.asked_at
+        was_paused = lasted_s > 2 * self._timing.poll_s
+        has_majority = 2 * len(poll.agreed.intersection(self._voters)) > len(self._voters)
+        if has_majority and not was_paused:
+            evidence.support_s += lasted_s
+        else:
+            evidence.support_s = max(0.0, evidence.support_s - lasted_s)
+        evidence.log_bytes += self._engine.log_bytes_after(poll.log_index)
+        if evidence.log_bytes > LOG_BYTES_MAX:
+            self._evidence = _Evidence()
 
     def _has_replaced_many(self, now: float) -> bool:
         """Return True if more leaders were replaced than a slow minority explains, so the load is the likely cause."""
@@ -139,8 +161,8 @@ class SlowLeader:
     def _recent_replacements(self, now: float) -> list[float]:
         return [at for at in self._replacements if now - at < RESTRAINT_S]
 
-    def _ask(self, now: float, *, series_began_at: float) -> None:
-        self._poll = _Poll(next(self._rounds), now, {self._name}, series_began_at)
+    def _ask(self, now: float) -> None:
+        self._poll = _Poll(next(self._rounds), now, {self._name}, self._engine.log_end[1])
         self._send_to_voters(PreVote(self._poll.round, last_index=0, last_term=0))
 
     def _end_term(self) -> None:

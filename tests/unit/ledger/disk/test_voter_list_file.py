@@ -110,23 +110,15 @@ def test_a_list_gets_its_checksum_once_the_cluster_has_confirmed_it(tmp_path):
     assert (tmp_path / "a.voters").read_bytes() == CHECKED
 
 
-@pytest.mark.parametrize("cluster", [None, STORED.cluster], ids=["starting", "member"])
-def test_other_names_under_the_same_version_are_not_adopted(tmp_path, cluster):
+def test_a_starting_node_adopts_no_unwanted_names_under_the_same_version(tmp_path):
     roster = Roster(dict(STORED.voters), Mock(), opened(tmp_path, CHECKED))
     for voters in (STORED.voters[:2], (*STORED.voters[:2], ("g", "[::3]:8071"))):
-        assert not roster.is_newer(VoterList(STORED.cluster, 3, 2, voters), cluster)
+        assert not roster.is_newer(VoterList(STORED.cluster, 3, 2, voters), None)
 
 
-def test_a_voter_that_enters_a_new_cluster_with_former_names_adopts_the_founders_list(tmp_path):
-    founded = VoterList(STORED.cluster + 2, 0, 0, (*STORED.voters[:2], ("d", "10.0.0.4:8071")))
-    roster = Roster(dict(founded.voters), Mock(), opened(tmp_path, CHECKED))
-    roster.use(roster.list_of(founded.cluster))  # `Go` arrives before the founder's list
-    roster.stop()
-    assert roster.names == STORED.names()
-    assert roster.is_newer(founded, founded.cluster)
-
-
-def test_a_member_that_wants_a_change_adopts_no_damaged_names(tmp_path):
-    roster = Roster(dict.fromkeys("abd", "host:1"), Mock(), opened(tmp_path, CHECKED))
-    damaged = VoterList(STORED.cluster, 3, 2, (*STORED.voters[:2], ("g", "[::3]:8071")))
-    assert not roster.is_newer(damaged, STORED.cluster)
+def test_members_that_enter_a_new_cluster_with_different_names_settle_on_one_list():
+    one, other = (Roster(dict.fromkeys(names, "host:1"), Mock(), None) for names in ("abc", "abd"))
+    for roster in (one, other):
+        roster.use(roster.list_of(7))  # `Go` arrives before the founder's list
+    assert one.is_newer(other.current, 7)
+    assert not other.is_newer(one.current, 7)

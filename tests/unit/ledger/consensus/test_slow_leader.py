@@ -1,4 +1,4 @@
-"""A voter ends a slow leader's term only if a majority agrees promptly and for long enough (rules 410, 411)."""
+"""A voter ends a slow leader's term only if a majority agrees promptly and for long enough (rules 410-412)."""
 
 from __future__ import annotations
 
@@ -27,6 +27,7 @@ class Voter:
         self.agreeing = "c"
         self.answer_delay_s = 0.0
         self.answer_term = 1
+        self.entry_bytes = 0  # in each message of the leader
         context = make_context(self, "a", tuple(voters))
         self.member = RaftMember(
             context, self, Machine(context.counters), cluster=1, recovering=recovering, grants_from=0.0
@@ -59,7 +60,7 @@ class Voter:
         """Deliver a heartbeat, a reply and the due answers before each tick. Stop early if the term ends."""
         for _ in range(round(seconds / TIMING.tick_s)):
             self.time += TIMING.tick_s
-            self.receive("b", Append(1, 1, 1, 0, ()))
+            self._deliver_append()
             self._deliver_reply(round_trip_s, held_s, lease_s)
             while self._answers and self._answers[0][0] <= self.time:
                 _, peer, answer = self._answers.pop(0)
@@ -67,6 +68,11 @@ class Voter:
             self.member.slow_leader.tick(self.member.lease_end, self.time)
             if self.engine.term > 1:
                 return
+
+    def _deliver_append(self) -> None:
+        term, index = self.engine.log_end
+        entries = ((bytes(self.entry_bytes), index + 1, 1),) if self.entry_bytes else ()
+        self.receive("b", Append(1, 1, index, term, entries))
 
     def _deliver_reply(self, round_trip_s: float, held_s: float, lease_s: float) -> None:
         reply = Reply(
@@ -191,3 +197,25 @@ def test_a_replaced_leader_lets_the_others_stand_for_election_first() -> None:
     assert not voter.engine.election_due()
     voter.time += 0.02
     assert voter.engine.election_due()
+
+
+@pytest.mark.parametrize(("entry_bytes", "term"), [(1000, 2), (2500, 1)])
+def test_a_leader_stays_while_its_log_may_be_filling_the_link(entry_bytes: int, term: int) -> None:
+    voter = Voter()
+    voter.entry_bytes = entry_bytes
+    voter.follow(4, round_trip_s=1)
+    assert voter.engine.term == term
+    voter.entry_bytes = 0
+    voter.follow(1.5, round_trip_s=1)
+    assert voter.engine.term == 2
+
+
+@pytest.mark.parametrize(("prompt_s", "busy_s", "term"), [(0.6, 0.15, 2), (0.3, 0.45, 1)])
+def test_most_polls_must_succeed(prompt_s: float, busy_s: float, term: int) -> None:
+    voter = Voter()
+    for _ in range(8):
+        voter.agreeing = "c"
+        voter.follow(prompt_s, round_trip_s=1)
+        voter.agreeing = ""
+        voter.follow(busy_s, round_trip_s=1)
+    assert voter.engine.term == term

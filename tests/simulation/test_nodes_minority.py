@@ -64,6 +64,20 @@ def test_one_election_ends_the_wait_for_a_slow_leader(part: str, delay_s: float)
 
 
 @pytest.mark.slow
+def test_a_backlog_of_stored_events_does_not_keep_a_slow_leader() -> None:
+    with Cluster() as cluster:
+        publishers = [cluster.client(node=name, reconnects=False) for name in cluster.followers * 20]
+        for publisher in publishers:
+            publisher.connect()
+        cluster.run(0.5)
+        cluster.slow_down(cluster.leader.name, DOWNLINK, 0.5)
+        for publisher in publishers:
+            publisher.publish(publisher.name, acknowledge=True, filler="x" * 50_000, retain=True)
+        cluster.run(6)
+        assert all(publisher.session for publisher in publishers)
+
+
+@pytest.mark.slow
 def test_distant_followers_replace_a_slow_leader() -> None:
     with Cluster(timeout_s=2) as cluster:
         slow, others = cluster.leader.name, cluster.followers

@@ -34,6 +34,7 @@ class _Poll:
 class _Evidence:
     """The result of a series of polls."""
 
+    served_at: float  # when this voter last had a lease, or the start of the series
     support_s: float = 0.0  # the duration of the polls to which a majority agreed, minus that of the others
     log_bytes: int = 0  # of the entries that arrived meanwhile
 
@@ -60,7 +61,7 @@ class SlowLeader:
         self._late_at = -math.inf  # when a reply was last overdue
         self._failed_at = -math.inf  # when a reply was last overdue while this node had no lease
         self._poll: _Poll | None = None
-        self._evidence = _Evidence()
+        self._evidence = _Evidence(served_at=-math.inf)
 
     def on_reply(self, answered_at: float, lease_end: float, now: float) -> None:
         """Note a reply before it extends the lease. Without any delay, it would have arrived at `answered_at`."""
@@ -72,15 +73,17 @@ class SlowLeader:
         self._watch(lease_end, now)
         if not self.is_suspected:
             return
-        if now < lease_end and self._has_replaced_many(now):
-            self._failed_at = -math.inf
+        if now < lease_end:
+            self._evidence.served_at = now
+            if self._has_replaced_many(now):
+                self._failed_at = -math.inf
         if now - self._failed_at > self._timing.election_min_s or not self._follows():
             self.is_suspected = False
             self._poll = None
             return
         poll = self._poll
         if poll is None:
-            self._evidence = _Evidence()
+            self._evidence = _Evidence(served_at=now)
             self._ask(now)
         elif now - poll.asked_at >= self._timing.poll_s:
             self._count(poll, now)
@@ -151,8 +154,9 @@ class SlowLeader:
         else:
             evidence.support_s = max(0.0, evidence.support_s - lasted_s)
         evidence.log_bytes += self._engine.log_bytes_after(poll.log_index)
-        if evidence.log_bytes > LOG_BYTES_MAX:
-            self._evidence = _Evidence()
+        can_wait = now - evidence.served_at < self._timing.suspended_s / 2  # the clients must not be disconnected
+        if evidence.log_bytes > LOG_BYTES_MAX and can_wait:
+            self._evidence = _Evidence(evidence.served_at)
 
     def _has_replaced_many(self, now: float) -> bool:
         """Return True if more leaders were replaced than a slow minority explains, so the load is the likely cause."""

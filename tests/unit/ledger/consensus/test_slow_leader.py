@@ -200,12 +200,11 @@ def test_a_replaced_leader_lets_the_others_stand_for_election_first() -> None:
 
 
 @pytest.mark.parametrize(("entry_bytes", "term"), [(1000, 2), (2500, 1)])
-def test_a_leader_stays_while_its_log_may_be_filling_the_link(entry_bytes: int, term: int) -> None:
+def test_a_leader_stays_longer_while_its_log_may_be_filling_the_link(entry_bytes: int, term: int) -> None:
     voter = Voter()
     voter.entry_bytes = entry_bytes
-    voter.follow(4, round_trip_s=1)
+    voter.follow(2.5, round_trip_s=1)
     assert voter.engine.term == term
-    voter.entry_bytes = 0
     voter.follow(1.5, round_trip_s=1)
     assert voter.engine.term == 2
 
@@ -219,3 +218,12 @@ def test_most_polls_must_succeed(prompt_s: float, busy_s: float, term: int) -> N
         voter.agreeing = ""
         voter.follow(busy_s, round_trip_s=1)
     assert voter.engine.term == term
+
+
+def test_a_leader_with_a_busy_log_stays_while_its_leases_only_have_gaps() -> None:
+    voter = Voter()
+    voter.entry_bytes = 2500
+    for _ in range(10):
+        voter.follow(0.5, round_trip_s=1)
+        voter.follow(0.05, round_trip_s=0.6)
+    assert voter.engine.term == 1

@@ -220,6 +220,7 @@ class State(Frame, frozen=True, tag=5):
     acknowledges_on_disk: bool = False  # it has a journal and `limits.acknowledge_on_disk` (rule 416)
     excused: tuple[str, ...] = ()  # the absent voters for which a founding need not wait (rule 416)
     standalone_ms: Count = 0  # the time of the last write, if it offers a standalone node's journal (rule 418)
+    began_ms: Count = 0  # the time of that journal's first write, or 0 after a rewrite
 
 
 class Found(Frame, frozen=True, tag=6):

@@ -56,7 +56,9 @@ class Replay:
         """
         position = Position(0, 0)
         time_ms = 0
+        began_ms = 0
         for frame in frames:
+            began_ms = began_ms or frame.time_ms
             time_ms = max(time_ms, frame.time_ms)  # the wall clock may have been wrong for a while
             if frames.damaged:
                 with suppress(UnreadableError):
@@ -84,6 +86,7 @@ class Replay:
             position=position,
             last_index=self._index,
             time_ms=time_ms,
+            began_ms=0 if self.snapshot_ends else began_ms,
             damaged=damaged,
             erased=self._erased,
             has_new_commands=self._has_new_commands,

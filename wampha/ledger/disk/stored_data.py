@@ -40,6 +40,7 @@ class StoredData:
     position: Position = NO_DATA  # the copy has every change up to here
     last_index: int = 0  # no event has a higher log index; it exceeds the position only after damage
     time_ms: int = 0  # the wall clock when the copy was last up to date
+    began_ms: int = 0  # the time of its journal's first record, or 0 if a snapshot has replaced that
     damaged: bool = False  # changes may be missing, even if they are older than the position
     erased: int = 0  # `EventTable.erased` in the snapshot of the file that this copy was read from
     has_new_commands: bool = False  # earlier releases cannot read its journal, but can read a rewritten one

@@ -442,4 +442,5 @@ class Bootstrap:
             acknowledges_on_disk=storage.journal is not None and self._context.limits.acknowledge_on_disk,
             excused=excused,
             standalone_ms=storage.standalone_ms,
+            began_ms=storage.offer.began_ms,
         )

@@ -115,10 +115,9 @@ def choose_data(states: States, voters: Collection[str]) -> DataChoice:
         return DataChoice(states=states, missing=missing, founder=None, wait=Wait.RIVALS)
     chosen = states[founder]
     is_confirmed = _is_confirmed(chosen, ranked, voters)
-    is_newest = is_confirmed and not chosen.standalone_ms  # copies of a standalone journal rule out no other one
     if not is_majority(states, voters):
         wait: Wait | None = Wait.MINORITY
-    elif not missing or _has_backup(chosen) or is_newest:
+    elif not missing or _has_backup(chosen) or is_confirmed:
         wait = None
     else:
         wait = _wait_for_missing(states, voters)
@@ -236,9 +235,14 @@ def _lineage_id(state: State) -> int:
 
 
 def _contains(state: State, other: State) -> bool:
-    if state.standalone_ms and other.standalone_ms and state.standalone_ms != other.standalone_ms:
+    if state.standalone_ms and other.standalone_ms and not _may_continue(state, other):
         return False
     return version_of(state).contains(version_of(other).point)
+
+
+def _may_continue(state: State, other: State) -> bool:
+    """Return True if the times of two standalone journals allow that `other` is a copy of the first (rule 418)."""
+    return state.standalone_ms >= other.standalone_ms and state.began_ms in (0, other.began_ms)
 
 
 def _has_backup(state: State) -> bool:

@@ -89,8 +89,8 @@ def test_a_majority_waits_if_the_missing_voter_may_decide(
 OLD = voter(OURS, 10, 50)
 DAMAGED = voter(OURS, 10, 50, intact=False)
 IN_MEMORY = voter(OURS, 10, 60, in_memory=True, has_events=False)
-REAL = voter(Lineage(alone=True), 0, 20, standalone_ms=2000)
-TRIAL = voter(Lineage(alone=True), 0, 60, standalone_ms=1000)
+REAL = voter(Lineage(alone=True), 0, 20, standalone_ms=2000, began_ms=1500)
+TRIAL = voter(Lineage(alone=True), 0, 60, standalone_ms=1000, began_ms=500)
 
 
 def waited(state: State) -> State:
@@ -111,7 +111,11 @@ OF_FIVE = {  # the states of the first voters of a to e; the founder; the wait
     "a damaged standalone journal": ((replace(REAL, intact=False), TRIAL, NEW), None, Wait.RIVALS),
     "four copies of a trial": ((REAL, *[TRIAL] * 4), None, Wait.RIVALS),
     "four copies of a trial, and a cluster": ((OLD, *[TRIAL] * 4), None, Wait.RIVALS),
-    "four copies of a trial, and a missing voter": ((TRIAL,) * 4, "a", Wait.DISK),
+    "four copies, and a missing voter": ((REAL,) * 4, "a", None),
+    "older copies": ((REAL, REAL, replace(REAL, position=(0, 30), standalone_ms=3000)), "c", None),
+    "copies from before a rewrite": ((REAL, REAL, replace(TRIAL, standalone_ms=3000, began_ms=0)), "c", None),
+    "a longer and later trial": ((REAL, REAL, replace(TRIAL, standalone_ms=3000)), None, Wait.RIVALS),
+    "an old trial after a rewrite": ((REAL, REAL, replace(TRIAL, began_ms=0)), None, Wait.RIVALS),
     "five copies of one journal": ((REAL,) * 5, "a", None),
     "trials without events": ((*[replace(TRIAL, has_events=False)] * 4, REAL), "e", None),
     "a cluster's majority beside trials": ((TRIAL, REAL, OLD, OLD, OLD), "c", None),

@@ -195,3 +195,16 @@ def test_a_clean_stop_proves_nothing_once_the_survivor_has_seen_another_cluster(
         cluster.run(0.3)
         delete_without_v0_and_restart(cluster)
         assert cluster.read("v0") == (set(), set())
+
+
+def test_a_clean_stop_proves_nothing_once_the_others_could_have_continued_with_the_data() -> None:
+    with Cluster() as cluster:
+        assert cluster.put("v0", 1)
+        cluster.shut_down("v2")
+        cluster.run(2)
+        cluster.split(["v0"])
+        cluster.start("v2")
+        cluster.until_ready(["v2"], 80)
+        assert cluster.read("v1") == ({1}, {1})
+        delete_without_v0_and_restart(cluster)
+        assert cluster.read("v0") == (set(), set())

@@ -13,6 +13,7 @@ from tests.simulation.nodes.world import Host
 LOOK_S = 0.25
 UNSYNCED_S = 2.0  # G7b
 UNDONE_S = 6.0  # G7a
+STOPS_COUNT_S = 50.0  # G7a: 55 s, less the time to start a node
 UNREACHABLE_S = 58.0  # G7e: a minute, on a fast clock and counted from the last heartbeat
 SETTLED_S = 10.0  # after a partition, a pause or slow links, the voters have caught up in this time
 
@@ -106,6 +107,8 @@ class Oracle:
         cluster = self._cluster
         if cluster.cut_off or cluster.is_slow or any(host.process.stopped for host in cluster.hosts.values()):
             self._disturbed_at = cluster.time
+            self._stops.clear()
+        if cluster.time - max(self._ready_at.values(), default=cluster.time) > STOPS_COUNT_S:
             self._stops.clear()
         if self._is_majority(self._crashed):
             survivors = set(filter(self._is_trusted, cluster.running))

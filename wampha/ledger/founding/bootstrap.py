@@ -138,8 +138,10 @@ class Bootstrap:
         storage = self._life.storage
         if pledge := self._pledge:
             pledge.watch_disk(now)
-        elif storage.in_memory and survivor.may_undo_deletions(self._context, storage, self._reports.fresh(now), now):
-            storage.withdraw_offer()
+        elif storage.in_memory:
+            others = self._reports.fresh(now)
+            if survivor.may_undo_deletions(self._context, storage, others, now, LONG_WAIT_S):
+                storage.withdraw_offer()
 
     def _send_reports(self, now: float) -> None:
         own = self._report(self._cluster, now)

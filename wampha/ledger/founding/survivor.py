@@ -62,19 +62,20 @@ class Survivor:
         return None
 
 
-def may_undo_deletions(context: LedgerContext, storage: Storage, others: States, now: float) -> bool:
+def may_undo_deletions(context: LedgerContext, storage: Storage, others: States, now: float, wait_s: float) -> bool:
     """Return True if a majority has lost its data, and may have served without this voter before (rule 66).
 
     A voter that has been recovering since about this voter's last lease cannot have helped to commit anything.
-    Neither can the voters that had stopped cleanly, if the others could not restore their votes (rule 417).
+    After enough clean stops, the others first had to wait for `wait_s`, which is W (rule 417).
     """
     voters = context.voters
-    if not is_majority(set(voters) - {context.name, *storage.stopped_voters}, voters):
-        return False
     recovering = {voter: state for voter, state in others.items() if state.recovering}
     if not is_majority([voter for voter, state in recovering.items() if position_of(state) == NO_DATA], voters):
         return False
-    unknown_s = now - storage.current_until - context.timing.grace_s
+    grace_s = context.timing.grace_s
+    could_elect = is_majority(set(voters) - {context.name, *storage.stopped_voters}, voters)
+    trusted_s = grace_s if could_elect else max(grace_s, wait_s - grace_s)
+    unknown_s = now - storage.current_until - trusted_s
     idle = [voter for voter, state in recovering.items() if state.uptime > unknown_s]
     return is_majority(set(voters) - {context.name, *idle}, voters)
 

@@ -93,6 +93,26 @@ def test_a_survivor_waits_if_a_journal_shows_that_the_absent_voter_has_returned(
         assert cluster.read("v0") == ({0, 1, 2}, {1, 2})
 
 
+def test_a_journal_shows_the_first_change_after_a_voters_return_at_once() -> None:
+    with Cluster(storage=SYNCED) as cluster:
+        assert all(cluster.put("v1", key) for key in range(9))
+        assert all(cluster.clear("v1", key) for key in range(1, 9))  # these use up the early syncs of rule 256
+        cluster.split(["v2"])
+        cluster.run(8)
+        cluster.split(["v0"])
+        cluster.run(8)
+        cluster.until_ready(["v1", "v2"])
+        assert cluster.clear("v1", 0)
+        cluster.run(0.1)
+        cluster.crash("v1", power=True)
+        cluster.split(["v2"])
+        cluster.start("v1")
+        cluster.run(20)
+        cluster.split([])
+        cluster.until_ready(cluster.voters)
+        assert cluster.read("v0") == (set(range(9)), set())
+
+
 @pytest.mark.parametrize("name", ["v0", "v1", "v2"], ids=["survivor", "restarted", "missing"])
 def test_the_voters_wait_if_one_does_not_acknowledge_on_disk(name: str) -> None:
     with Cluster(storage=SYNCED) as cluster:

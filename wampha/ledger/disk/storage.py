@@ -288,6 +288,11 @@ class Storage:
         elif not (journal.busy or journal.failure):
             journal.end_restore()  # rule 77
 
+    def sync_next_changes(self, member: RaftMember) -> None:
+        """Let the next few changes reach the disk at once, without waiting for them (protocol rules 256, 416)."""
+        if self.journal and self.journal.tables is member.tables:
+            self.journal.sync(self.journal.index)
+
     def _replace(self, journal: Journal, tables: Tables, offer: StoredData) -> None:
         if journal.tables is None and self.offer.position > NO_DATA and tables is not self.offer.tables:
             self._log.info(

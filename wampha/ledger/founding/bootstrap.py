@@ -238,9 +238,17 @@ class Bootstrap:
             pledge.answer_late_pledge(voter, state, now)
 
     def on_link_up(self, peer: str, now: float) -> None:
-        """Tell a voter which votes were regained, before any Raft message reaches it on its new link (rule 48)."""
-        if self._votes.latest and peer in self._context.voters:
+        """Tell a voter which votes were regained, before any Raft message reaches it on its new link (rule 48).
+
+        With that voter, the cluster may go on without a survivor. The journal must soon show that (rule 416 b).
+        """
+        if peer not in self._context.voters:
+            return
+        if self._votes.latest:
             self._reports.send(peer, self._report(self._cluster, now))
+        member = self._life.host.member
+        if member and self._context.limits.acknowledge_on_disk:
+            self._life.storage.sync_next_changes(member)
 
     def on_link_lost(self, voter: str) -> None:
         """Forget the `State` frames exchanged with a voter whose link went down, because they may be outdated."""

@@ -13,6 +13,7 @@ from wampha.ledger.disk.storage import Storage
 from wampha.ledger.disk.stored_data import Position, StoredData, cluster_id
 from wampha.ledger.founding.bootstrap import Bootstrap
 from wampha.ledger.founding.voter_reports import FRESH_PINGS
+from wampha.ledger.founding.voter_states import Free
 from wampha.ledger.frames import AnyFrame, Found, Go, Piece, State
 from wampha.ledger.timing import Timing
 from wampha.metrics import Counters
@@ -335,6 +336,13 @@ def test_rule_416_young_voters_propose_once_all_but_the_excused_ones_are_free(
     bench.bootstrap.on_state("c", FREE, 101.0)
     bench.tick(101.0)
     assert bool(bench.taken(Found)) is proposes
+
+
+@pytest.mark.parametrize(("uptime_s", "excused"), [(TIMING.grace_s - 0.1, ("c",)), (TIMING.grace_s + 0.1, ())])
+def test_rule_416_an_excuse_ends_with_the_grace_period(uptime_s: float, excused: tuple[str, ...]) -> None:
+    bench = Bench()
+    bench.bootstrap.state = Free(excused=("c",))
+    assert bench.bootstrap.voter_states(100.0 + uptime_s)["a"].excused == excused
 
 
 def test_rule_417_a_snapshot_ends_the_record_of_clean_stops() -> None:

@@ -100,12 +100,14 @@ class SlipWorld(DiskWorld):
         journal.close()
         self.on_fault()
 
-    def run_standalone(self, name: str, *, writes: bool) -> None:
+    def run_standalone(self, name: str, *, writes: bool, rewrites: bool = False) -> None:
         """Start a voter without its `cluster` section, and stop it again."""
         machine = Machine(Counters())
         journal = Journal(self._directory(name), machine, self._wall_ms)
         if writes:
             journal.add(journal.index + 2, self._store(machine, journal.index + 1))
+        if rewrites:
+            journal.restart(machine.tables, journal.generation, journal.index)
         journal.close()
         self.on_fault()
 

@@ -415,8 +415,8 @@ def test_unrelated_standalone_journals_wait_for_the_operator() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("writes", [[1], [1, 2]], ids=["exact", "older"])
-def test_a_standalone_node_grows_with_a_clone_of_its_machine(writes: list[int]) -> None:
+@pytest.mark.parametrize(("writes", "rewrites"), [([1], False), ([1, 2], False), ([1, 2], True)])
+def test_a_standalone_node_grows_with_a_clone_of_its_machine(writes: list[int], rewrites: bool) -> None:
     world = SlipWorld()
     world.cut_power()
     for name in world.voters:
@@ -425,7 +425,7 @@ def test_a_standalone_node_grows_with_a_clone_of_its_machine(writes: list[int]) 
     world.run_standalone("v1", writes=True)
     world.attach("v0", deepcopy(world.disks["v1"]))
     world.run(1.0)
-    world.run_standalone("v1", writes=len(writes) > 1)
+    world.run_standalone("v1", writes=len(writes) > 1, rewrites=rewrites)
     world.start_all("v0", "v1")
     assert world.run(GRACE_S + 3, world.hosts["v0"].ledger.serving), world.reasons()
     expect(world, writes)

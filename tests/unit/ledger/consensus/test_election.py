@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import count
+
 import pytest
 
 from tests.unit.ledger.harness import Bench
@@ -17,7 +19,7 @@ class Voter(Bench):
 
     def __init__(self, name: str = "a", **options: object) -> None:
         super().__init__(name=name, **options)
-        self.election = Election(self.context, self, self.engine)
+        self.election = Election(self.context, self, self.engine, count(1))
 
     def miss_the_leader(self) -> None:
         """Let the longest election timeout pass."""

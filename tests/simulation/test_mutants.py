@@ -131,7 +131,7 @@ NOTICED: dict[str, Scene] = {
     "32-dirty": lambda: rows.test_rule_32_a_stale_removal_that_is_applied_late_has_no_effect(rows.Bench()),
     "32-installed": lambda: rows.test_rule_32_after_a_snapshot_every_row_is_proposed_again(rows.Bench()),
     "33-applied": lambda: rows.test_rule_33_an_own_row_that_nobody_wants_is_removed(rows.Bench()),
-    "33-tick": seed(1),
+    "33-tick": seed(3),
     "34-single": seed(0),
     "35-order": lambda: shared.test_first_and_last_pick_one_callee_and_fail_over_to_the_next(
         shared.Place("bca"), "first", [0, 0, 1, 1]

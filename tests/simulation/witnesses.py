@@ -482,7 +482,7 @@ def somebody_needs_a_snapshot() -> None:
 
 def a_deposed_leader_gets_a_snapshot() -> None:
     """Repair "tail", D20: its own commands were never committed."""
-    world = a_cluster(log_entries_max=20, batch_bytes_max=500)
+    world = a_cluster(seed=0, log_entries_max=20, batch_bytes_max=500)
     former = world.leader
     _apart(world, former.name)
     for number in range(60):

@@ -289,7 +289,9 @@ class Watch:
         """Check that a stopped node has no timer, connection or port left."""
         world = self._world
         timers = [timer._call for timer in host.reactor.timers]
-        sockets = [socket for socket in world.network.sockets if socket.process is host.process]
+        # On a slow link, the kernel can still be in a handshake that the process has never seen.
+        known = [socket for socket in world.network.sockets if socket.protocol or socket.connector]
+        sockets = [socket for socket in known if socket.process is host.process]
         ports = [port for name, port in world.network.ports if name == host.name]
         if timers or sockets or ports or host.node.router.sessions():
             world.violated(

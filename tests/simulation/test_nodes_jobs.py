@@ -25,8 +25,8 @@ FIRST_SEEDS = {
     "failure-has-no-event": 0,
     "stop-forgets-pauses": 4,
     "paused-job-still-runs": 0,
-    "no-node-adopts": 19,
-    "named-runs-are-ignored": 0,
+    "no-node-adopts": 20,
+    "named-runs-are-ignored": 17,
 }
 QUEUE = Queue("mail", timeout_s=8.0)
 

@@ -218,7 +218,7 @@ BRIEF = replace(CALM, seconds=2.0)
     [
         (serves_without_a_lease, {"P7", "P1", "P2/P5", "P8", "state"}, LINKS_AND_STOPS, 4),
         (claims_what_others_have_not_applied, {"state", "P2/P5", "P1"}, LINKS_AND_STOPS, 0),
-        (delivers_calls_by_the_caller_s_table, {"P1", "P6"}, LINKS_AND_STOPS, 6),
+        (delivers_calls_by_the_caller_s_table, {"P1", "P6"}, LINKS_AND_STOPS, 5),
         (forwards_twice, {"P4"}, BRIEF, 0),
         (loses_a_forward, {"P2/P5"}, LINKS, 0),
         (overtakes, {"P3"}, BRIEF, 0),
@@ -231,9 +231,9 @@ BRIEF = replace(CALM, seconds=2.0)
         (gives_a_procedure_to_whoever_asks_last, {"P1"}, BRIEF, 0),
         (delivers_behind_unsubscribed, {"P2", "left over"}, BRIEF, 0),
         (keeps_a_dead_node_s_routes, {"left over"}, with_faults("restart_observer"), 0),
-        (tells_nobody_of_a_dead_node_s_sessions, {"P8"}, with_faults("restart_observer"), 2),
-        (forgets_who_left, {"P8"}, LINKS, 0),
-        (tells_twice_who_left, {"P8"}, CALM, 1),
+        (tells_nobody_of_a_dead_node_s_sessions, {"P8"}, with_faults("restart_observer"), 1),
+        (forgets_who_left, {"P8"}, LINKS, 1),
+        (tells_twice_who_left, {"P8"}, CALM, 3),
         (loses_testaments, {"P8"}, CALM, 0),  # any fault excuses a lost testament
     ],
 )

@@ -23,7 +23,7 @@ SEEDS = range(60)  # searched if a change to the router's timing makes the named
 # Fewer seeds notice the other mutants, so those get a scene.
 FIRST_SEEDS = {
     "all-queues": 3,
-    "no-added-queues": 0,
+    "no-added-queues": 30,
     "absent-voter-keeps-no-filter": 0,
     "absent-voter-keeps-no-begun-message": 5,
     "own-age": 16,

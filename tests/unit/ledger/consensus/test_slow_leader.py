@@ -199,6 +199,7 @@ def test_a_replaced_leader_lets_the_others_stand_for_election_first() -> None:
     assert voter.engine.election_due()
 
 
+@pytest.mark.limit("LOG_BYTES_MAX")
 @pytest.mark.parametrize(("entry_bytes", "term"), [(1000, 2), (2500, 1)])
 def test_a_leader_stays_longer_while_its_log_may_be_filling_the_link(entry_bytes: int, term: int) -> None:
     voter = Voter()

@@ -64,6 +64,8 @@ def _late(
     for invocation in invocations:
         done = excuses.end(invocation.session) if invocation.answered is None else invocation.answered
         since = max(since, done)
+        if invocation.answered is None and excuses.held(invocation.session) <= until:
+            since = max(since, excuses.held(invocation.session))  # the callee may have stopped reading afterwards
     if not invocations:  # it may have gone to a callee that stopped reading, and ends when that one is disconnected
         held = [excuses.held(each.session) for each in unread if each.invoke < until]
         since = max([since, *(end for end in held if end <= until)])

@@ -22,7 +22,7 @@ LOG_BYTES_MAX: Final = 32 * KIB  # more entries can fill a narrow link, and woul
 
 @dataclass
 class _Poll:
-    """One question to the other voters: is the leader late for them too?"""
+    """A request that the other voters confirm that the leader is late, with their answers."""
 
     round: int
     asked_at: float

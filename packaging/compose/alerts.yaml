@@ -29,7 +29,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: the cluster has no leader, so nodes are suspended and clients cannot subscribe or register
-          action: A majority of the voters must run and reach each other on port 8071. Check the pods, NetworkPolicy and DNS.
+          action: A majority of the voters must run and reach each other on port 8071. Check the pods, NetworkPolicy and DNS. Without node.data_dir, start only enough voters for a majority, and wait until they serve.
       - alert: WamphaNodeSuspended
         expr: wampha_serving{job="wampha"} == 0 or (wampha_ready{job="wampha"} == 0 unless wampha_raft_recovering{job="wampha"} == 1)
         for: 1m
@@ -43,7 +43,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has restarted and may not vote yet"
-          action: This voter counts as failed until the other voters form a majority without it. Get them running, and restart no voter until then.
+          action: This voter counts as failed until the other voters form a majority without it. Restart no voter. Start the stopped ones, but without node.data_dir, first wait until the cluster serves.
       - alert: WamphaMachineHasMajority
         expr: max by (job) (wampha_machine_has_majority{job="wampha"}) == 1
         for: 5m

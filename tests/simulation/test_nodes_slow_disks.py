@@ -1,4 +1,4 @@
-"""Publishers pause later, or never, for a slow disk that the majority does not need (protocol rules 259, 425)."""
+"""Publishers need not pause for a slow disk that the majority does not need (protocol rules 259, 425)."""
 
 from __future__ import annotations
 
@@ -101,7 +101,7 @@ class SlowSite(DiskSite):
 )
 def test_publishers_pause_only_if_the_other_disks_are_no_majority(states: str, pauses: bool) -> None:
     with SlowSite(voters=len(states.split()), on_disk=False) as site:
-        site.fill()
+        site.fill(abandons=True)
         for name, state in zip(site.order, states.split(), strict=True):
             site.disks[name].full = state == "full"
             if state == "down":
@@ -132,7 +132,7 @@ def test_an_outpaced_rewrite_frees_its_memory_and_loses_no_acknowledged_event() 
 
 def test_a_disk_that_becomes_needed_slows_the_publishers_but_does_not_stop_them() -> None:
     with SlowSite(on_disk=False) as site:
-        site.fill()
+        site.fill(abandons=True)
         site.rewrite_slowly(site.order[:1])
         site.accepted_share(3)
         site.kill(site.order[1])
@@ -174,26 +174,11 @@ def test_by_default_the_first_rewrite_ends_under_a_steady_load(restarts: bool, m
         else:
             site.rewrite_slowly([slow])
         journal = site.journal(slow)
-        assert site.accepted_share(5) == 1 and journal.busy
+        assert site.accepted_share(5) < 0.8 and journal.busy
         for _ in range(20):
             site.accepted_share(1)
             assert not list(journal.problems())
         assert not journal.busy and site.hosts[slow].node.ledger.storing
-
-
-@pytest.mark.parametrize("risk", ["nearly full", "long queue", "abandoned before"])
-def test_by_default_publishers_pause_early_for_a_rewrite_at_risk(risk: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    with SlowSite(on_disk=False) as site:
-        site.fill()
-        slow = site.order[1]
-        if risk == "nearly full":
-            site._directories[slow].space = lambda: (1000, 10**9)
-        elif risk == "long queue":
-            monkeypatch.setattr(f"{__name__}.SLOW_BYTES_PER_S", 8000)
-        else:
-            site.journal(slow)._abandon_slow_rewrite()
-        site.rewrite_slowly([slow])
-        assert site.accepted_share(5) < 0.8
 
 
 def test_turning_the_setting_off_lets_an_abandoned_rewrite_end() -> None:

@@ -466,15 +466,6 @@ class Journal:
         """True if the file lacks changes only because the disk is too slow."""
         return self.failure == _TOO_SLOW
 
-    @property
-    def can_afford_lag(self) -> bool:
-        """True if the rewrite can still end although the publishers pause only later (protocol rule 425)."""
-        if self._rewrite_error or self._writer.survey.is_nearly_full():
-            return False
-        reserve_bytes = WAITING_BYTES_MAX // 4
-        has_short_queue = self._writer.queued_bytes < reserve_bytes  # a pause lasts until the queue is written
-        return has_short_queue and self._lag.size_bytes < WAITING_BYTES_MAX - reserve_bytes
-
     def excuse_lag(self) -> None:
         """Pause no publisher for the rewrite's lag so far, because a majority has stored those commands."""
         self._lag.excused_bytes = self._lag.size_bytes

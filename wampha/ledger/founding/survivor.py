@@ -59,6 +59,8 @@ class Survivor:
                 intact.append(voter)
         if not is_majority(intact, context.voters):
             return "the disk of a running voter is new, damaged, or was full"
+        if not context.limits.trust_survivors:
+            return "a missing voter may have returned unseen; limits.trust_survivors accepts that risk"
         return None
 
 
@@ -73,7 +75,8 @@ def may_undo_deletions(context: LedgerContext, storage: Storage, others: States,
     if not is_majority([voter for voter, state in recovering.items() if position_of(state) == NO_DATA], voters):
         return False
     grace_s = context.timing.grace_s
-    could_elect = is_majority(set(voters) - {context.name, *storage.stopped_voters}, voters)
+    stopped = storage.stopped_voters if context.limits.trust_survivors else set()
+    could_elect = is_majority(set(voters) - {context.name, *stopped}, voters)
     trusted_s = grace_s if could_elect else max(grace_s, wait_s - grace_s)
     unknown_s = now - storage.current_until - trusted_s
     idle = [voter for voter, state in recovering.items() if state.uptime > unknown_s]

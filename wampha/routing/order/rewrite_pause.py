@@ -33,10 +33,9 @@ class RewritePause(Part):
         journal = self._ledger.journal
         if journal is None:
             return
-        if journal.is_slow:
+        if self._limits.abandon_slow_rewrites and journal.is_slow:
             self._ask_voters()
-            may_lag = self._limits.abandon_slow_rewrites or journal.can_afford_lag
-            if may_lag and self._others_are_majority():
+            if self._others_are_majority():
                 journal.excuse_lag()
         if journal.needs_pause:
             self._pace.slow_down()

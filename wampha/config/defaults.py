@@ -21,7 +21,7 @@ KEY: Final = "defaults"
 _SYSTEM_DIRECTORY: Final = Path("/etc/wampha")  # of the systemd unit, the image and the chart
 _RUN_DIR_BYTES_MAX: Final = 92  # with "/admin.sock", the longest path of a Unix socket on macOS
 _REALM_SECTIONS: Final = ("realms", "realm_templates")
-_NEVER_ADDED: Final = ("monitoring", "auth")  # a default must not turn the dashboard's login on
+_NEVER_ADDED: Final = ("cluster", "monitoring", "auth")  # a default must start no cluster and no login
 
 
 class Computed(NamedTuple):
@@ -50,24 +50,28 @@ def _acknowledge_on_disk(_: Path, data: Mapping[str, Any]) -> bool | None:
     return True if isinstance(node, dict) and node.get("data_dir") else None
 
 
-# Release -> setting -> value. `realms[]` includes the templates, and `mqtt` means only the listeners that accept MQTT.
-TABLES: Final[Mapping[str, Mapping[str, object]]] = {
-    "0.12": {
-        "node.data_dir": Computed(_data_dir, "`/var/lib/wampha`, or `NAME.data` beside the file"),
-        "node.run_dir": Computed(_run_dir, "`/run/wampha`, or `NAME.run` beside the file"),
-        "node.drain.move_sessions": True,
-        "limits.acknowledge_on_disk": Computed(_acknowledge_on_disk, "`true`, unless `node.data_dir` is null"),
-        "limits.expire_leftovers": True,
-        "limits.keep_reading_callees": True,
-        "listeners[].mqtt.durable_sessions": True,
-        "listeners[].mqtt.extended_queues": True,
-        "monitoring.auth.confine_operators": True,
-        "realms[].call_queue_max": 100,
-        "realms[].procedures[].balance": "least_busy",
-        "realms[].retained_testaments": True,
-    },
+# Setting -> value. `realms[]` includes the templates, and `mqtt` means only the listeners that accept MQTT.
+_TABLE_0_12: Final[Mapping[str, object]] = {
+    "node.data_dir": Computed(_data_dir, "`/var/lib/wampha`, or `NAME.data` beside the file"),
+    "node.run_dir": Computed(_run_dir, "`/run/wampha`, or `NAME.run` beside the file"),
+    "node.drain.move_sessions": True,
+    "limits.acknowledge_on_disk": Computed(_acknowledge_on_disk, "`true`, unless `node.data_dir` is null"),
+    "limits.expire_leftovers": True,
+    "limits.keep_reading_callees": True,
+    "listeners[].mqtt.durable_sessions": True,
+    "listeners[].mqtt.extended_queues": True,
+    "monitoring.auth.confine_operators": True,
+    "realms[].call_queue_max": 100,
+    "realms[].procedures[].balance": "least_busy",
+    "realms[].retained_testaments": True,
 }
-NEWEST: Final = "0.12"
+_TABLE_0_13: Final[Mapping[str, object]] = {
+    **_TABLE_0_12,
+    "cluster.wait_for_direct_links": True,
+    "limits.abandon_slow_rewrites": True,
+}
+TABLES: Final = {"0.12": _TABLE_0_12, "0.13": _TABLE_0_13}
+NEWEST: Final = "0.13"
 
 
 class Defaults(NamedTuple):

@@ -55,6 +55,19 @@ def test_the_table_of_0_12_never_changes(file: Path) -> None:
     assert len(TABLES["0.12"]) == 12
 
 
+def test_0_13_only_adds_to_0_12(file: Path) -> None:
+    assert TABLES["0.12"].items() < TABLES["0.13"].items()
+    voters = [{"name": "a", "address": "127.0.0.1:8071"}]
+    cluster = {"name": "c", "listen": "tcp:8071:interface=127.0.0.1", "advertise": "127.0.0.1:8071", "voters": voters}
+    settings = load(written(file, defaults="0.13", node={"name": "a"}, cluster=cluster))
+    assert settings.cluster.wait_for_direct_links and settings.limits.abandon_slow_rewrites
+
+
+def test_the_key_starts_no_cluster_and_no_login(file: Path) -> None:
+    settings = load(written(file, defaults="0.13"))
+    assert settings.cluster is None and settings.monitoring.auth is None
+
+
 def test_stated_values_win_and_a_file_without_the_key_gets_none(file: Path) -> None:
     former = spelled_out(balance="policy", call_queue_max=0, is_on=False, data_dir=None, run_dir=None)
     stated = load(written(file, defaults="0.12", **former))
@@ -95,7 +108,7 @@ def test_a_path_that_is_too_long_for_a_socket_gets_a_note(file: Path) -> None:
         ("defaults: 0.12", "needs quotes"),
         ('default: "0.12"', 'Did you mean "defaults"'),
         ('defaults: "99.1"', "upgrade wampha"),
-        *((f"defaults: {each}", 'write defaults: "0.12"') for each in ("0.12.0", '"0.11"', "latest", "true", "[]")),
+        *((f"defaults: {each}", 'write defaults: "0.13"') for each in ("0.12.0", '"0.11"', "latest", "true", "[]")),
     ],
 )
 def test_a_wrong_key_gets_one_message_with_the_remedy(file: Path, line: str, message: str) -> None:

@@ -1,4 +1,4 @@
-defaults: "0.12"
+defaults: "0.13"
 
 tokens:
   users:

@@ -22,7 +22,6 @@ from tools.chart import generate
 from wampha import __version__
 from wampha.certs import Authority, write
 from wampha.config import authorities
-from wampha.config.cluster import DIRECT_LINKS_VARIABLE
 from wampha.config.difference import differences
 from wampha.config.load import load
 from wampha.config.schema import Settings
@@ -191,11 +190,6 @@ def test_nodes_find_each_other_before_they_are_ready(objects: list[Object]) -> N
     assert all(each["spec"]["serviceName"] == f"{name}-peers" for each in sets(objects))
     assert all(each["spec"]["podManagementPolicy"] == "Parallel" for each in sets(objects))
     assert "publishNotReadyAddresses" not in find(objects, "Service", name)["spec"]
-
-
-def test_voters_wait_for_direct_links_without_a_key_that_earlier_images_refuse(objects: list[Object]) -> None:
-    assert {"name": DIRECT_LINKS_VARIABLE, "value": "true"} in router(voters(objects)["spec"]["template"])["env"]
-    assert "wait_for_direct_links" not in str(configuration(objects))
 
 
 def test_ingress_and_route_point_to_a_service_port(objects: list[Object]) -> None:

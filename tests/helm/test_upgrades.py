@@ -15,7 +15,6 @@ from tests.helm.charts import NAMESPACE, RELEASE, Refused, render
 from tests.helm.lookups import OLDEST, cluster
 from tests.helm.pods import Object, configuration, find, of_kind
 from wampha.certs import Authority
-from wampha.config.cluster import DIRECT_LINKS_VARIABLE
 
 ACCOUNT: Final[Object] = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}}
 
@@ -71,24 +70,6 @@ def test_only_the_values_turn_on_the_recommended_defaults(has_volumes: bool, dat
     assert (configuration(after)["defaults"], configuration(after)["node"]["data_dir"]) == ("0.12", data_dir)
     old, new = (find(each, "StatefulSet", "router-wampha")["spec"]["template"]["metadata"] for each in (before, after))
     assert old != new, "the pods must restart"
-
-
-@pytest.mark.parametrize(
-    ("before", "given", "after"),
-    [([], [], []), (["true"], [], ["true"]), (["false"], [], []), ([], ["true"], ["true"])],
-)
-def test_an_upgrade_keeps_the_wait_for_direct_links_as_it_was(
-    before: list[str], given: list[str], after: list[str]
-) -> None:
-    def entries(values: list[str]) -> list[Object]:
-        return [{"name": DIRECT_LINKS_VARIABLE, "value": value} for value in values]
-
-    (found,) = of_kind(render({}), "StatefulSet")
-    (container,) = found["spec"]["template"]["spec"]["containers"]
-    container["env"] = [{"name": "OTHER", "value": "true"}, *entries(before)]
-    (voters,) = of_kind(upgrade({"extraEnv": entries(given)}, [found]), "StatefulSet")
-    (container,) = voters["spec"]["template"]["spec"]["containers"]
-    assert [each["value"] for each in container["env"] if each["name"] == DIRECT_LINKS_VARIABLE] == after
 
 
 def test_a_single_voter_restarts_if_the_checks_are_skipped() -> None:

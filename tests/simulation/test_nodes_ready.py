@@ -7,7 +7,6 @@ from itertools import permutations
 import pytest
 
 from tests.simulation.nodes.world import World
-from wampha.config.cluster import DIRECT_LINKS_VARIABLE
 from wampha.config.schema import Settings
 from wampha.node.direct_links import WAIT_S
 from wampha.observe.status.health import checks
@@ -20,7 +19,7 @@ SETTLE_S = 5.0  # enough to regain a vote or a link
 class Cluster(World):
     """Nodes with the given value of `cluster.wait_for_direct_links`."""
 
-    def __init__(self, voters: int = 3, observers: int = 0, *, setting: bool | None = True) -> None:
+    def __init__(self, voters: int = 3, observers: int = 0, *, setting: bool = True) -> None:
         super().__init__(1, voters, observers)
         self._setting = setting
 
@@ -124,13 +123,7 @@ def test_an_observer_neither_waits_nor_is_awaited(name: str, other: str) -> None
         assert world.becomes_ready(name)
 
 
-@pytest.mark.parametrize(
-    ("setting", "variable", "waits"), [(None, "", False), (None, "true", True), (False, "true", False)]
-)
-def test_the_charts_variable_applies_only_without_the_setting(
-    monkeypatch: pytest.MonkeyPatch, setting: bool | None, variable: str, waits: bool
-) -> None:
-    monkeypatch.setenv(DIRECT_LINKS_VARIABLE, variable)
-    with Cluster(setting=setting) as world:
+def test_a_voter_does_not_wait_without_the_setting() -> None:
+    with Cluster(setting=False) as world:
         world.restart_apart("v1", "v2")
-        assert world.becomes_ready("v1") != waits
+        assert world.becomes_ready("v1")

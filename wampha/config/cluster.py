@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from typing import Annotated, Any, Final
 
 from pydantic import BeforeValidator, Field, field_validator
@@ -13,8 +12,6 @@ from wampha.marks import Live, PerNode
 
 SECRET_LENGTH_MIN: Final = 16  # characters; a shorter secret can be brute-forced from a recorded handshake
 SECRETS_MAX: Final = 4  # in a `cluster.secret` list; a link's handshake carries a proof for each
-# The chart sets this variable instead of the key, because an image of an earlier release must accept the chart's file.
-DIRECT_LINKS_VARIABLE: Final = "WAMPHA_WAIT_FOR_DIRECT_LINKS"
 
 
 class Voter(Section):
@@ -72,11 +69,10 @@ class ClusterSettings(Section):
         description="minimum seconds without contact to the leader before a new election. All other cluster "
         "timeouts, and so the failover time, derive from it; must be the same on all nodes",
     )
-    wait_for_direct_links: bool | None = Field(
-        None,
+    wait_for_direct_links: bool = Field(
+        False,
         description="a starting voter reports that it is ready only once it reaches all running voters without a "
-        f"detour, or after 45 s. Default: false, unless the environment has `{DIRECT_LINKS_VARIABLE}=true`, as in "
-        "a new installation of the Helm chart",
+        "detour, or after 45 s",
     )
 
     @field_validator("voters")
@@ -86,13 +82,6 @@ class ClusterSettings(Section):
         if len(voters) not in (1, 3, 5):
             raise ValueError(f"should name 1, 3 or 5 voters, not {len(voters)}; any further node joins as an observer")
         return voters
-
-    @property
-    def delays_readiness(self) -> bool:
-        """True if `wait_for_direct_links` is on, in the file or else in the environment."""
-        if self.wait_for_direct_links is None:
-            return os.environ.get(DIRECT_LINKS_VARIABLE) == "true"
-        return self.wait_for_direct_links
 
     @property
     def secrets(self) -> tuple[bytes, ...]:

@@ -111,27 +111,10 @@ spec:
 - name: WAMPHA_MACHINE
   valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
 {{- end }}
-{{- /* The default of `cluster.wait_for_direct_links`. An earlier image ignores the variable, but would refuse the key. */}}
-{{- if and (not (has "WAMPHA_WAIT_FOR_DIRECT_LINKS" $given)) (include "wampha.waitsForDirectLinks" .) }}
-- name: WAMPHA_WAIT_FOR_DIRECT_LINKS
-  value: "true"
-{{- end }}
 {{- include "wampha.secretEnvironment" .Values.secrets.env }}
 {{- with .Values.extraEnv }}
 {{ toYaml . }}
 {{- end }}
-{{- end -}}
-
-{{/* "true" unless the voters exist and do not wait. The wait could make their upgrades exceed Helm's timeout. */}}
-{{- define "wampha.waitsForDirectLinks" -}}
-{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "wampha.fullname" .) | default dict -}}
-{{- $waits := empty $live -}}
-{{- range dig "spec" "template" "spec" "containers" list $live -}}
-{{- range .env -}}
-{{- if and (eq .name "WAMPHA_WAIT_FOR_DIRECT_LINKS") (eq (toString .value) "true") }}{{ $waits = true }}{{ end -}}
-{{- end -}}
-{{- end -}}
-{{- if $waits }}true{{ end -}}
 {{- end -}}
 
 {{- define "wampha.secretEnvironment" -}}

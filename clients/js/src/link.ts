@@ -3,6 +3,7 @@ import { decode, encodePayload } from "./json.js";
 import { metaOf } from "./meta.js";
 import type { Method } from "./methods.js";
 import { ignore, Scope } from "./scope.js";
+import { Phase, Place } from "./states.js";
 import { FLUSH, Tail } from "./tail.js";
 import type { Args, ClientOptions, Cursor, IncomingCall, Kwargs, Match, Session } from "./types.js";
 import { failure, hasUri, UNAVAILABLE, unknownOutcome, valueOf, WampError } from "./values.js";
@@ -140,10 +141,10 @@ export class Link extends Scope implements Listener {
   #onJoined = ignore;
   #lastId = 0;
   #size = 0; // of the current message
-  #held?: Message[]; // during a move
+  #phase = Phase.Joining;
+  #place = Place.Settled;
+  #held: Message[] = []; // while Moving
   #taken?: Set<number>; // from a planned close: the only unanswered requests that may take effect
-  #isDraining = false;
-  #isLeaving = false;
   #handle = ""; // from WELCOME; older routers send none
   #isCallee = false; // it has sent a REGISTER
   #farewell?: WampError;
@@ -180,7 +181,11 @@ export class Link extends Scope implements Listener {
 
   /** True while a message can still reach the session. */
   get isOpen(): boolean {
-    return (this.connection.isOpen || Boolean(this.#held)) && !this.#isLeaving;
+    return this.#phase < Phase.Leaving && (this.connection.isOpen || this.#place === Place.Moving);
+  }
+
+  #advance(phase: Phase): void {
+    this.#phase = Math.max(this.#phase, phase);
   }
 
   // ---- the connection
@@ -196,7 +201,7 @@ export class Link extends Scope implements Listener {
   }
 
   #sendInTurn(message: Message): void {
-    if (this.#held) this.#held.push(message);
+    if (this.#place === Place.Moving) this.#held.push(message);
     else if (this.tail && message.connection === this.tail.connection) this.tail.add(() => this.#write(message));
     else this.#write(message);
   }
@@ -219,7 +224,8 @@ export class Link extends Scope implements Listener {
   }
 
   onLost(): void {
-    this.#held = undefined;
+    this.#advance(Phase.Ended);
+    this.#held = [];
     this.tail?.abort();
     if (this.error) return;
     this.wasTooLarge ||= this.connection.wasTooLarge;
@@ -242,34 +248,35 @@ export class Link extends Scope implements Listener {
     if (!this.session) return this.drop("The client has left.");
     if (this.#oldConnection) this.guard(this.#flush(this.#oldConnection), LAST_MESSAGES_S, ignore).then(() => this.#sayGoodbye(), ignore);
     else this.#sayGoodbye();
-    this.#isLeaving = true;
+    this.#advance(Phase.Leaving);
   }
 
   #sayGoodbye(reason = "wamp.close.normal"): void {
     this.#sendInTurn({ head: [GOODBYE, {}, reason] });
-    this.#isLeaving = true;
+    this.#advance(Phase.Leaving);
     this.sleep(GOODBYE_S).then(() => this.drop("The client has left."), ignore);
   }
 
   // ---- the steps of a move; move.ts has their order
 
   get mayMove(): boolean {
-    return this.isOpen && !this.#isDraining;
+    return this.isOpen && this.#phase === Phase.Joined;
   }
 
   /** The connection that the session is leaving, or has left with running calls. */
   get #oldConnection(): Connection | undefined {
-    return this.#held ? this.connection : this.tail?.connection;
+    return this.#place === Place.Moving ? this.connection : this.tail?.connection;
   }
 
   /** Keep all further messages until `release`. */
   hold(): void {
-    this.#held = [];
+    this.#place = Place.Moving;
   }
 
   release(): void {
-    const held = this.#held ?? [];
-    this.#held = undefined;
+    const held = this.#held;
+    this.#held = [];
+    this.#place = this.tail ? Place.Moved : Place.Settled;
     for (const message of held) this.#sendInTurn(message);
   }
 
@@ -303,6 +310,7 @@ export class Link extends Scope implements Listener {
   /** Fail the calls of an old connection that has ended. Any other loss there needs a new session. */
   endCallsOn(old: Connection): void {
     this.tail = undefined;
+    this.#place = Place.Settled;
     const unanswered = [...this.#asked.values()].map(({ message }) => message).filter(({ connection }) => connection === old);
     this.wasTooLarge = old.wasTooLarge;
     if (this.wasTooLarge || !unanswered.every(canFailAlone)) return this.drop("The session's previous connection has ended too early.");
@@ -417,7 +425,7 @@ export class Link extends Scope implements Listener {
    */
   async drain(removers: (() => void)[], timeoutS: number, handlers: Promise<unknown>[]): Promise<void> {
     if (!this.#isCallee) return;
-    this.#isDraining = true;
+    this.#advance(Phase.Draining);
     const busy = handlers.length > 0;
     const finiteS = Math.min(timeoutS, Number.MAX_SAFE_INTEGER); // JSON has no infinity
     try {
@@ -450,7 +458,7 @@ export class Link extends Scope implements Listener {
     [WELCOME]: (session, details) => this.#welcome(session, details),
     [ABORT]: (details, reason) => this.#part(details, reason),
     [GOODBYE]: (details, reason) => {
-      if (!this.#isLeaving) this.#sayGoodbye("wamp.close.goodbye_and_out");
+      if (this.#phase < Phase.Leaving) this.#sayGoodbye("wamp.close.goodbye_and_out");
       this.#part(details, reason);
     },
     [ERROR]: (_kind, request, details, uri, args, kwargs) =>
@@ -516,6 +524,7 @@ export class Link extends Scope implements Listener {
       return this.#failLogin(error as Error);
     }
     this.#readWelcome(id, details);
+    this.#advance(Phase.Joined);
     this.#onJoined();
   }
 

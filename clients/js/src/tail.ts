@@ -1,8 +1,14 @@
 import type { Connection, Listener } from "./connection.js";
-import type { Link } from "./link.js";
 import { Flag, ignore } from "./scope.js";
 
 export const FLUSH = "wampha.session.flush";
+
+/** The `Link` methods that a tail calls. */
+export interface MovedLink {
+  onMessage(text: string, source: Connection): void;
+  callNow(procedure: string, how?: { connection: Connection }): Promise<unknown>;
+  endCallsOn(old: Connection): void;
+}
 
 /**
  * The listener of the connection that a session has moved away from. Only the calls that were running still use it.
@@ -13,10 +19,10 @@ export class Tail implements Listener {
   readonly connection: Connection;
   readonly isFinished = new Flag();
   readonly #steps: (() => void)[] = []; // each sends or handles a message; oldest first
-  readonly #link: Link;
+  readonly #link: MovedLink;
   #isFlushing = false;
 
-  constructor(link: Link, connection: Connection) {
+  constructor(link: MovedLink, connection: Connection) {
     this.#link = link;
     this.connection = connection;
   }

@@ -40,8 +40,10 @@ from wampha_client._meta import meta_of
 from wampha_client._methods import Method
 from wampha_client._scope import Outcome, Scope, Undo
 from wampha_client._socket import Socket
+from wampha_client._states import Phase, Place
 from wampha_client._tail import FLUSH, Tail
 from wampha_client._values import UNAVAILABLE, Call, Session, WampError, failure, unknown_outcome, value_of
+from wampha_client._welcome import Welcome
 
 _FEATURES: Final = {
     "caller": "call_canceling progressive_call_results x_close_notice",
@@ -160,8 +162,10 @@ class Link(Scope):
         self.invocations: Final[dict[int, Invocation]] = {}  # the unanswered ones, by id
         self.claimed_runs: Final[dict[str, Outcome[None]]] = {}  # name of a run without a call -> its `interrupted`
         self.connection = connection
-        self.tail: Tail | None = None  # after a move, until the old connection has ended
-        self._held: list[_Message] | None = None  # during a move
+        self._phase = Phase.JOINING
+        self._place = Place.SETTLED
+        self._held: list[_Message] = []  # while MOVING
+        self.tail: Tail | None = None  # while MOVED
         self._taken: list[int] | None = None  # from a planned close: the only unanswered requests that may take effect
         self.untaken: set[int] = set()  # after the end: the requests that have certainly had no effect
         self._is_movable: Final = is_movable
@@ -169,27 +173,23 @@ class Link(Scope):
         self._method: Final = method
         self.last_request = 0
         self._size = 0  # of the current message
-        self._is_draining = False
-        self._is_leaving = False
         self._farewell: WampError | None = None
-        self._handle = ""  # from WELCOME; older routers send none
         self._is_callee = False  # it has sent a REGISTER
         self.largest = Sent()
         self.was_too_large = False  # the node has closed the connection for that message
         self.may_retry = False  # the node has refused the login because its authenticator crashed
-        self.can_delay = False  # the node knows delayed jobs
-        self.register_bytes_max: int | None = None  # a node before 0.12.0 does not announce it
-        self.key_lifetime_s = 0.0  # of a finished job's expiring key; 0 if the node lets none expire
+        self.welcome: Final = Welcome()
         self.has_sent = False  # a publication or a call of the application
         self.joined: Final[Outcome[Session]] = self.guard(Outcome())
-        self.identity: object = None  # the publisher for which the router compares keys, if it lasts
-        self.expires_in_s: float | None = None
         self.on_heartbeat: Callable[[], object] = lambda: None
         self.on_gap: Callable[[], object] = lambda: None
         self.on_offer: Callable[[float], object] = lambda _seconds: None
         self.on_moved: Callable[[Session], object] = lambda _session: None
         connection.listen(self)
         connection.opened.when_done(lambda: self._say_hello(connection, method.hello))
+
+    def __repr__(self) -> str:
+        return f"<Link {self._phase.name} {self._place.name}>"
 
     @property
     def url(self) -> str:
@@ -207,12 +207,15 @@ class Link(Scope):
     @property
     def former(self) -> str:
         """The handle for the next HELLO. It is empty if this session can neither act late nor take calls."""
-        return self._handle if self.has_sent or self._is_callee else ""
+        return self.welcome.handle if self.has_sent or self._is_callee else ""
 
     @property
     def is_open(self) -> bool:
         """True while a message can still reach the session."""
-        return (self._socket.is_open or self._held is not None) and not self._is_leaving
+        return self._phase < Phase.LEAVING and (self._socket.is_open or self._place is Place.MOVING)
+
+    def _advance(self, phase: Phase) -> None:
+        self._phase = max(self._phase, phase)
 
     # ---- the connection
 
@@ -227,11 +230,11 @@ class Link(Scope):
         self.on_heartbeat()
 
     def send(self, message: _Message) -> None:
-        if not self._is_leaving:
+        if self._phase < Phase.LEAVING:
             self._send_in_turn(message)
 
     def _send_in_turn(self, message: _Message) -> None:
-        if self._held is not None:
+        if self._place is Place.MOVING:
             self._held.append(message)
         elif self.tail is not None and message.connection is self.tail.connection:
             self.tail.add(partial(self._write, message))
@@ -251,7 +254,8 @@ class Link(Scope):
         self.on_lost()  # a paused connection does not call it
 
     def on_lost(self) -> None:
-        self._held = None
+        self._advance(Phase.ENDED)
+        self._held = []
         if self.tail is not None:
             self.tail.abort()
         if self.error:
@@ -278,33 +282,34 @@ class Link(Scope):
             self._say_goodbye()
         else:
             self.guard(self.flush(self._old_connection), _LAST_MESSAGES_S).when_done(self._say_goodbye)
-        self._is_leaving = True
+        self._advance(Phase.LEAVING)
 
     def _say_goodbye(self, reason: str = "wamp.close.normal") -> None:
         self._send_in_turn(_Message([GOODBYE, {}, reason]))
-        self._is_leaving = True
+        self._advance(Phase.LEAVING)
         self.sleep(_GOODBYE_S).when_done(lambda: self.drop("The client has left."))
 
     # ---- the steps of a move; `_move.py` has their order
 
     @property
     def may_move(self) -> bool:
-        return self.is_open and not self._is_draining
+        return self.is_open and self._phase is Phase.JOINED
 
     @property
     def _old_connection(self) -> Connection | None:
         """The connection that the session is leaving, or has left with running calls."""
         if self.tail is not None:
             return self.tail.connection
-        return None if self._held is None else self.connection
+        return self.connection if self._place is Place.MOVING else None
 
     def hold(self) -> None:
         """Keep all further messages until `release`."""
-        self._held = []
+        self._place = Place.MOVING
 
     def release(self) -> None:
-        held = self._held or []
-        self._held = None
+        held = self._held
+        self._held = []
+        self._place = Place.SETTLED if self.tail is None else Place.MOVED
         for message in held:
             self._send_in_turn(message)
 
@@ -336,6 +341,7 @@ class Link(Scope):
     def _end_calls_on(self, old: Connection) -> None:
         """Fail the calls of an old connection that has ended. Any other loss there needs a new session."""
         self.tail = None
+        self._place = Place.SETTLED
         unanswered = [each for each in self._requests.values() if each.connection is old]
         self.was_too_large = old.was_too_large
         if self.was_too_large or not all(map(_can_fail_alone, unanswered)):
@@ -503,7 +509,7 @@ class Link(Scope):
         """
         if not self._is_callee:
             return
-        self._is_draining = True
+        self._advance(Phase.DRAINING)
         is_busy = not handlers.is_done
         finite_s = float(min(timeout_s, sys.maxsize))  # JSON has no infinity
         drained = self.start_call(_DRAIN, encode_payload((), {"timeout_s": finite_s, "busy": is_busy}))
@@ -544,21 +550,13 @@ class Link(Scope):
 
     def _on_welcome(self, session: int, details: dict[str, Any]) -> None:
         self._method.check(details)
+        self._advance(Phase.JOINED)
         self.joined.settle(self._read_welcome(session, details))
 
     def _read_welcome(self, session: int, details: dict[str, Any]) -> Session:
-        authid = details["authid"]
-        role = details["authrole"]
+        self.welcome.read(details)
         extra = details.get("authextra") or {}
-        self._handle = details.get("x_handle", "")
-        self.register_bytes_max = details.get("x_register_bytes_max")
-        self.key_lifetime_s = details.get("x_key_lifetime_s", 0.0)
-        self.can_delay = "x_job_delay" in details.get("roles", {}).get("broker", {}).get("features", {})
-        if details.get("authmethod", "anonymous") != "anonymous":
-            self.identity = authid, role, details["authmethod"]
-        if isinstance(extra.get("expires_in_s"), int | float):
-            self.expires_in_s = extra["expires_in_s"]
-        return Session(session, authid, role, self.url, extra.get("x_cb_node"))
+        return Session(session, details["authid"], details["authrole"], self.url, extra.get("x_cb_node"))
 
     def _on_abort(self, details: dict[str, Any], reason: str, *_: Any) -> None:
         self._farewell = failure(reason, details.get("message", ""))
@@ -566,7 +564,7 @@ class Link(Scope):
         self._socket.close()
 
     def _on_goodbye(self, details: dict[str, Any], reason: str) -> None:
-        if not self._is_leaving:
+        if self._phase < Phase.LEAVING:
             self._say_goodbye("wamp.close.goodbye_and_out")
         self._on_abort(details, reason)
 

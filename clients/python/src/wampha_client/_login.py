@@ -89,11 +89,11 @@ class Credentials:
 
     async def keep_alive(self, link: Link) -> None:
         """Renew the session's token before each expiry, until the connection ends."""
-        if self._token is None or link.expires_in_s is None:
+        if self._token is None or link.welcome.expires_in_s is None:
             return
         if self._is_fresh:
-            self._accepted(self._offered, link.expires_in_s)
-        pause_s = min(self._renew_at - time.time(), link.expires_in_s * _RENEW_AFTER)
+            self._accepted(self._offered, link.welcome.expires_in_s)
+        pause_s = min(self._renew_at - time.time(), link.welcome.expires_in_s * _RENEW_AFTER)
         pause_min_s = _PAUSE_MIN_S if self._is_fresh else 0
         while True:
             try:

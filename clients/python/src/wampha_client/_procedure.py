@@ -78,9 +78,9 @@ class Procedure(Attachment):
         used = _ENVELOPE_BYTES + len(encode([self._options, self.uri]))
         if self._was_too_long:
             return _SAFE_BYTES - used
-        if link.register_bytes_max is None:
+        if link.welcome.register_bytes_max is None:
             return max(_USUAL_BYTES - used, self._jobs.running_bytes())
-        return link.register_bytes_max - used
+        return link.welcome.register_bytes_max - used
 
     def _accept(self, invocation: Invocation) -> None:
         if invocation.job is None:

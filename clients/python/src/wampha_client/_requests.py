@@ -84,12 +84,12 @@ class Request:
 
     def suits(self, link: Link) -> bool:
         """Return True if the next session may send an untaken request. Programs add their testaments at each login."""
-        return self.repeatable or (self.sender == link.identity and self.uri != "wamp.session.add_testament")
+        return self.repeatable or (self.sender == link.welcome.identity and self.uri != "wamp.session.add_testament")
 
     def options(self, link: Link) -> dict[str, Any]:
         """Return the options for a PUBLISH that is sent now."""
         options = {**(self.meta or {}), **(self.publish_options or {})}
-        known_s = link.key_lifetime_s / 2  # a repeat may take the other half to arrive
+        known_s = link.welcome.key_lifetime_s / 2  # a repeat may take the other half to arrive
         if self.has_random_key and self.timeout_s <= known_s:
             options["x_key_expires"] = True
             self.key_known_until = min(self.key_known_until, time.time() + known_s)
@@ -302,7 +302,7 @@ class Requests:
             for request in doubtful:
                 answer = answers[request.uri].value or {}
                 is_known_job = answer.get("keys") and time.time() < request.key_known_until
-                if not (answer.get("ordered") or is_known_job) or request.sender != link.identity:
+                if not (answer.get("ordered") or is_known_job) or request.sender != link.welcome.identity:
                     request.give_up()
             self._link = link
             for request in list(self._pending):
@@ -321,12 +321,12 @@ class Requests:
             self._report_too_large(link.largest, sent)
         for request in sent:
             request.sent_on = None
-            request.sender = link.identity
+            request.sender = link.welcome.identity
             request.was_untaken = request.id in link.untaken
             if request.was_untaken:
                 continue
             request.may_have_run = True
-            if not (link.identity if request.publish_options else request.repeatable):
+            if not (link.welcome.identity if request.publish_options else request.repeatable):
                 request.give_up()
 
     def _report_too_large(self, largest: Sent, sent: list[Request]) -> None:
@@ -358,7 +358,7 @@ class Requests:
             request.fail(failure(CANCELED, _OTHER_LOGIN), may_have_run=False)
             return
         if request.publish_options:
-            if request.publish_options.get("_delay_s") and not link.can_delay:
+            if request.publish_options.get("_delay_s") and not link.welcome.can_delay:
                 request.fail(failure("wamp.error.feature_not_supported", _NO_DELAYS), may_have_run=False)
                 return
             answer: Outcome[Any] = link.publish(request.uri, request.payload, request.options(link))

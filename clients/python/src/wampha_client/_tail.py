@@ -5,15 +5,19 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Any, Final, Protocol
 
 from wampha_client._connection import Connection
 from wampha_client._scope import Outcome
 
-if TYPE_CHECKING:
-    from wampha_client._link import Link
-
 FLUSH: Final = "wampha.session.flush"
+
+
+class MovedLink(Protocol):
+    """The `Link` methods that a tail calls."""
+
+    def handle(self, data: bytes, source: Connection) -> None: ...
+    def call_now(self, procedure: str, connection: Connection | None = None) -> Outcome[Any]: ...
 
 
 class Tail:
@@ -23,7 +27,7 @@ class Tail:
     were published before it (G10).
     """
 
-    def __init__(self, link: Link, connection: Connection) -> None:
+    def __init__(self, link: MovedLink, connection: Connection) -> None:
         self._steps: Final[deque[Callable[[], object]]] = deque()  # each sends or handles a message; oldest first
         self.connection: Final = connection
         self.finished: Final[Outcome[None]] = Outcome()

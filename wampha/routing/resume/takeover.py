@@ -10,6 +10,7 @@ Once the old node has removed the session, the session belongs to this node, eve
 
 from __future__ import annotations
 
+import enum
 import math
 from collections import Counter
 from collections.abc import Callable
@@ -59,6 +60,14 @@ _UNKNOWN_AGAIN_S: Final = 60.0  # after this time, a linked node that is no memb
 _TRY_AGAIN: Final = "The session could not be moved here from its node; try again."
 
 
+class Stage(enum.Enum):
+    LOOKING = enum.auto()  # step 1; this node has nothing of the session
+    ADOPTING = enum.auto()  # step 2, until the old node has confirmed the cut
+    FETCHING = enum.auto()  # step 3
+    RETIRING = enum.auto()  # a planned move has failed, and only waits for the removal of its registrations
+    ENDED = enum.auto()  # the session has arrived, or this attempt is over
+
+
 @attrs.define(eq=False, repr=False)
 class Takeover:
     """A session that is migrating to this node."""
@@ -69,7 +78,8 @@ class Takeover:
     owner: Incarnation  # the node that is being asked for the session
     moved_to: Incarnation | None  # the node that it once migrated to from here, unless that node was asked already
     is_planned: bool
-    resumption: Resumption = attrs.field(init=False)  # unset until the old node has described the session
+    stage: Stage = Stage.LOOKING
+    resumption: Resumption = attrs.field(init=False)  # set when ADOPTING begins
     hops: int = 1
     waiting: int = 0  # subscriptions and registrations that the cluster has not decided yet
     lost: list[int] = attrs.Factory(list)  # registrations that another callee took meanwhile
@@ -80,7 +90,10 @@ class Takeover:
     old_slots: dict[int, list[int]] = attrs.Factory(dict)  # registration id -> INVOCATIONs on the old connection
     remainder: Remainder | None = None
     revoked: dict[int, str] = attrs.Factory(dict)  # registration id -> the old node's reason for revoking it
-    has_failed: bool = False  # it only waits for the removal of its registrations
+
+    def is_under_way(self) -> bool:
+        """Return True if the session may still arrive. Otherwise late answers must be ignored."""
+        return self.stage not in (Stage.RETIRING, Stage.ENDED)
 
     def add_message(self, message: Any) -> None:
         if self.is_planned and isinstance(message, Revoked):
@@ -199,7 +212,7 @@ class Takeovers:
         if isinstance(answer, PausedSessionAnswer):
             takeover.old_slots = answer.slots
             answer = answer.answer
-        if not self._wanted(takeover):
+        if not takeover.is_under_way():
             return
         if answer is not None and answer.finishing:
             self._forget(takeover)
@@ -209,10 +222,8 @@ class Takeovers:
         elif answer.session_state is not None:
             # Messages that the client already got at its old node may be in flight to here; let them pass first.
             takeover.timer = StallTolerantTimer(self._clock, self._decide_timeout_s, self._fail, takeover)
-            wanted = partial(self._wanted, takeover)
-            self._link_flush.wait(
-                wanted, partial(self._adopt, takeover, answer.session_state), is_shared=takeover.is_planned
-            )
+            adopt = partial(self._adopt, takeover, answer.session_state)
+            self._link_flush.wait(takeover.is_under_way, adopt, is_shared=takeover.is_planned)
         else:
             self._follow(takeover, answer.elsewhere)
 
@@ -241,7 +252,7 @@ class Takeovers:
 
         def done(query_result: QueryResult) -> None:
             answer = query_result.answers.get(takeover.owner)
-            if not self._wanted(takeover):
+            if not takeover.is_under_way():
                 return
             if answer is not None:
                 then(takeover, answer)
@@ -250,7 +261,7 @@ class Takeovers:
             else:
                 self._fail(takeover)
 
-        if not self._wanted(takeover):
+        if not takeover.is_under_way():
             return
         try:
             self._cluster_queries.ask(
@@ -298,6 +309,7 @@ class Takeovers:
         )
         session.invoked = session_state.invoked
         takeover.resumption = resumption
+        takeover.stage = Stage.ADOPTING
         takeover.waiting = 1 + len(session_state.subscriptions) + len(session_state.registrations)
         realm.broker.arriving[session.id] = session
         realm.adopt(session, session_state, takeover.owner, partial(self._decided, takeover))
@@ -316,6 +328,7 @@ class Takeovers:
         if not known:
             self._fail(takeover)
             return
+        takeover.stage = Stage.FETCHING
         self._fetch_next(takeover)
 
     def _fetch_next(self, takeover: Takeover) -> None:
@@ -342,13 +355,11 @@ class Takeovers:
             return
         if piece.last:
             # Copies of the events that the old node queued may still be in flight to this node.
-            wanted = partial(self._wanted, takeover)
-            self._link_flush.wait(wanted, lambda _: self._complete(takeover, piece), is_shared=takeover.is_planned)
+            self._link_flush.wait(
+                takeover.is_under_way, lambda _: self._complete(takeover, piece), is_shared=takeover.is_planned
+            )
         else:
             self._fetch_next(takeover)
-
-    def _wanted(self, takeover: Takeover) -> bool:
-        return self._takeovers.get(takeover.hello.resume_session) is takeover and not takeover.has_failed
 
     def _complete(self, takeover: Takeover, piece: WaitingPiece) -> None:
         used = takeover.resumption.former
@@ -378,8 +389,8 @@ class Takeovers:
 
         The old node keeps the session, unless it has already given up the session or one of its registrations.
         """
-        if takeover.is_planned and hasattr(takeover, "resumption"):
-            takeover.has_failed = True
+        if takeover.is_planned and takeover.stage is not Stage.LOOKING:
+            takeover.stage = Stage.RETIRING
             self._retire(takeover, self._clock.now() + _RETIRE_S)
         else:
             self._drop(takeover)
@@ -408,15 +419,17 @@ class Takeovers:
             )
 
     def _drop(self, takeover: Takeover) -> None:
+        was_adopted = takeover.stage is not Stage.LOOKING
         self._forget(takeover)
-        resumption = getattr(takeover, "resumption", None)
-        if resumption is not None:
+        if was_adopted:
+            resumption = takeover.resumption
             resumption.session.open = False
             takeover.realm.leave(resumption.session, moves=True)
             resumption.session_outbox.end()
         takeover.connection.refused(SessionUnavailable(Unavailable.uri, _TRY_AGAIN))
 
     def _forget(self, takeover: Takeover) -> None:
+        takeover.stage = Stage.ENDED
         del self._takeovers[takeover.hello.resume_session]
         self._counts[takeover.is_planned] -= 1
         takeover.realm.resuming -= 1

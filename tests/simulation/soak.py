@@ -23,10 +23,10 @@ txaio.use_twisted()
 from tests.simulation.nodes.run import Setting  # noqa: E402 - txaio comes first
 from tests.simulation.nodes.run import run as run_nodes  # noqa: E402 - likewise
 from tests.simulation.runs import repeat  # noqa: E402 - likewise
+from tests.simulation.silences import FIRST_SEED  # noqa: E402 - likewise
 
 ROOT = Path(__file__).parents[2]
 BATCH = 20  # seeds per line of the log
-FIRST = 10_000  # the tests use lower seeds
 _LINE = re.compile(r"^\S+ \S+ (?P<name>.+): seeds (?P<first>\d+)-(?P<last>\d+), ")
 
 
@@ -67,7 +67,7 @@ def one(task: tuple[int, int]) -> str:
 def next_seed(log: Path, name: str) -> int:
     """Return the first seed of this configuration that is not in the log yet."""
     found = (_LINE.match(line) for line in log.read_text().splitlines()) if log.exists() else iter(())
-    return max((int(line["last"]) + 1 for line in found if line and line["name"] == name), default=FIRST)
+    return max((int(line["last"]) + 1 for line in found if line and line["name"] == name), default=FIRST_SEED)
 
 
 def batches(first: int, count: int) -> Iterator[range]:

@@ -14,11 +14,13 @@ import msgspec
 from tests.simulation.clock import SkewedClock, Timer, VirtualClock
 from tests.simulation.invariants import Invariants, Knowledge, could_decide
 from tests.simulation.network import Network
+from tests.simulation.silences import Silences
 from tests.support.rows import rows_on
 from wampha.ledger.consensus.pysyncobj_adapter import Options
 from wampha.ledger.disk.journal import Journal
 from wampha.ledger.frames import VoterList
 from wampha.ledger.raft import RaftLedger
+from wampha.ledger.timing import Timing
 from wampha.metrics import Counters
 from wampha.routing.reconciler import REGISTRATIONS, ROUTES, SUBSCRIBERS, RegistrationTerms, RowKey
 from wampha.state.changes import NodeGone
@@ -159,6 +161,7 @@ class Host:
             counters=self.counters,
             version="1",
             incarnations=SimulatedIncarnationLog(world, name),
+            timing=Timing.of(dead_after_s=world.silences.draw()),
             options=Options(**options),
             journal=world.open_journal(name),
             voter_store=world.voter_store(name),
@@ -344,6 +347,7 @@ class World:
     ) -> None:
         """`drift` is the largest rate error of a node's clock. If it is set, the clocks also get random offsets."""
         self.chance = random.Random(seed)
+        self.silences = Silences(seed)
         self.clock = VirtualClock()
         self.network = Network(self.clock, self.chance)
         self.voters = tuple(f"v{number}" for number in range(voters))

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from twisted.internet import defer, task
 
+from wampha.config.cluster import ClusterSettings
 from wampha.config.components import startup_problems
 from wampha.config.schema import Settings
 from wampha.config.yaml_document import Document
@@ -24,8 +25,18 @@ _STOP_S: Final = 5.0  # upper limit
 _CALLS_SHARE: Final = 0.7  # the longest wait for the components' calls before that, as a share of the deadline
 _POLL_S: Final = 0.05
 # A `run: one` component runs this long without a lease, plus the election timeout. So it outlasts an election, and
-# ends 1.8 s before a silent node can be declared dead.
+# ends 1.8 s before a silent node is declared dead by default.
 _GRACE_S: Final = 2.0
+# A lease ends at most the election timeout plus 0.3 s after a node's silence begins. The rest is time for the kill.
+_LEASE_MARGIN_S: Final = 0.5
+
+
+def singleton_grace_s(cluster: ClusterSettings | None) -> float:
+    """Return the time without a lease after which the guard kills the `run: one` components (protocol rule 472)."""
+    usual_s = _GRACE_S + max(0.5, 0 if cluster is None else cluster.election_timeout_s)
+    if cluster is None or cluster.dead_after_s is None:
+        return usual_s
+    return min(usual_s, cluster.dead_after_s - cluster.election_timeout_s - _LEASE_MARGIN_S)
 
 
 class ComponentsExtension(Extension):
@@ -74,7 +85,7 @@ class ComponentsExtension(Extension):
             clustered=cluster is not None,
             run_dir=node.run_dir,
             stop_s=min(_STOP_S, _STOP_SHARE * node.drain.deadline_s),
-            grace_s=_GRACE_S + max(0.5, 0 if cluster is None else cluster.election_timeout_s),
+            grace_s=singleton_grace_s(cluster),
         )
 
     def on_clustered(self) -> None:
@@ -83,6 +94,7 @@ class ComponentsExtension(Extension):
         From now on they are killed if this node stops serving, before another node starts them.
         """
         if self._components is not None and not self._components.clustered:
+            self._components.grace_s = singleton_grace_s(self._settings.cluster)
             self._components.on_clustered()
 
     def on_fenced(self) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Any, Final
 
-from pydantic import BeforeValidator, Field, field_validator
+from pydantic import BeforeValidator, Field, ValidationInfo, field_validator
 
 from wampha.config.section import Address, Endpoint, Name, Section
 from wampha.config.tls import ClusterTls
@@ -69,6 +69,14 @@ class ClusterSettings(Section):
         description="minimum seconds without contact to the leader before a new election. All other cluster "
         "timeouts, and so the failover time, derive from it; must be the same on all nodes",
     )
+    dead_after_s: float | None = Field(
+        None,
+        ge=2.0,
+        le=8.0,
+        description="seconds of silence after which this node is declared dead. A lower value shortens the failover "
+        "after a power failure, but a pause of that length ends the node's sessions. It must be 1 to 4 s above "
+        "twice `election_timeout_s`, and can change in a rolling restart. Default: the highest value, normally 5",
+    )
     wait_for_direct_links: bool = Field(
         False,
         description="a starting voter reports that it is ready only once it reaches all running voters without a "
@@ -82,6 +90,26 @@ class ClusterSettings(Section):
         if len(voters) not in (1, 3, 5):
             raise ValueError(f"should name 1, 3 or 5 voters, not {len(voters)}; any further node joins as an observer")
         return voters
+
+    @field_validator("dead_after_s")
+    @classmethod
+    def _check_silence(cls, seconds: float | None, info: ValidationInfo) -> float | None:
+        timeout_s = info.data.get("election_timeout_s")
+        if seconds is None or timeout_s is None:
+            return seconds
+        shortest_s = round(2 * timeout_s + 1, 3)
+        default_s = round(2 * timeout_s + 4, 3)
+        if seconds < shortest_s:
+            raise ValueError(
+                f"should be at least {shortest_s:g} with an election_timeout_s of {timeout_s:g}; "
+                "otherwise a leader's failure could end the sessions and components of healthy nodes"
+            )
+        if seconds > default_s:
+            raise ValueError(
+                f"should be at most {default_s:g}, its default with an election_timeout_s of {timeout_s:g}; "
+                "to tolerate longer pauses, raise that timeout"
+            )
+        return seconds
 
     @property
     def secrets(self) -> tuple[bytes, ...]:

@@ -264,6 +264,7 @@ class Listed(Frame, frozen=True, tag=8):
     voters: VoterList
     wanted: Voters
     ready: bool  # the sender wants a change, has the right to vote, and has stored the cluster's data (rule 94)
+    dead_after_s: Seconds | None = None  # the sender may be declared dead after this silence (rule 470)
 
 
 AnyFrame = Raft | Ping | Reply | Claim | State | Found | Go | Listed

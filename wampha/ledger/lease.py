@@ -247,6 +247,29 @@ class LeaseBook:
                 if node.name not in self._voters:
                     self._echoes.pop(node.name, None)
 
+    def mark_silent(self, tables: Tables, now: float, limits: Mapping[Incarnation, float]) -> None:
+        """Add the members to `dying` that have been silent for their own limit, in seconds (protocol rule 470).
+
+        Each limit exceeds the longest lease, so they hold none.
+        """
+        if self.start is None or now - self.since <= self._timing.stretched_lease_s:
+            return
+        for node, limit_s in limits.items():
+            if node in tables.up and self._silent_s(node, tables, now) >= limit_s:
+                self.dying.add(node)
+
+    def _silent_s(self, member: Incarnation, tables: Tables, now: float) -> float:
+        """Return for how long a member has been silent. Its lease ended at most `horizon_s` after that began."""
+        record = self.records.get(member)
+        if record:
+            return now - record.seen
+        if tables.up[member] > (self.start or 0):  # it has just joined
+            return 0.0
+        silent_s = now - self._silent_since
+        if member.name == tables.previous_leader:  # its lease was shorter (rule 20 c)
+            silent_s += self._timing.horizon_s - self._timing.leader_lease_s
+        return silent_s
+
     def mark_dying(
         self, own: Incarnation, tables: Tables, now: float, hung_up: Mapping[str, float]
     ) -> list[Incarnation]:

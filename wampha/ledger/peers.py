@@ -15,6 +15,7 @@ from wampha.ledger.founding.cluster_identity import ClusterIdentity, IdentityEve
 from wampha.ledger.founding.initial_data import FOUNDING_TERM
 from wampha.ledger.frames import AnyFrame, Claim, Forwarded, Found, Go, Listed, Piece, Ping, Raft, Reply, State, Taken
 from wampha.ledger.member import RaftMember
+from wampha.ledger.silence_limits import SilenceLimits
 from wampha.state.commands import Incarnation
 
 _SNAPSHOT_MESSAGES: Final = (Piece, Taken)
@@ -47,6 +48,7 @@ class Peers:
         }
         self._last_life: Final[dict[str, int]] = {}  # voter or connected observer -> its latest life id
         self.hung_up: Final[dict[str, float]] = {}  # peer that closed its link and has not reconnected -> since when
+        self.silence_limits: Final = SilenceLimits()
         self._reported = 0  # the applied index in this node's last ping
         self._unanswered: Final[dict[str, tuple[Ping, float]]] = {}  # peer -> its last ping, and when that arrived
 
@@ -90,6 +92,11 @@ class Peers:
         if self._identity.bootstrap:
             self._identity.bootstrap.on_link_lost(name)
         return True
+
+    def reaches_majority(self) -> bool:
+        """Return True if most voters have a control link to this node, or are this node."""
+        reached = [name for name in self._voters if name == self._name or name in self.connected]
+        return 2 * len(reached) > len(self._voters)
 
     def _forget_departed(self) -> None:
         """Forget the peers that hung up long ago and are no members. An observer's name may never return."""
@@ -200,6 +207,7 @@ class Peers:
         identity = self._identity
         member = self._identity.member
         self._roster.on_listed(name, listed)
+        self.silence_limits.on_report(name, listed.dead_after_s, identity.machine.tables.up)
         if self._roster.is_newer(listed.voters, identity.cluster):
             if member and member.engine.is_leader:
                 member.step_down()  # another leader created that list

@@ -100,7 +100,7 @@ class RaftLedger:
         self._events: Final = events
         self._counters: Final = counters
         self._timing: Final = timing or Timing.of()
-        self._roster: Final = Roster(voters, links, voter_store)
+        self._roster: Final = Roster(voters, links, voter_store, self._timing.dead_after_s)
         self.voters: Final = self._roster.names
         self.time: Final = growth.time if growth else ClusterTime(clock)
         context = LedgerContext(
@@ -300,11 +300,13 @@ class RaftLedger:
     # ---- called by the links
 
     def peer_up(self, name: str, life: int, incarnation: int) -> None:
+        self._peers.silence_limits.on_up(Incarnation(name, incarnation))
         if self._peers.up(name, life):
             self._schedule_processing()
 
     def peer_down(self, name: str, hung_up: bool) -> None:
         """Handle the loss of a control link and its frames in flight. `hung_up` means that the peer closed the link."""
+        self._peers.silence_limits.on_down(name)
         if self._peers.down(name, hung_up):
             self._schedule_processing()
 
@@ -504,6 +506,7 @@ class RaftLedger:
             if member.book:
                 member.book.discount_pause(paused_s, now)
                 member.book.forget_departed(member.tables, now)
+                member.book.mark_silent(member.tables, now, self._peers.silence_limits.seconds)
                 dying = member.book.mark_dying(self.incarnation, member.tables, now, self._peers.hung_up)
                 self._membership.propose_down(dying, member.book.term)
             if not self._cluster_identity.leaving:
@@ -664,8 +667,12 @@ class RaftLedger:
 
         The node then disconnects its clients, and rejoins under a new identity (incarnation).
         """
-        if self._suspension.timed_out(awake_s, lambda: not (self.serving() or self._cluster_identity.leaving)):
+        if self._cluster_identity.leaving:
+            return
+        if self._suspension.timed_out(awake_s, lambda: not self.serving()):
             self._cluster_identity.fence("this node had no contact with the cluster, or lagged behind it, for too long")
+        elif self._suspension.exceeds_own_limit and not self._peers.reaches_majority():  # rule 471
+            self._cluster_identity.fence("this node had no contact with most voters for cluster.dead_after_s")
 
     def on_safe_advanced(self) -> None:
         self._settled = False

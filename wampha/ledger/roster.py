@@ -42,8 +42,15 @@ class Roster:
 
     _log = Logger(namespace="wampha.ledger")
 
-    def __init__(self, wanted: Mapping[str, str], links: RosterLinks, store: VoterListStore | None) -> None:
-        """`wanted` maps the names in `cluster.voters` to their addresses."""
+    def __init__(
+        self,
+        wanted: Mapping[str, str],
+        links: RosterLinks,
+        store: VoterListStore | None,
+        dead_after_s: float | None = None,
+    ) -> None:
+        """`wanted` maps the names in `cluster.voters` to their addresses. Each report includes `dead_after_s`."""
+        self._dead_after_s: Final = dead_after_s
         self._links: Final = links
         self._store: Final = store
         self.wanted = dict(wanted)
@@ -142,7 +149,7 @@ class Roster:
         self._compare()
 
     def own_report(self) -> Listed:
-        return Listed(self._reported_list(), tuple(self.wanted.items()), self.ready)
+        return Listed(self._reported_list(), tuple(self.wanted.items()), self.ready, self._dead_after_s)
 
     def _reported_list(self) -> VoterList:
         """Return the list in effect, but without a version that may be damaged, so that no member adopts it."""

@@ -48,3 +48,11 @@ class Suspension:
             return False
         self._lasted_s += awake_s
         return self._lasted_s > self._timing.suspended_s
+
+    @property
+    def exceeds_own_limit(self) -> bool:
+        """True if the node's last lease began more than `Timing.dead_after_s` ago (protocol rule 471)."""
+        limit_s = self._timing.dead_after_s
+        if limit_s is None or self._lasted_s is None:
+            return False
+        return self._timing.lease_s + self._lasted_s > limit_s

@@ -36,9 +36,10 @@ class Timing:
     leave_s: float = 2.0  # after this, a stopping node no longer waits for its `Leave` command
     failover_s: tuple[float, float] = (0.02, 0.15)  # election delay after the connection to the leader breaks
     pre_vote_s: tuple[float, float] = (0.1, 0.3)  # pause between pre-vote rounds, and the delay of rule 45
+    dead_after_s: float | None = None  # d, this node's shorter D (rule 470); nodes may differ in it
 
     @classmethod
-    def of(cls, election_timeout_s: float = 0.5) -> Timing:
+    def of(cls, election_timeout_s: float = 0.5, dead_after_s: float | None = None) -> Timing:
         """Build the timing for this shortest election timeout (at least 0.35 s, to exceed three heartbeats)."""
         longest = 2 * election_timeout_s
         lease = longest + 0.5
@@ -47,6 +48,7 @@ class Timing:
             election_max_s=longest,
             lease_s=lease,
             silence_s=lease + cls.suspended_s,
+            dead_after_s=dead_after_s,
         )
 
     @property
@@ -126,6 +128,7 @@ class Timing:
             (self.election_max_s > self.election_min_s, "raftMax > raftMin"),
             (self.embargo_s >= K * self.election_max_s, "E >= k raftMax"),
             (self.silence_s >= self.lease_s + self.suspended_s, "D >= F + S"),
+            (self.dead_after_s is None or self.dead_after_s > self.stretched_lease_s, "d > k F"),
             (self.grace_s >= self.stretched_lease_s, "G >= k F"),
             (self.grace_s > self.embargo_s, "G > E"),
         ]

@@ -436,7 +436,7 @@ class ClusterLayer:
             counters=self._counters,
             version=__version__,
             incarnations=self.files.incarnation_lock,
-            timing=Timing.of(cluster.election_timeout_s),
+            timing=Timing.of(cluster.election_timeout_s, cluster.dead_after_s),
             options=self._options,
             limits=self._limits,
             journal=self._open_journal(Machine(Counters()), record) if stands and not growth else None,

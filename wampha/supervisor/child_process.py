@@ -16,6 +16,7 @@ from twisted.internet.protocol import ProcessProtocol
 from twisted.python.failure import Failure
 
 from wampha.routing.ports import Cancellable, Clock
+from wampha.supervisor.guard import HEARTBEAT_TIMEOUT_S
 from wampha.supervisor.launch import OPEN_FILES, SEARCH_PATH
 from wampha.supervisor.output import Output
 from wampha.system.logger import Logger
@@ -25,6 +26,7 @@ SUCCESS: Final = "exited successfully"
 _PIPES_TIMEOUT_S: Final = 0.5  # the longest wait for pipes that a descendant outside the process group holds open
 _GUARD_RESTART_S: Final = 0.5
 _HEARTBEAT_S: Final = 0.5  # between heartbeats to the guard
+_HEARTBEATS_MIN: Final = 5  # within `Lease.grace_s`
 _POLL_S: Final = 0.02  # without a lease; an overloaded node may hold the next one only briefly
 
 _DIRECTORY: Final = Path(__file__).parent
@@ -238,15 +240,24 @@ class Guard(ProcessProtocol):
         """
         self._exclusive.add(group)
         if self._running:
-            self._send(f"!{group}")
+            self._send_exclusive(group)
         if self._heartbeat is None:
             self._send_heartbeat()
+
+    @property
+    def _grace_s(self) -> float:
+        return self._lease.grace_s if self._lease else HEARTBEAT_TIMEOUT_S
+
+    def _send_exclusive(self, group: int) -> None:
+        self._send(f"={self._grace_s}")  # it can change when a standalone node creates a cluster
+        self._send(f"!{group}")
 
     def _send_heartbeat(self) -> None:
         self._heartbeat = None
         if self._exclusive and self._ended is None:
             is_serving = self._lease is None or self._lease.serving
-            self._heartbeat = self._clock.call_later(_HEARTBEAT_S if is_serving else _POLL_S, self._send_heartbeat)
+            interval_s = min(_HEARTBEAT_S, self._grace_s / _HEARTBEATS_MIN)
+            self._heartbeat = self._clock.call_later(interval_s if is_serving else _POLL_S, self._send_heartbeat)
             if self._running and is_serving:
                 self._send("")
 
@@ -271,7 +282,7 @@ class Guard(ProcessProtocol):
         return gone
 
     def _spawn(self) -> None:
-        command = [*_PYTHON, str(_DIRECTORY / "guard.py"), *([str(self._lease.grace_s)] if self._lease else [])]
+        command = [*_PYTHON, str(_DIRECTORY / "guard.py")]
         try:
             # The guard prints only if it is broken; that output goes to the node's stderr.
             self._reactor.spawnProcess(self, command[0], command, env=None, childFDs={0: "w", 1: 2, 2: 2})
@@ -284,7 +295,7 @@ class Guard(ProcessProtocol):
         for group in self._groups:
             self._send(f"+{group}")
         for group in self._exclusive:
-            self._send(f"!{group}")
+            self._send_exclusive(group)
         for directory in self._directories:
             self._send(directory)
 

@@ -5,7 +5,7 @@ a shell script. Other systems kill neither. The guard reads process groups and d
 it kills the groups and deletes the directories.
 
 An exclusive group is a `run: one` component. The guard kills it as soon as the node has sent no heartbeat for the
-seconds in the first argument. The node may be partitioned or blocked, and another node is about to start the component.
+time that it has named. The node may be partitioned or blocked, and another node is about to start the component.
 
 This file runs as a script, so it may import only the standard library.
 """
@@ -16,20 +16,18 @@ import contextlib
 import os
 import select
 import signal
-import sys
 import time
 
-# The node sends a heartbeat every 0.5 s while it has a lease. Other nodes declare a silent node dead no sooner than
-# 3.5 s after its lease ends (protocol rule 26). A longer election timeout adds to both times. A node whose connections
-# were reset looks killed, and is declared dead earlier.
-HEARTBEAT_TIMEOUT_S = 2.5  # without an argument
+# The node sends heartbeats while it has a lease. The timeout ends before a silent node is declared dead (protocol rule
+# 472). A node whose connections were reset looks killed, and is declared dead earlier.
+HEARTBEAT_TIMEOUT_S = 2.5  # with the default settings
 _POLL_S = 0.25
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)  # keeps counting while the machine sleeps
 
 
 class Guard:
-    def __init__(self, timeout_s: float) -> None:
-        self.timeout_s = timeout_s
+    def __init__(self) -> None:
+        self.timeout_s = HEARTBEAT_TIMEOUT_S
         self.groups: set[int] = set()
         self.exclusive: set[int] = set()  # groups that may run on only one node
         self.directories: list[str] = []
@@ -39,10 +37,12 @@ class Guard:
         """Handle a line from the node.
 
         `+GROUP` adds a process group, `!GROUP` marks it exclusive, and `-GROUP` removes it. `/PATH` adds a directory.
-        An empty line is a heartbeat.
+        An empty line is a heartbeat, and `=SECONDS` sets their timeout.
         """
         if line.startswith("/"):
             self.directories.append(line)
+        elif line.startswith("="):
+            self.timeout_s = float(line[1:])
         elif not line:
             self.last_heartbeat = time.clock_gettime(_CLOCK)
         else:
@@ -55,6 +55,13 @@ class Guard:
             else:
                 self.exclusive.add(group)
                 self.last_heartbeat = time.clock_gettime(_CLOCK)
+
+    def wait_s(self) -> float:
+        """Return the time until the next check. It is short, because `select` does not count a machine's sleep."""
+        if not self.exclusive:
+            return _POLL_S
+        left_s = self.last_heartbeat + self.timeout_s - time.clock_gettime(_CLOCK)
+        return min(_POLL_S, max(0.0, left_s))
 
     def check_heartbeat(self) -> None:
         """Kill the process groups that may run on only one node (exclusive), if the node's heartbeat is overdue."""
@@ -85,10 +92,10 @@ def main() -> None:
     os.setsid()
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):  # a service manager signals all processes at once
         signal.signal(number, signal.SIG_IGN)
-    guard = Guard(float(sys.argv[1]) if sys.argv[1:] else HEARTBEAT_TIMEOUT_S)
+    guard = Guard()
     rest = ""
     while True:
-        if select.select([0], [], [], _POLL_S)[0]:
+        if select.select([0], [], [], guard.wait_s())[0]:
             data = os.read(0, 65536)
             if not data:
                 break

@@ -32,6 +32,7 @@ from tests.simulation.nodes.timeline import Process, Timeline
 from tests.simulation.nodes.transitions import Transitions
 from tests.simulation.nodes.watch import Watch, WatchedMachine
 from tests.simulation.nodes.wire import SPEECHES
+from tests.simulation.silences import Silences
 from tests.support.core import StepClock
 from wampha.config.load import ConfigFile, Loaded
 from wampha.config.schema import Settings
@@ -75,19 +76,29 @@ class Host:
         self.stopping = False  # the node has begun its shutdown
         self.gone = False  # stopped, with everything closed
         settings = world.settings(name, certified)
+        self.dead_after_s = world.silences.draw(settings.cluster.election_timeout_s) if settings.cluster else None
         self.node = Node(
-            settings=settings,
+            settings=self._with_silence(settings),
             reactor=self.reactor,
             rng=random.Random(world.chance.getrandbits(64)),
             machine=lambda counters: WatchedMachine(counters, world.watch, self),
             options=world.options,
             fresh_ids=world.fresh_ids,
             clock=SimulatedClock(self.reactor, world),
-            config_file=ConfigFile(name, lambda _: Loaded(world.settings(name, certified))) if world.operated else None,
+            config_file=ConfigFile(name, lambda _: Loaded(self._with_silence(world.settings(name, certified))))
+            if world.operated
+            else None,
         )
         self.node._threads.run = self._work
         if world.step_s:
             self.node.work._clock = StepClock(self.node.work._clock, world.step_s)
+
+    def _with_silence(self, settings: Settings) -> Settings:
+        if self.dead_after_s is None or settings.cluster is None:
+            return settings
+        self.world.note(f"{self.name} has a dead_after_s of {self.dead_after_s:g}")
+        cluster = settings.cluster.model_copy(update={"dead_after_s": self.dead_after_s})
+        return settings.model_copy(update={"cluster": cluster})
 
     @property
     def running(self) -> bool:
@@ -144,10 +155,12 @@ class World:
     """The nodes, their clients and the network."""
 
     network_kind = Network
+    draws_silences = True
     step_s = 0.0  # the time that each step of a job seems to take, so that slices end
 
     def __init__(self, seed: int, voters: int = 3, observers: int = 1, **options: Any) -> None:
         self.chance = random.Random(seed)
+        self.silences = Silences(seed if self.draws_silences else 0)
         self.timeline = Timeline()
         self.network = self.network_kind(self.timeline, self.chance)
         self.history = h.History()

@@ -23,6 +23,7 @@ from wampha.config.components import ComponentSettings
 from wampha.metrics import Counters
 from wampha.routing.singletons import Candidate
 from wampha.supervisor.child_process import Guard
+from wampha.supervisor.guard import Guard as GuardProcess
 from wampha.system.clock import ReactorClock
 
 IGNORE_SIGTERM = ("sh", "-c", "trap '' TERM; while :; do sleep 0.05; done")
@@ -284,7 +285,6 @@ def test_a_component_that_the_guard_killed_restarts_with_the_lease(host: Host, m
     host.names.wanted["it"][0]()
     host.names.serving = False
     yield until(lambda: host.pid() is None)
-    assert "0.75" in guard_arguments(host)
     yield deferLater(reactor, 0.1)  # time for five failed starts
     host.names.serving = True
     yield until(host.pid)
@@ -306,19 +306,28 @@ def test_a_component_that_wins_its_name_without_a_lease_waits_for_one(host: Host
 
 
 def test_the_guard_hears_of_a_brief_lease() -> None:
-    clock, lease = Clock(), Names()
-    guard = Guard(None, ReactorClock(clock), lease)  # type: ignore[arg-type]
+    clock, lease = Clock(), Mock(grace_s=2.5)
+    guard = Guard(None, ReactorClock(clock), lease)
     guard._running, guard.transport, lease.serving = True, Mock(), False
     guard.mark_exclusive(1)
     clock.advance(0.1)
     lease.serving = True
     clock.advance(0.1)
-    assert guard.transport.write.mock_calls == [call(b"!1\n"), call(b"\n")]
+    assert guard.transport.write.mock_calls == [call(b"=2.5\n"), call(b"!1\n"), call(b"\n")]
 
 
-def guard_arguments(host: Host) -> list[str]:
-    pid = host.components.children._launcher.guard.transport.pid
-    return Path(f"/proc/{pid}/cmdline").read_text().split("\0")
+def test_a_short_grace_gets_more_heartbeats_and_a_punctual_check():
+    clock, process = Clock(), GuardProcess()
+    guard = Guard(Mock(), ReactorClock(clock), Mock(serving=True, grace_s=0.1))
+    guard.transport = Mock()
+    guard.add(7)
+    guard.mark_exclusive(7)
+    clock.pump([0.021] * 4)
+    lines = [each.args[0].decode().strip() for each in guard.transport.write.call_args_list]
+    assert lines.count("") == 5
+    for line in lines:
+        process.handle_line(line)
+    assert process.wait_s() <= 0.1
 
 
 @pytest.mark.limit("FILES_MAX")  # changes to further files go unnoticed

@@ -28,3 +28,14 @@ def test_components_are_not_stopped_while_the_router_may_still_give_them_calls(
     components.stop.assert_not_called()
     host.reactor.advance(deadline_s - calls_s)
     components.stop.assert_called_once()
+
+
+def test_the_guard_gets_the_shorter_grace_of_a_cluster_that_a_reload_creates(monkeypatch: pytest.MonkeyPatch) -> None:
+    components = Mock(clustered=False, grace_s=2.5)
+    extension = ComponentsExtension(Mock())
+    monkeypatch.setattr(extension, "_create", lambda: components)
+    extension.prepare(Mock(cluster=None))()
+    extension.on_serving()
+    extension.prepare(Mock(cluster=Mock(election_timeout_s=0.5, dead_after_s=2)))()
+    extension.on_clustered()
+    assert components.grace_s == 1

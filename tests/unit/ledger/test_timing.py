@@ -6,8 +6,9 @@ import dataclasses
 
 import pytest
 
+from wampha.components.extension import singleton_grace_s
 from wampha.config.cluster import ClusterSettings
-from wampha.ledger.timing import ROUND_TRIP_S, Timing
+from wampha.ledger.timing import RHO, ROUND_TRIP_S, Timing
 
 
 def test_the_defaults_match_the_protocol() -> None:
@@ -34,6 +35,7 @@ def test_slower_elections_lengthen_the_lease() -> None:
         ("election_min_s", 0.3, "raftMin > 3"),
         ("election_min_s", 1.0, "raftMax > raftMin"),
         ("silence_s", 4.9, "D >= F + S"),
+        ("dead_after_s", 1.5, "d > k F"),
         ("grace_s", 1.0, "G >= k F"),
     ],
 )
@@ -62,3 +64,25 @@ def test_the_limits_of_the_election_timeout_setting_give_valid_durations(bound: 
 
 def test_the_default_setting_gives_the_default_durations() -> None:
     assert Timing.of(ClusterSettings.model_fields["election_timeout_s"].default) == Timing.of()
+
+
+def cluster_with(election_timeout_s: float, dead_after_s: float) -> ClusterSettings:
+    given = {"name": "c", "listen": "tcp:1", "advertise": "a:1", "voters": ({"name": "a", "address": "a:1"},)}
+    return ClusterSettings(**given, election_timeout_s=election_timeout_s, dead_after_s=dead_after_s)
+
+
+@pytest.mark.parametrize(
+    ("timeout_s", "dead_after_s"), [(0.35, 2), (0.35, 4.7), (0.5, 2), (0.5, 5), (2, 5), (2, 6.5), (2, 8)]
+)
+def test_rule_472_the_guard_outlasts_an_election_but_acts_before_a_death(timeout_s: float, dead_after_s: float) -> None:
+    grace_s = singleton_grace_s(cluster_with(timeout_s, dead_after_s))
+    timing = Timing.of(timeout_s, dead_after_s)
+    assert dead_after_s <= timing.silence_s
+    assert (timing.horizon_s + grace_s) / (1 - RHO) < dead_after_s / (1 + RHO)
+    assert timing.granted_s + grace_s > timing.election_max_s + 0.5
+
+
+@pytest.mark.parametrize(("dead_after_s", "message"), [(2.9, "at least 3 with"), (6.1, "at most 6, its default")])
+def test_a_silence_that_does_not_fit_the_election_timeout_is_refused(dead_after_s: float, message: str) -> None:
+    with pytest.raises(ValueError, match=message):
+        cluster_with(1, dead_after_s)

@@ -51,6 +51,8 @@ class _NoWatch:
 class Site(world.World):
     """The world of one run. `noise` seeds its network and nodes."""
 
+    draws_silences = False  # both releases must get the same files
+
     def __init__(self, application: Application, noise: int, changes: Changes) -> None:
         super().__init__(noise, voters=application.nodes, observers=0)
         self._lines: Counter[tuple[str, ...]] = Counter()  # the first words of a log line -> lines so far

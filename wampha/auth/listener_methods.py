@@ -9,6 +9,7 @@ from typing import Final
 from wampha.auth import anonymous, cookie, ticket, tls
 from wampha.auth.cookie import CookieFirst
 from wampha.auth.digests import DigestMatcher
+from wampha.auth.signed_tickets import SignedTickets
 from wampha.auth.steps import Certificate, Method, Proved
 from wampha.errors import LoginDenied, SessionRefused
 
@@ -54,6 +55,11 @@ class ListenerAuth:
     def has_authenticator(self) -> bool:
         """True if any method calls an authenticator."""
         return bool(self.authenticators)
+
+    @property
+    def signed_tickets(self) -> SignedTickets | None:
+        method = self._methods.get(ticket.METHOD)
+        return method.signed if isinstance(method, ticket.Ticket) else None
 
     def on_silent(self) -> None:
         """Let the owner of a private listener restart its client, which has exceeded a procedure's `silence_s`."""

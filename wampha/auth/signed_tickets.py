@@ -31,6 +31,12 @@ class Checker(Protocol):
     def roles(self, issuers: Sequence[str], authid: str, realm: str) -> Mapping[bytes, str]:
         """Return the digest and role of each login that a ticket for this authid could get now (`digests.py`)."""
 
+    def fingerprints(self, issuers: Sequence[str], digest: bytes) -> tuple[bytes, ...]:
+        """Return the fingerprints of the keys that can verify a ticket for the login with this digest."""
+
+    def refresh_keys(self, issuers: Sequence[str], digest: bytes) -> bool:
+        """Start to look for newer keys for that login, unless that was just done. Return True during the search."""
+
     def preview(self, settings: Any) -> Checker:
         """Return a checker for other settings of the node. It has no keys, so only its `roles` may be called."""
 
@@ -65,3 +71,11 @@ class SignedTickets:
     def roles(self, authid: str, realm: str) -> Mapping[bytes, str]:
         checker = self._slot.checker
         return {} if checker is None else checker.roles(self._issuers, authid, realm)
+
+    def fingerprints(self, digest: bytes) -> tuple[bytes, ...]:
+        checker = self._slot.checker
+        return () if checker is None else checker.fingerprints(self._issuers, digest)
+
+    def refresh_keys(self, digest: bytes) -> bool:
+        checker = self._slot.checker
+        return checker is not None and checker.refresh_keys(self._issuers, digest)

@@ -192,6 +192,7 @@ class Grant(PortableGrant, frozen=True):
 
     proved: Proved | None = None  # None: the login is never revalidated
     verified: bool = False  # the router has verified or assigned `authid`, so `{authid}` in permissions matches it
+    signing_keys: tuple[bytes, ...] = ()  # fingerprints of the keys that may have signed its latest token (rule 450)
 
     @property
     def expires_ms(self) -> int:
@@ -215,6 +216,7 @@ class Grant(PortableGrant, frozen=True):
             b"",
             self.proved,
             self.verified,
+            self.signing_keys,
         )
 
 

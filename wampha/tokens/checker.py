@@ -85,15 +85,27 @@ class TokenChecker:
                 found |= issuer.roles
         return found
 
+    def fingerprints(self, issuers: Sequence[str], digest: bytes) -> tuple[bytes, ...]:
+        return tuple(key.fingerprint for keys in self._keys_for(issuers, digest) for key in keys.current)
+
+    def refresh_keys(self, issuers: Sequence[str], digest: bytes) -> bool:
+        return any(keys.refresh() for keys in self._keys_for(issuers, digest))
+
+    def _keys_for(self, issuers: Sequence[str], digest: bytes) -> Iterator[Keys]:
+        for name, issuer in self._issuers.items():
+            if name in issuers and digest in issuer.roles:
+                yield self._keys[name]
+
     def steps(self, issuers: Sequence[str], ticket: str, realm: str) -> Steps:
         token = parse(ticket)
         name, audience = self.issuer_of(issuers, token)
         issuer = self._issuers[name]
         issuer.check_header(token)
         issuer.check_kind(token)
-        if not issuer.is_signed_by(self._keys[name].current, token):
+        key = issuer.signing_key(self._keys[name].current, token)
+        if key is None:
             issuer.expires_ms(token, self._wall_ms())  # an expired token's key may be retired; don't look for it
-            yield from self._await_key(name, token)
+            key = yield from self._await_key(name, token)
         expires_ms = issuer.expires_ms(token, self._wall_ms())
         authid = issuer.authid(token)
         if problem := self._name_problem(issuer, authid):
@@ -103,7 +115,14 @@ class TokenChecker:
         self._warn_of_short_secret(name, token.algorithm)
         proved = Proved(TICKET, authid, digest, expires_ms)
         return Grant(
-            authid, issuer.roles[digest], TICKET, PROVIDER, credential_digest=digest, proved=proved, verified=True
+            authid,
+            issuer.roles[digest],
+            TICKET,
+            PROVIDER,
+            credential_digest=digest,
+            proved=proved,
+            verified=True,
+            signing_keys=(key.fingerprint,),
         )
 
     def realms(self, issuers: Sequence[str], ticket: str) -> Sequence[str]:
@@ -138,7 +157,7 @@ class TokenChecker:
         accepted = [each for section in sections for each in listed(section.audience)]
         raise refused(f"has the audience {shown(found)}; accepted here: {shown(accepted)}")
 
-    def _await_key(self, name: str, token: Token) -> Generator[Step, Any, None]:
+    def _await_key(self, name: str, token: Token) -> Generator[Step, Any, Key]:
         """Wait until the issuer's keys verify the token. Refuse it for good only if its key surely does not exist."""
         issuer = self._issuers[name]
         keys = self._keys[name]
@@ -149,8 +168,8 @@ class TokenChecker:
             result = yield CallProcedure("", WAIT_PREFIX + name, ())
             if result.error is not None:
                 raise login_unavailable(f"too many logins wait for the keys of tokens.{name}")
-            if issuer.is_signed_by(keys.current, token):
-                return
+            if key := issuer.signing_key(keys.current, token):
+                return key
         issued_s = time_of(token, "iat")
         existed_ms = arrived_ms if issued_s is None else min(arrived_ms, (issued_s + issuer.section.leeway_s) * 1000)
         unknown = f"is signed with an unknown key (kid {shown(token.header.get('kid'))})"

@@ -70,19 +70,19 @@ class Issuer:
         if isinstance(events, dict) and any(_is_event(*each) for each in events.items()):
             raise refused("reports an event, such as a logout, so it is not meant for a login")
 
-    def is_signed_by(self, keys: Sequence[Key], token: Token) -> bool:
-        """Return True if one of the keys has signed the token, and False if its key may be missing from them."""
+    def signing_key(self, keys: Sequence[Key], token: Token) -> Key | None:
+        """Return the key that has signed the token, or None if it may be missing from `keys`."""
         kid = token.header.get("kid")
         named = [key for key in keys if kid is None or key.id in (kid, None)]
         fitting = [key for key in named if token.algorithm in key.algorithms]
         for key in fitting[:_KEYS_TRIED_MAX]:
             if key.verifies(token.algorithm, token.signed, token.signature):
-                return True
+                return key
         if not named:
-            return False
+            return None
         is_identified = kid is not None and any(key.id is not None for key in named)
         if self.section.fetches and not is_identified:  # the issuer may have a new key
-            return False
+            return None
         if not fitting:
             raise refused(f"has the algorithm {token.algorithm}, which does not fit the issuer's key")
         raise refused("has a wrong signature")

@@ -11,8 +11,10 @@ import jwt
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
-from cryptography.hazmat.primitives.serialization import load_pem_public_key
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_pem_public_key
 from jwt.algorithms import RSAAlgorithm
+
+from wampha.auth.digests import stable_digest
 
 KEYS_MAX: Final = 100  # per issuer
 _RSA_BITS: Final = range(2048, 8193)  # smaller keys are weak, and larger ones slow
@@ -38,6 +40,16 @@ class Key(NamedTuple):
     id: str | None  # a key without an id is tried for every token
     algorithms: frozenset[str]
     material: Any
+    fingerprint: bytes  # the same for each form and id of the key; other releases compare it, so never change it
+
+    @classmethod
+    def of(cls, key_id: str | None, algorithms: frozenset[str], material: Any) -> Key:
+        if isinstance(material, bytes):
+            encoded = material
+        else:
+            encoded = material.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+        # HMAC replaces a long secret with its plain hash, so that hash could sign tokens.
+        return cls(key_id, algorithms, material, stable_digest(("signing key", encoded)))
 
     def __repr__(self) -> str:
         return f"<Key {self.id!r}>"
@@ -53,7 +65,7 @@ def is_for_secret(algorithm: str) -> bool:
 
 
 def secret_keys(secrets: Iterable[str]) -> tuple[Key, ...]:
-    return tuple(Key(None, _HMAC, each.encode(errors="replace")) for each in secrets)
+    return tuple(Key.of(None, _HMAC, each.encode(errors="replace")) for each in secrets)
 
 
 def read_keys(text: str) -> tuple[Key, ...]:
@@ -70,7 +82,7 @@ def read_keys(text: str) -> tuple[Key, ...]:
         found = []
     if not found:
         raise KeysUnusable("should be a JWKS, or public keys or certificates in PEM; to read a file, use {file: PATH}")
-    return _usable(Key(None, _algorithms(each), each) for each in found[:KEYS_MAX])
+    return _usable(Key.of(None, _algorithms(each), each) for each in found[:KEYS_MAX])
 
 
 def _from_pem(label: str, pem: bytes) -> Any:
@@ -122,7 +134,7 @@ def _from_jwk(jwk: Jwk) -> Key | None:
     named = jwk.get("alg")
     if named is not None and not ("EdDSA" in algorithms and named in algorithms):
         algorithms &= {named}
-    return Key(jwk.get("kid"), algorithms, material)
+    return Key.of(jwk.get("kid"), algorithms, material)
 
 
 def _algorithms(key: object) -> frozenset[str]:

@@ -26,6 +26,11 @@ _NOT_HERE: Final = (
     "This session cannot be resumed here: this listener or path does not accept its login or certificate. "
     "Resume it where it logged in, or open a new session."
 )
+_NO_KEY: Final = "This session cannot move here: this node lacks the key that has signed its token. Log in again."
+
+
+class AwaitingKeys(Exception):
+    """The node lacks the key of a session's token, but is fetching the issuer's keys. Repeat the check soon."""
 
 
 class Revalidation:
@@ -79,12 +84,20 @@ def _require_certificate(proved: Proved, connection: Connection) -> None:
 
 
 def readmit(
-    portable: PortableGrant, realm: str, token: str, sent: Evidence | None, connection: Connection
+    portable: PortableGrant,
+    realm: str,
+    token: str,
+    sent: Evidence | None,
+    connection: Connection,
+    *,
+    signing_keys: tuple[bytes, ...] = (),
 ) -> Readmission:
     """Accept the login of a session that comes from another node. Raise SessionRefused if this listener would not.
 
     `sent` ties the resume token to the original login. It is None for a login that is never checked again, or if the
     other node runs an older release. Nothing is checked then.
+
+    `signing_keys` are those of the session's grant, if known. Only with them can this raise AwaitingKeys.
     """
     grant = Grant(**msgspec.structs.asdict(portable), verified=has_verified_name(token))
     if sent is None:
@@ -98,7 +111,23 @@ def readmit(
     if digest is None or has_other_authenticator:
         raise SessionRefused(NO_SUCH_PRINCIPAL, _NOT_HERE)
     proved = msgspec.structs.replace(proved, credential_digest=digest)
-    return Readmission(msgspec.structs.replace(grant, proved=proved), listener_auth)
+    signing_keys = _require_keys(signing_keys, digest, listener_auth)
+    return Readmission(msgspec.structs.replace(grant, proved=proved, signing_keys=signing_keys), listener_auth)
+
+
+def _require_keys(signing_keys: tuple[bytes, ...], digest: bytes, listener_auth: ListenerAuth) -> tuple[bytes, ...]:
+    """Check that the listener has the keys of an arriving session, and return those for its next move (rule 450)."""
+    signed = listener_auth.signed_tickets
+    if signed is None:  # the digest has matched, so it is not that of a token
+        return ()
+    present = signed.fingerprints(digest)
+    if not signing_keys:
+        return present
+    if set(signing_keys).issubset(present):
+        return signing_keys
+    if signed.refresh_keys(digest):
+        raise AwaitingKeys
+    raise SessionRefused(NO_SUCH_PRINCIPAL, _NO_KEY)
 
 
 def authenticator_digest(session: Session) -> bytes:

@@ -113,7 +113,7 @@ class RenewalApi:
             proved = msgspec.structs.replace(
                 grant.proved, credential_digest=new.proved.credential_digest, expires_ms=new.expires_ms
             )
-            session.grant = msgspec.structs.replace(grant, proved=proved)
+            session.grant = msgspec.structs.replace(grant, proved=proved, signing_keys=new.signing_keys)
             self._session_manager.resumes.renewed(session)
         self._ports.counters.add("logins_renewed")
         return self._session_manager.expiries.watch(session)

@@ -265,6 +265,7 @@ class HandOffs:
             sent=session_outbox.sent - used.sent,
             dropped=session_outbox.dropped - used.dropped,
             evidence=used.evidence,
+            signing_keys=session.grant.signing_keys,
         )
 
     def _cut(self, ask: CutSession) -> bool:

@@ -23,7 +23,7 @@ import attrs
 from wampha.errors import SessionRefused, SessionUnavailable, Unavailable
 from wampha.messages.model import Revoked
 from wampha.routing.access.resume_tokens import digest_of, home_of
-from wampha.routing.access.revalidation import readmit
+from wampha.routing.access.revalidation import AwaitingKeys, readmit
 from wampha.routing.cluster_queries import LINK_DECIDED_S, QueryResult, Question
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.realms.realm import Realm
@@ -54,6 +54,7 @@ _ARRIVALS_MAX: Final = 50  # concurrent takeovers; each may hold twice a session
 _PLANNED_ARRIVALS_MAX: Final = 250  # further ones for planned moves, whose queues are short; one node's offers fit
 _HOPS_MAX: Final = 3  # nodes that are asked in sequence for one session
 _POLL_S: Final = 0.01  # delay before asking the old node again
+_KEYS_POLL_S: Final = 0.05  # between two checks whether a token's key has been fetched
 _CUT_MAX_S: Final = 30.0  # time for the old node to release the session, and for each piece of its queue
 _RETIRE_S: Final = 2.0  # for removing the registrations of a failed move, as in a step of a drain
 _UNKNOWN_AGAIN_S: Final = 60.0  # after this time, a linked node that is no member may be joining anew
@@ -273,6 +274,8 @@ class Takeovers:
     # ---- moving the session here
 
     def _adopt(self, takeover: Takeover, session_state: SessionState, skipped: Nodes) -> None:
+        if not takeover.is_under_way():
+            return
         has_given_up = takeover.is_planned and not takeover.connection.is_arriving
         if has_given_up or takeover.owner in skipped:
             self._fail(takeover)
@@ -282,13 +285,21 @@ class Takeovers:
         connection = takeover.connection
         try:
             grant, listener_auth = readmit(
-                session_state.grant, realm.name, hello.resume_token, session_state.evidence, connection
+                session_state.grant,
+                realm.name,
+                hello.resume_token,
+                session_state.evidence,
+                connection,
+                signing_keys=session_state.signing_keys,
             )
             self._authentication.check_expiry(grant)
             permissions = self._authentication.permissions(realm, hello.resume_session, grant, connection.client)
             rules = self._resumptions.planned_rules if takeover.is_planned else realm.rules.resumption
             if rules is None:  # the configuration has changed meanwhile
                 raise no_such_session()
+        except AwaitingKeys:  # the takeover's timer limits this wait
+            self._clock.call_later(_KEYS_POLL_S, self._adopt, takeover, session_state, skipped)
+            return
         except SessionRefused as refused:  # another attempt here would fail too; the old node keeps the session
             self._counters.add("resumptions_refused")
             self._refuse(takeover, refused)
@@ -309,6 +320,11 @@ class Takeovers:
         )
         session.invoked = session_state.invoked
         takeover.resumption = resumption
+        self._add_to_realm(takeover, session_state)
+
+    def _add_to_realm(self, takeover: Takeover, session_state: SessionState) -> None:
+        realm = takeover.realm
+        session = takeover.resumption.session
         takeover.stage = Stage.ADOPTING
         takeover.waiting = 1 + len(session_state.subscriptions) + len(session_state.registrations)
         realm.broker.arriving[session.id] = session

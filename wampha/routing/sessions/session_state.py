@@ -114,6 +114,7 @@ class SessionState(msgspec.Struct, frozen=True, array_like=True):
     sent: int  # messages since the token was issued
     dropped: int  # events dropped since then
     evidence: Evidence | None = None  # of its token
+    signing_keys: tuple[bytes, ...] = ()  # of its `Grant`; release 0.12.0 sends none
 
 
 class TakeSessionAnswer(msgspec.Struct, frozen=True, array_like=True):

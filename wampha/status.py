@@ -70,6 +70,8 @@ class LinkStatus(TypedDict, total=False):
     behind: Annotated[bool, any]  # the send queue is long
     queue_bytes: Sum[int]
     round_trip_s: First[float | None]
+    lifeline: Annotated[bool, all]  # a crash of the peer would be noticed at once; absent between two observers
+    no_lifeline: AnyMessage  # the reason if not
 
 
 class SlowStatus(TypedDict):

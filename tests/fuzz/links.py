@@ -15,7 +15,7 @@ from tests.support.core import Cluster
 from tests.unit.cluster.harness import VOTERS, forward, member
 from wampha.cluster.channels import ControlCarrier, DataCarrier
 from wampha.cluster.frames import KEEP_ALIVE, Ack, Resume, encode_batch, encode_frame, framed
-from wampha.cluster.handshake import Channel, Handshake, Membership, Refusal, refusal
+from wampha.cluster.handshake import CHANNELS, Channel, Handshake, Membership, Refusal, refusal
 from wampha.cluster.link import Link, State
 from wampha.cluster.stream import Stream
 from wampha.errors import LinkRefused
@@ -288,7 +288,7 @@ def framing_seeds() -> list[bytes]:
 
 def handshake_seeds() -> list[bytes]:
     """Return complete handshakes for both sides, and some invalid ones."""
-    said = [b"".join(_proof(channel)) for channel in Channel]
+    said = [b"".join(_proof(channel)) for channel in CHANNELS]
     dialing, answering = _own(**_DIALLED), _own()
     answer = answering.receive(dialing.begin()[4:])
     said += [answer + answering.receive(dialing.receive(answer[4:])[4:]), refusal(Refusal.PROOF), KEEP_ALIVE]

@@ -38,7 +38,7 @@ from tests.support.tlsoffers import (
 )
 from tests.support.wampclient import EVENT
 from wampha.certs import CA, Authority, write
-from wampha.cluster.handshake import Channel, Handshake, Membership, Refusal
+from wampha.cluster.handshake import CHANNELS, Channel, Handshake, Membership, Refusal
 from wampha.limits import Limits
 
 HOSTS: Final = count(2)  # the log shows each host and reason once a minute, so each outsider uses its own host
@@ -176,7 +176,7 @@ def test_nothing_but_tls_1_3_is_offered(cluster: Cluster) -> None:
     assert set(suites_of(dial, TLS13)) >= {0x1301, 0x1302, 0x1303}
 
 
-@pytest.mark.parametrize("channel", Channel)
+@pytest.mark.parametrize("channel", CHANNELS)
 def test_a_node_with_another_nodes_certificate_is_refused_with_a_reason(
     cluster: Cluster, stranger: Stranger, channel: Channel
 ) -> None:

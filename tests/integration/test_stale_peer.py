@@ -11,7 +11,7 @@ import pytest
 from tests.support.nodes import SECRET, Cluster, NodeProcess, eventually
 from tests.support.wampclient import EVENT
 from wampha.cluster.frames import FrameReader
-from wampha.cluster.handshake import Channel, Handshake, Membership, RefusedByPeer, Stage, configuration_hash
+from wampha.cluster.handshake import CHANNELS, Channel, Handshake, Membership, RefusedByPeer, Stage, configuration_hash
 from wampha.config.cluster import ClusterSettings
 from wampha.node.cluster import _shared_times
 
@@ -65,7 +65,7 @@ def test_a_dead_incarnation_is_refused_with_a_reason_and_the_cluster_continues(
         publisher.publish("test.topic", [0], acknowledge=True)
         assert subscriber.next(EVENT)[4] == [0]
         losses = target.status()["counters"].get("link_losses", 0)
-        for channel in Channel:
+        for channel in CHANNELS:
             with pytest.raises(RefusedByPeer, match="declared this incarnation dead"):
                 dial(cluster, name, target.name, (7, old), channel)
         target.wait_for_log(r"refused: the cluster declared this incarnation dead")

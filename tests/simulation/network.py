@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from tests.simulation.clock import VirtualClock
 from wampha.ledger.frames import Listed
+from wampha.state.commands import Incarnation
 
 if TYPE_CHECKING:
     from tests.simulation.world import Host
@@ -29,6 +30,7 @@ class Connection:
     ready: dict[str, float] = field(default_factory=dict)  # receiver -> when the last message arrives
     held: dict[str, deque[Message]] = field(default_factory=dict)  # receiver -> messages held by a cut
     silent: dict[str, float] = field(default_factory=dict)  # receiver -> since when nothing can reach it
+    peers: dict[str, Incarnation] = field(default_factory=dict)  # end with lifelines -> its peer in the handshake
     ended_by: Host | None = None  # None if the network closed it
 
     def other(self, name: str) -> Host:
@@ -98,9 +100,17 @@ class Network:
         for connection in self._of(host):
             connection.up.discard(host.name)
             if fin:
+                self._prove_exit(connection, host)
                 self.close(connection, host)
             else:
                 connection.silent.setdefault(connection.other(host.name).name, self.clock.time)
+
+    def _prove_exit(self, connection: Connection, dead: Host) -> None:
+        """End the lifeline beside a connection, if both ends have one."""
+        host = connection.other(dead.name)
+        if len(connection.peers) == 2 and not dead.alive and (dead.name, host.name) not in self.cuts:
+            arguments = (connection.peers[host.name],)
+            self.clock.call_later(self._delay(dead.name, host.name), host.run, host.ledger.exits.on_exited, arguments)
 
     def close(self, connection: Connection, by: Host | None = None) -> None:
         """Close a connection. An unreachable end keeps it until it times out or a new connection replaces it."""
@@ -174,11 +184,16 @@ class Network:
             self._down(former, host)  # like real links, close the old connection before reporting the new one
         connection.up.add(host.name)
         self._known[host.name, peer.name] = connection
+        if host.has_lifelines:
+            connection.peers[host.name] = Incarnation(peer.name, incarnation)
+            host.ledger.exits.on_handshake(connection.peers[host.name])
         host.ledger.peer_up(peer.name, life, incarnation)
 
     def _down(self, connection: Connection, host: Host) -> None:
         if host.name in connection.up:
             connection.up.discard(host.name)
+            if host.has_lifelines:
+                host.ledger.exits.on_unlinked(connection.peers[host.name])
             host.ledger.peer_down(connection.other(host.name).name, connection.ended_by is not host)
 
     def _delay(self, sender: str, receiver: str) -> float:

@@ -13,6 +13,7 @@ import msgspec
 
 from tests.simulation.clock import SkewedClock, Timer, VirtualClock
 from tests.simulation.invariants import Invariants, Knowledge, could_decide
+from tests.simulation.lifelines import LifelineChoice
 from tests.simulation.network import Network
 from tests.simulation.silences import Silences
 from tests.support.rows import rows_on
@@ -149,6 +150,7 @@ class Host:
         self.on_wake: Callable[[Host], None] | None = (
             None  # runs client operations among the events that waited during a pause
         )
+        self.has_lifelines = world.lifelines.draw()
         self.ledger = RaftLedger(
             name=name,
             voters={voter: f"{voter}:9000" for voter in world.configured.get(name, world.voters)},
@@ -276,6 +278,12 @@ class Host:
         self.world.on_tick(self)
         self.rows.ticked()
 
+    def has_input_from(self, peer: Incarnation) -> bool:
+        return False
+
+    def would_miss_death(self, dead: Incarnation, absent: Iterable[Incarnation]) -> bool:
+        return False
+
     def is_quiet(self) -> bool:
         return self.name in self.world.quiet
 
@@ -348,6 +356,7 @@ class World:
         """`drift` is the largest rate error of a node's clock. If it is set, the clocks also get random offsets."""
         self.chance = random.Random(seed)
         self.silences = Silences(seed)
+        self.lifelines = LifelineChoice(seed)
         self.clock = VirtualClock()
         self.network = Network(self.clock, self.chance)
         self.voters = tuple(f"v{number}" for number in range(voters))

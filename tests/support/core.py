@@ -241,6 +241,9 @@ class FakeLedger:
     def safe(self) -> int:
         return self.applied if self.claim_at_once else self._safe
 
+    def grace_delay_s(self) -> float:
+        return 0.0
+
     def serving(self) -> bool:
         return self.is_serving
 

@@ -20,7 +20,7 @@ import attrs
 from wampha.cluster.connections import Connections
 from wampha.cluster.dialer import Contacts
 from wampha.cluster.frames import Detoured, Step
-from wampha.cluster.handshake import Channel, Membership
+from wampha.cluster.handshake import CHANNELS, Channel, Membership
 from wampha.cluster.link import Link, State
 from wampha.cluster.tunnel import Tunnel
 from wampha.metrics import Counters
@@ -84,7 +84,7 @@ class Detours:
         """Look for a detour to each peer whose link is silent or missing. Call this every 0.5 s."""
         earlier = self._searches
         self._searches = {}
-        for key in [(name, channel) for name in self._contacts.peers() for channel in Channel]:
+        for key in [(name, channel) for name in self._contacts.peers() for channel in CHANNELS]:
             link = self._current.get(key)
             is_well = link is not None and not link.via and not self._is_suspect(key)
             if (is_well and key not in earlier) or key[0] == self._membership.name:

@@ -12,7 +12,7 @@ from twisted.internet import defer, error
 from twisted.internet.endpoints import HostnameEndpoint, TCP4ClientEndpoint, serverFromString
 from twisted.python.failure import Failure
 
-from wampha.cluster.handshake import Channel, Membership
+from wampha.cluster.handshake import CHANNELS, Channel, Membership
 from wampha.cluster.last_addresses import Connector, LastAddresses, is_ip_address
 from wampha.cluster.link import Link
 from wampha.cluster.refusal_log import RefusalLog
@@ -208,7 +208,7 @@ class Contacts:
 
     def keep_connected(self, name: str, *, at_once: bool = True) -> None:
         """Run the peer's dialers that this node needs now, and stop the others. `at_once` skips their backoff."""
-        for channel in Channel:
+        for channel in CHANNELS:
             dialer = self._dialers.get((name, channel))
             if not self._must_dial(name, channel):
                 if dialer is not None:
@@ -236,6 +236,12 @@ class Contacts:
         if name in self._requested_from:
             address = f"[{self._requested_from[name]}]:{split_address(address)[1]}"
         return self._last_addresses.dial(address, name, channel)
+
+    def dial_beside(self, link: Link, channel: Channel) -> defer.Deferred[Any]:
+        """Make one attempt to connect where this node has dialled `link`. It needs no DNS, and affects no redial."""
+        name = link.peer.name
+        address = link.address if link.host else self._addresses[name]
+        return self._connections.dial(address, name, channel)
 
     def tick(self) -> None:
         """Repair the dialers, and ask each peer that should dial this node, but has no direct link, to do so.

@@ -203,10 +203,14 @@ class EncryptedTransport(TlsTransport):
             transport.write(cast(Encrypted, link).refuse_plaintext())
             transport.loseConnection()
             return
-        factory.unregisterProtocol(self)  # type: ignore[no-untyped-call]  # of Twisted
-        transport.protocol = link  # removes this layer from the connection
+        self.detach().protocol = link
         link.makeConnection(transport)
         link.dataReceived(data)
+
+    def detach(self) -> Any:
+        """Return the transport below this layer. The caller removes the layer by giving it another protocol."""
+        cast(Any, self.factory).unregisterProtocol(self)
+        return self.transport
 
     def abortConnection(self) -> None:  # noqa: N802 - Twisted's name
         """Close the connection at once, unless it is already closed."""

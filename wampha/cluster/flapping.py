@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from wampha.cluster.handshake import Channel
+from wampha.cluster.handshake import CHANNELS, Channel
 from wampha.cluster.link import Link
 from wampha.system.logger import Logger
 
@@ -56,7 +56,7 @@ class Flapping:
 
     def fault(self, name: str) -> str | None:
         """Return a message for the operator if a link to this peer broke and reconnected 3 times in a row, or None."""
-        for channel in Channel:
+        for channel in CHANNELS:
             series = self._series.get((name, channel))
             if series is not None and series.breaks >= _BREAKS:
                 return _describe(name, channel, series)

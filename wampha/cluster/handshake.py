@@ -40,6 +40,7 @@ VERSIONS: Final = (3, 7)  # the oldest and newest link protocol versions that th
 _LINKS_SINCE: Final = 7  # older versions are offered only so that such a peer answers, and gets `Refusal.OUTDATED`
 HANDSHAKE_FRAME_BYTES_MAX: Final = 4096  # a hello takes less than 1 KiB
 NONCE_BYTES: Final = 32
+UNSEALABLE: Final = "-"  # in place of a route: the sender wants lifelines, but cannot seal this connection
 _TERMS_CHARACTERS_MAX: Final = 255
 
 _Name = Annotated[str, msgspec.Meta(min_length=1, max_length=255)]
@@ -49,10 +50,14 @@ _Digest = Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
 
 
 class Channel(enum.Enum):
-    """A connection's purpose: control or data. Each pair of nodes has both, so payloads never delay heartbeats."""
+    """A connection's purpose."""
 
     CONTROL = "control"
     DATA = "data"
+    LIFELINE = "lifeline"  # optional, and without frames; see `lifelines.py`
+
+
+CHANNELS: Final = (Channel.CONTROL, Channel.DATA)  # each pair of nodes has both, so payloads never delay heartbeats
 
 
 class Role(enum.Enum):
@@ -134,6 +139,7 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, tag="wampha-hello"):
     # The parts of `configuration`, so that nodes whose voters differ can link during a change (protocol rule 90).
     timing: bytes = b""  # the digest of `configuration_hash` without the voters
     voters: tuple[_Name, ...] = ()
+    route: _Text = ""  # from `sealed_sockets.route`, or `UNSEALABLE`; empty without `cluster.lifelines`
 
     @property
     def tenure(self) -> Tenure | None:
@@ -208,6 +214,7 @@ class Membership:
     timing: bytes = b""  # as in `Hello`
     terms: str = ""
     versions: tuple[int, int] = VERSIONS
+    has_lifelines: bool = False
 
     def set_voters(self, names: Sequence[str], shared: SharedSettings) -> None:
         self.voters = frozenset(names)
@@ -261,12 +268,27 @@ class Handshake:
         self.tenure: Final = tenure  # this node's, as sent in the hello
         self.secret: bytes | None = None  # the secret that the peer has proved
         self.expects: Final = expects
+        self.route = UNSEALABLE if membership.has_lifelines else ""  # as in `Hello`; the link sets the real one
         self._membership: Final = membership
         self._life: Final = identity[0]
         self._nonce: Final = nonce
         self._own_hello = b""
         self._transcript = b""
         self._certified: Collection[str] | None = None  # names in the peer's certificate; None without TLS
+
+    @property
+    def peer_route(self) -> str:
+        return self.peer.route if self.peer else ""
+
+    @property
+    def is_sealable(self) -> bool:
+        """True if both nodes want and can seal a connection like this one, and see the same addresses."""
+        return self.route == self.peer_route and self.route not in ("", UNSEALABLE)
+
+    def lifeline_key(self) -> bytes:
+        """Return a key for this connection alone, which reveals nothing about the cluster secret."""
+        assert self.secret is not None, "the handshake is done"
+        return hmac.digest(self.secret, b"wampha link 1, key of a lifeline" + self._transcript, "sha256")
 
     def certify(self, names: Collection[str]) -> None:
         """Record the names in the peer's certificate. Raise HandshakeRefused if they omit the dialled node."""
@@ -352,17 +374,18 @@ class Handshake:
             if self._certified is not None:
                 raise DialRequested(hello.name)
             raise HandshakeRefused(Refusal.DIRECTION, f"{hello.name!r} dials {own!r}")
-        if hello.channel not in (Channel.CONTROL.value, Channel.DATA.value):
+        channels = tuple(Channel) if self._membership.has_lifelines else CHANNELS
+        if hello.channel not in [channel.value for channel in channels]:
             raise HandshakeRefused(Refusal.CHANNEL, f"{hello.channel!r}")
 
     def _may_dial_anyway(self, hello: Hello) -> bool:
         """Return True if a change of the voters may explain why the wrong node dials.
 
-        Nodes with different lists disagree on the direction. A data link follows the direction of its control link,
-        which may be older than the change.
+        Nodes with different lists disagree on the direction. A data link or lifeline follows the direction of its
+        control link, which may be older than the change.
         """
         differs = set(hello.voters) != self._membership.voters
-        return bool(hello.timing) and (differs or hello.channel == Channel.DATA.value)
+        return bool(hello.timing) and (differs or hello.channel in (Channel.DATA.value, Channel.LIFELINE.value))
 
     def _hello(self) -> bytes:
         own = self._membership
@@ -382,6 +405,7 @@ class Handshake:
             terms=own.terms,
             timing=own.timing,
             voters=tuple(sorted(own.voters)),
+            route=self.route,
             **(self.tenure._asdict() if self.tenure else {}),
         )
         self._own_hello = framed(_encode(hello))

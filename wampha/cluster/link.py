@@ -19,6 +19,7 @@ from wampha.cluster.encryption import EncryptedTransport
 from wampha.cluster.frames import Detoured, FrameError, FrameReader
 from wampha.cluster.handshake import (
     HANDSHAKE_FRAME_BYTES_MAX,
+    UNSEALABLE,
     Channel,
     Handshake,
     HandshakeRefused,
@@ -30,6 +31,7 @@ from wampha.errors import LinkRefused
 from wampha.limits import Limits
 from wampha.metrics import Counters
 from wampha.state.commands import Incarnation
+from wampha.system import sealed_sockets
 from wampha.system.logger import Logger
 from wampha.system.twisted_internals import is_direct, read_first, write_direct
 
@@ -175,7 +177,7 @@ class Link(Protocol):
 
     @property
     def channel(self) -> Channel:
-        """The link's channel: control or data. On an accepted link, read it only after the peer's hello has arrived."""
+        """The link's channel. On an accepted link, read it only after the peer's hello has arrived."""
         channel = self.handshake.channel
         assert channel is not None, "no hello was accepted yet"
         return channel
@@ -231,6 +233,8 @@ class Link(Protocol):
 
     def _begin(self) -> None:
         self._can_write = True
+        if self.handshake.route and not self.via:
+            self.handshake.route = sealed_sockets.route(self.transport) or UNSEALABLE
         hello = self.handshake.begin()
         if hello:
             self.transport.write(hello)
@@ -403,6 +407,16 @@ class Link(Protocol):
             self.transport.loseConnection()
         else:
             outgoing.finish()
+
+    def hand_over(self, protocol: Protocol) -> Any:
+        """End this link, and give its open connection to `protocol`. Return the transport, without any TLS."""
+        self._mark_closed()
+        self._events.on_closed(self)
+        transport = self.transport
+        if isinstance(transport, EncryptedTransport):
+            transport = self.transport.detach()
+        transport.protocol = protocol
+        return transport
 
     def abort(self) -> None:
         """Close at once, and discard the queued data."""

@@ -5,7 +5,7 @@ handshake. A new connection replaces an older one for the same peer and channel.
 first.
 
 `connections.py`, `dialer.py` and `detours.py` create the links. `control_links.py` and `streams.py` handle their
-traffic.
+traffic. `lifelines.py` may add a third connection.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from wampha.cluster.encryption import Encryption
 from wampha.cluster.flapping import Flapping
 from wampha.cluster.frames import Detoured
 from wampha.cluster.handshake import (
+    CHANNELS,
     Channel,
     DialRequested,
     HandshakeRefused,
@@ -33,6 +34,7 @@ from wampha.cluster.handshake import (
     Refusal,
     SharedSettings,
 )
+from wampha.cluster.lifelines import ExitEvents, Lifelines
 from wampha.cluster.link import TICK_S, Link, State
 from wampha.cluster.refusal_log import RefusalLog
 from wampha.cluster.revalidation import Members, Revalidation
@@ -164,6 +166,7 @@ class Links:
             counters=counters,
         )
         counters.problems.watch(self._detours.problems)
+        self._lifelines: Lifelines | None = None
         self._up: Final[dict[str, None]] = {}  # peers between `on_up` and `on_down`
         self._round_trips: Final[dict[str, RoundTrips]] = {}  # for each peer with an open control link
 
@@ -185,6 +188,17 @@ class Links:
 
     # ---- start and stop
 
+    def use_lifelines(self, events: ExitEvents) -> None:
+        """Keep lifelines, and report their evidence to `events`. Call this before `listen` and `start`."""
+        self._membership.has_lifelines = True
+        self._lifelines = Lifelines(
+            membership=self._membership,
+            current=self._current,
+            contacts=self._contacts,
+            events=events,
+            counters=self._counters,
+        )
+
     def listen(self, endpoint_string: str) -> defer.Deferred[str]:
         """Listen for peers on a Twisted endpoint string. Fire with the bound `host:port`, or fail with StartError."""
         return self._connections.listen(endpoint_string)
@@ -201,6 +215,8 @@ class Links:
             self.flush()
             self._streams.stop()
             self._contacts.stop()
+            if self._lifelines:
+                self._lifelines.stop()
             self._connections.close().addCallback(self._closed)
         return self._connections.close()
 
@@ -228,6 +244,8 @@ class Links:
         """Use these voters, as name -> `host:port`, for dialling and handshakes from now on. Open links stay open."""
         self._membership.set_voters(list(voters), self._shared)
         self._contacts.readdress(voters)
+        if self._lifelines:
+            self._lifelines.on_voters_changed()
 
     def set_secrets(self, secrets: Sequence[bytes]) -> None:
         """Apply `cluster.secret` from a reloaded configuration.
@@ -279,7 +297,7 @@ class Links:
 
     def describe_indirect(self, name: str) -> str | None:
         """Say why a link to the peer `name` is missing or takes a detour. Return None if both links are direct."""
-        for channel in Channel:
+        for channel in CHANNELS:
             link = self._current.get((name, channel))
             if link is None:
                 return self._contacts.describe_missing(name)
@@ -317,9 +335,15 @@ class Links:
                 "behind": name in behind,
                 "queue_bytes": queued.get(name, 0) + self._control.queued_bytes(name),
                 "round_trip_s": self._round_trips[name].shortest_s if name in self._round_trips else None,
+                **self._lifeline_status(name),
             }
             for name in sorted(names)
         }
+
+    def _lifeline_status(self, name: str) -> LinkStatus:
+        if self._lifelines is None:
+            return {"lifeline": False, "no_lifeline": "cluster.lifelines is off"}
+        return self._lifelines.status(name)
 
     def round_trips(self) -> Mapping[str, Distribution]:
         """Return the round-trip times of each connected peer, sampled twice per second."""
@@ -403,6 +427,9 @@ class Links:
 
     def on_open(self, link: Link) -> None:
         """Make an authenticated link the current one for its peer and channel, and close the links that it replaces."""
+        if self._lifelines and link.channel is Channel.LIFELINE:
+            self._lifelines.on_open(link)
+            return
         name = link.peer.name
         self._drop((name, link.channel))
         for other in self._links_of_namesakes(link.peer, link.life):
@@ -414,6 +441,8 @@ class Links:
             return  # a handler for the older link's loss changed this node's identity
         self._current[name, link.channel] = link
         self._detours.on_open(link)
+        if self._lifelines:
+            self._lifelines.on_open(link)
         read_first(link.transport)
         self._counters.add("link_connects")
         self._flapping.on_open(link)
@@ -432,7 +461,7 @@ class Links:
 
     def _report_up(self, name: str, link: Link) -> None:
         """Report the peer as up once its control and data links are open, so only reachable nodes become members."""
-        if name in self._up or not all((name, channel) in self._current for channel in Channel):
+        if name in self._up or not all((name, channel) in self._current for channel in CHANNELS):
             return
         self._up[name] = None
         self._node.on_up(name, link.life, link.peer.id)
@@ -460,6 +489,8 @@ class Links:
         link.abort()
         self._counters.add("link_losses")
         self._flapping.on_lost(link)
+        if self._lifelines:
+            self._lifelines.on_dropped(link)
         name, channel = key
         self._log.info("{channel} link to {name} is down", channel=channel.value, name=name)
         if channel is Channel.DATA:
@@ -477,6 +508,8 @@ class Links:
         dialled = link.handshake.expects
         if link.via and not _is_mismatch(error):
             return  # the search for a detour goes on, and the direct link's error is the one to repair
+        if link.handshake.channel is Channel.LIFELINE and not _is_mismatch(error):
+            return  # the cluster works without it, and the status shows that it is missing
         if isinstance(error, DialRequested):
             self._contacts.on_dial_request(error.name, link.host)
             return
@@ -550,6 +583,8 @@ class Links:
         for link in self._connections.all:
             link.tick()
         self._detours.tick()
+        if self._lifelines:
+            self._lifelines.tick()
         self._revalidation.tick(self._current.values(), self._connections.tenure())
         for (name, channel), link in self._current.items():
             if channel is Channel.CONTROL and (seen := round_trip_s(link.transport)) is not None:

@@ -77,6 +77,11 @@ class ClusterSettings(Section):
         "after a power failure, but a pause of that length ends the node's sessions. It must be 1 to 4 s above "
         "twice `election_timeout_s`, and can change in a rolling restart. Default: the highest value, normally 5",
     )
+    lifelines: bool = Field(
+        False,
+        description="declare a crashed node dead at once, instead of after 1.5 s. Nodes keep an idle connection for "
+        "that, which Linux signs with TCP-MD5; it takes effect when all nodes have the setting",
+    )
     wait_for_direct_links: bool = Field(
         False,
         description="a starting voter reports that it is ready only once it reaches all running voters without a "

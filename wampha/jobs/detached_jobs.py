@@ -47,7 +47,8 @@ class DetachedJobs:
 
     def lose(self, job: Job, loss: Ending) -> None:
         """Let the job wait until its worker claims it. `loss` applies if that does not happen."""
-        job.lose(loss, self._clock.now() + _REJOIN_S)
+        delay_s = self._queue.parts.host.ledger.grace_delay_s()
+        job.lose(loss, self._clock.now() + delay_s + _REJOIN_S)
         self.lost[job.order] = job
 
     def miss_join(self, job: Job) -> None:

@@ -152,6 +152,7 @@ class Ping(Frame, frozen=True, tag=2):
     patient: bool = False  # always set; only earlier releases read it
     quiet: bool = False  # the sender has no traffic, so that heartbeat may come later (rule 19)
     wall: Offset | None = None  # the sender's wall clock minus the leader's monotonic clock (rule 280)
+    ended: tuple[Count, ...] = ()  # the unlinked members whose last messages the sender has handled (rule 462)
 
 
 class TimeState(msgspec.Struct, frozen=True, array_like=True):

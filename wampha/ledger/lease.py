@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -29,6 +29,7 @@ class LeaseRecord:
     applied: int
     seen: float  # time of the last ping, moved forward by any pause of the leader since then
     out_of_contact: bool = False  # when it sent that ping, the node had not heard from this leader for a long time
+    ended: Collection[int] = ()  # as in that ping
 
 
 class LeaseBook:
@@ -58,6 +59,7 @@ class LeaseBook:
         self.records: Final[dict[Incarnation, LeaseRecord]] = {}
         self.throttled: Final[dict[str, tuple[float, float]]] = {}  # lagging peer -> start and end of its throttling
         self.dying: Final[set[Incarnation]] = set()
+        self._due_at: Final[dict[Incarnation, float]] = {}  # exited member -> when rule 26 would declare it dead
         self.voter_recoveries: Final = VoterRecoveries()
         self.term: Final = term
         self.since: Final = now
@@ -120,7 +122,9 @@ class LeaseBook:
         """Return when the leader's own lease ends (protocol rule 16); minus infinity while it may not grant leases."""
         return self.quorum_time(now) + self._timing.leader_lease_s if self.may_grant(now) else -math.inf
 
-    def record_ping(self, node: Incarnation, applied: int, now: float, heard: float = math.inf) -> None:
+    def record_ping(
+        self, node: Incarnation, applied: int, now: float, heard: float = math.inf, ended: Collection[int] = ()
+    ) -> None:
         """Record that `node` has pinged this leader and has applied the log up to `applied` (rule 14).
 
         `heard` is the latest of this leader's timestamps that the node had received in this term.
@@ -132,6 +136,7 @@ class LeaseBook:
             self.throttle_for(node.name, now)
         record.applied = max(record.applied, applied)
         record.seen = now
+        record.ended = ended
         record.out_of_contact = now - heard > self._timing.election_max_s
 
     def throttle_for(self, peer: str, now: float) -> None:
@@ -244,6 +249,7 @@ class LeaseBook:
             if now > max(record.end, self._inherited_end, record.seen + self._timing.silence_s):
                 del self.records[node]
                 self.dying.discard(node)
+                self._due_at.pop(node, None)
                 if node.name not in self._voters:
                     self._echoes.pop(node.name, None)
 
@@ -291,6 +297,28 @@ class LeaseBook:
         ]
         self.dying.update(dead)
         return dead
+
+    def has_ended_at(self, members: Iterable[Incarnation], node: Incarnation) -> bool:
+        """Return True if all these members have reported that they have handled the last messages of `node`."""
+        return all(member in self.records and node.id in self.records[member].ended for member in members)
+
+    def mark_exited(self, node: Incarnation, hung_up_at: float | None) -> None:
+        """Add a member to `dying` before its lease has ended, because its process has exited (protocol rule 462)."""
+        self.dying.add(node)
+        self._due_at[node] = self._due_without_proof(node, hung_up_at)
+
+    def early_ms(self, node: Incarnation, now: float) -> int:
+        """Return how much later a dying member would be declared dead without the proof of its exit (rule 463)."""
+        return max(0, math.ceil(1000 * (self._due_at.get(node, now) - now)))
+
+    def _due_without_proof(self, node: Incarnation, hung_up_at: float | None) -> float:
+        """Return the time by which `mark_dying` would have returned a member that stays silent."""
+        timing = self._timing
+        record = self.records.get(node)
+        due_at = (record.seen if record else self._silent_since) + timing.silence_s
+        if hung_up_at is not None and not (record and self._was_partitioned(record, hung_up_at)):
+            due_at = hung_up_at + timing.lease_s
+        return max(due_at, self.since + timing.stretched_lease_s) + timing.ping_s  # until the next tick
 
     def _is_dead(self, node: Incarnation, newest: Incarnation, now: float, hung_up: Mapping[str, float]) -> bool:
         record = self.records.get(node)

@@ -84,6 +84,9 @@ class LocalLedger:
     def storing(self) -> bool:
         return True
 
+    def grace_delay_s(self) -> float:
+        return 0.0
+
     def serving(self) -> bool:
         return self._serving
 

@@ -238,6 +238,12 @@ class Peers:
         if member.engine.applied != self._reported:
             self._ping_leader(member)
 
+    def report_ended(self, member: RaftMember, ended: tuple[int, ...]) -> None:
+        """Send the leader `Ping.ended` in an extra ping, if it has changed."""
+        if ended != member.ended:
+            member.ended = ended
+            self._ping_leader(member)
+
     def _ping_leader(self, member: RaftMember, *, quiet: bool = False) -> None:
         leader = member.engine.leader
         if leader and leader != self._name:

@@ -32,6 +32,7 @@ from wampha.ledger.context import LedgerContext
 from wampha.ledger.disk.incarnation_lock import IncarnationLog
 from wampha.ledger.disk.journal import HURRY_S, Journal
 from wampha.ledger.disk.storage import Storage
+from wampha.ledger.exits import Exits
 from wampha.ledger.founding.bootstrap import Bootstrap
 from wampha.ledger.founding.cluster_identity import ClusterIdentity, ControlLinks
 from wampha.ledger.founding.growth import Growth
@@ -126,6 +127,7 @@ class RaftLedger:
         self._voter_change: Final = VoterChange(context, self._cluster_identity)
         counters.problems.watch(self._problems)
         self._peers: Final = Peers(context, self._cluster_identity, self)
+        self.exits: Final = Exits(context, events, self._schedule_processing)
         self._apply_lag = ApplyLag(counters)  # replaced when the cluster changes
         self._suspension: Final = Suspension(self._timing)
         self._proposals: Final = Proposals(deadline_s=self._timing.proposal_s, counters=counters)
@@ -213,6 +215,9 @@ class RaftLedger:
         bootstrap = self._bootstrap
         states = bootstrap.voter_states(self._clock.now()) if bootstrap else {}
         return sorted(name for name, each in states.items() if each.cluster is not None or (each.position or own) > own)
+
+    def grace_delay_s(self) -> float:
+        return self.exits.grace_delay_s()
 
     def serving(self) -> bool:
         """Return True if this node may serve clients now: it is a member with a lease, and is not leaving (rule 1)."""
@@ -481,7 +486,7 @@ class RaftLedger:
     def _is_idle(self) -> bool:
         """Return True if this node serves, has a live leader, and all serving nodes have applied its whole log."""
         member = self._member
-        if member is None or not self._reported_serving or member.slow_leader.is_suspected:
+        if member is None or not self._reported_serving or member.slow_leader.is_suspected or self.exits.unlinked:
             return False
         engine = member.engine
         within_s = 1.5 * self._timing.quiet_s
@@ -508,7 +513,7 @@ class RaftLedger:
                 member.book.forget_departed(member.tables, now)
                 member.book.mark_silent(member.tables, now, self._peers.silence_limits.seconds)
                 dying = member.book.mark_dying(self.incarnation, member.tables, now, self._peers.hung_up)
-                self._membership.propose_down(dying, member.book.term)
+                self._membership.propose_down(dying, member.book, now)
             if not self._cluster_identity.leaving:
                 member.slow_leader.tick(member.lease_end, now)
                 self._membership.propose_up(self.incarnation, self._cluster_identity.predecessors, member.tables)
@@ -590,6 +595,7 @@ class RaftLedger:
         member = self._member
         if member is None:
             self._proposals.run_callbacks()
+            self.exits.forget_departed(self.tables)
             self._advance_leadership_transfer(None)
             return
         member.tick()
@@ -603,17 +609,29 @@ class RaftLedger:
         self._proposals.run_callbacks()
         if member.engine.installed != self._installed:
             self._installed = member.engine.installed
+            self.exits.on_installed(member.tables)
             member.check_releases()
             self._guarded(self._events.installed)
         self._report_changes(member)
         if self.incarnation.id in member.tables.dead and not self._cluster_identity.leaving:
             self._cluster_identity.fence("the cluster declared this node dead")
+        if self.exits.unlinked or self.exits.proven or member.ended:
+            self._follow_exits(member)
         self._supervise(member)
         self._apply_lag.update(member.engine.applied, member.safe)
         self._peers.report_progress(member)
         self._report_serving()
         if member.engine.busy:
             self._schedule_processing()
+
+    def _follow_exits(self, member: RaftMember) -> None:
+        """Report the members whose last messages are handled. A leader declares the exited ones dead (rule 462)."""
+        self.exits.forget_departed(member.tables)
+        ended = self.exits.ended(member.tables)
+        self._peers.report_ended(member, tuple(peer.id for peer in ended))
+        if member.book:
+            dead = self.exits.mark_dying(member.book, self.incarnation, member.tables, self._peers.hung_up)
+            self._membership.propose_down(dead, member.book, self._clock.now())
 
     def _report_changes(self, member: RaftMember) -> None:
         """Pass the changes of the replicated tables to `LedgerEvents.applied`.
@@ -623,6 +641,8 @@ class RaftLedger:
         many = member.machine.has_many_changes()
         changes = member.machine.take_changes()
         if changes:
+            if self.exits.unlinked:  # an early death needs this node's report
+                self.exits.on_applied(changes)
             member.check_releases()
             self._guarded(self._events.applied, changes)
         if many:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import cached_property, partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol
@@ -38,6 +38,7 @@ from wampha.messages.relayed import Relayed
 from wampha.metrics import Counters
 from wampha.names.workers import has_workers, node_of
 from wampha.node.lifecycle import Lifecycle
+from wampha.routing.meta import death_notices
 from wampha.routing.ports import Clock, LedgerEvents
 from wampha.routing.router import Router
 from wampha.state.changes import Change, LeaderChanged, NodeGone, NodeUp
@@ -179,6 +180,12 @@ class LedgerEventDispatcher(LedgerEvents):
     def is_quiet(self) -> bool:
         return self._awake_ticks < 0 and not self._parts.delivery.write_batcher.had_input
 
+    def has_input_from(self, peer: Incarnation) -> bool:
+        return self._parts.router.has_input_from(peer)
+
+    def would_miss_death(self, dead: Incarnation, absent: Collection[Incarnation]) -> bool:
+        return death_notices.would_be_missed(self._parts.ledger.tables, dead, absent)
+
 
 @attrs.define(eq=False, repr=False, slots=False)
 class LinkMessageDispatcher(LinkOwner):
@@ -315,6 +322,8 @@ class ClusterLayer:
         self.files = files
         self.links = self._make_links(cluster)
         self.raft = self._raft(cluster, self.links, growth)
+        if cluster.lifelines:
+            self.links.use_lifelines(self.raft.exits)
         return self.links, self.raft
 
     def remove_cluster(self) -> None:

@@ -102,8 +102,8 @@ def _from_storage(key: str) -> Callable[[Reading], float | None]:
     return lambda now: (now.status.get("storage") or {}).get(key)
 
 
-def _from_links(key: Literal["queue_bytes", "behind"]) -> Callable[[Reading], _Labelled]:
-    return lambda now: [((peer,), float(link[key])) for peer, link in now.status["links"].items()]
+def _from_links(key: Literal["queue_bytes", "behind", "lifeline"]) -> Callable[[Reading], _Labelled]:
+    return lambda now: [((peer,), float(link[key])) for peer, link in now.status["links"].items() if key in link]
 
 
 def _from_counters(**labels: str) -> Callable[[Reading], _Labelled]:
@@ -300,6 +300,12 @@ GAUGES: Final[tuple[Family, ...]] = (
         lambda now: [
             ((peer,), float(link["up"] and not link.get("fault"))) for peer, link in now.status["links"].items()
         ],
+        ("peer",),
+    ),
+    Family(
+        "wampha_link_lifeline",
+        "1 if a crash of the peer would be noticed at once; see `cluster.lifelines`",
+        _from_links("lifeline"),
         ("peer",),
     ),
     Family("wampha_link_queue_bytes", "bytes queued for the peer", _from_links("queue_bytes"), ("peer",)),

@@ -170,10 +170,11 @@ class Peers:
             self._topics.start(self._releasing(users, is_dead))
 
     def _releasing(self, users: Iterable[User], is_dead: bool) -> Steps:
+        delay_s = self._ledger.grace_delay_s() if is_dead else 0.0
         for user in users:
             now = self._clock.now()
             user.nodes -= 1
-            self._table.keep(user, now + self._topics.leave_s(user.place))
+            self._table.keep(user, now + delay_s + self._topics.leave_s(user.place))
             if is_dead:
                 for peer in self._peers.values():
                     if peer.new_until > now:  # it may never have heard from the dead node

@@ -279,6 +279,12 @@ class Ledger(Protocol):
         Each call reads the clock (protocol rule 1).
         """
 
+    def grace_delay_s(self) -> float:
+        """Return the seconds to add to a grace period that a node's death starts now (protocol rule 463).
+
+        It is 0, unless the proof of an exit has just shortened the wait for that death. Ask once for each period.
+        """
+
     def propose(self, command: Command, outcome: Callable[[Outcome], None]) -> None:
         """Propose a log command. `outcome` is called once: with the result, or with UNKNOWN if none comes in time."""
 
@@ -328,6 +334,12 @@ class LedgerEvents(Protocol):
 
     def is_quiet(self) -> bool:
         """Return True if this node has had no traffic lately, so that heartbeats may slow down (protocol rule 19)."""
+
+    def has_input_from(self, peer: Incarnation) -> bool:
+        """Return True if the death of `peer` would drop messages or sessions that have come from it (rule 462)."""
+
+    def would_miss_death(self, dead: Incarnation, absent: Collection[Incarnation]) -> bool:
+        """Return True if an `absent` member has a subscriber for the events of that death (rule 464)."""
 
 
 class LocalNode(Protocol):

@@ -110,6 +110,10 @@ class Relay(Part):
             return
         self._handlers[type(relayed)](source, relayed)
 
+    def delays(self, source: Incarnation) -> bool:
+        """Return True if messages from `source` wait for stored events."""
+        return source in self._delayed
+
     def lost(self, peer: Incarnation) -> None:
         """Fail or reroute the calls to node `peer`, cancel the calls from it, and stop awaiting its query answers.
 

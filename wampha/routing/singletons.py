@@ -35,6 +35,7 @@ class Singleton:
     def __init__(self, name: str, candidate: Candidate) -> None:
         self.name: Final = name
         self.key: RowKey | None = None  # set while the row is proposed or won
+        self.free_at: float | None = None  # set while the lock is free only because of an early death
         self.is_won = False
         self._candidate: Final = candidate
 
@@ -67,6 +68,7 @@ class Singletons(Part):
 
     def __init__(self, ports: Ports, *, rows: Rows) -> None:
         self._ledger: Final = ports.ledger
+        self._clock: Final = ports.clock
         self._ids: Final = ports.ids
         self._rows: Final = rows
         self._wanted: Final[dict[str, Singleton]] = {}
@@ -103,10 +105,21 @@ class Singletons(Part):
     def ticked(self) -> None:
         """Propose this node as the holder of each free lock that it competes for, if it has a lease."""
         for singleton in self._wanted.values():
-            if singleton.key is None and self.home(singleton.name) is None and self._ledger.serving():
+            if singleton.key is None and self._is_free(singleton) and self._ledger.serving():
                 # Use a new session id each time, so that commands still in flight from the last attempt have no effect.
                 singleton.key = RowKey(REGISTRATIONS, REALM, EXACT, singleton.name, self._ids.session())
                 self._rows.want(singleton.key, _SINGLE, singleton)
+
+    def _is_free(self, singleton: Singleton) -> bool:
+        """Return True if the lock has no holder, and a dead one's children have had their time to end (rule 463)."""
+        has_holder = self.home(singleton.name) is not None
+        delay_s = 0.0 if has_holder else self._ledger.grace_delay_s()
+        if not delay_s:
+            singleton.free_at = None
+            return not has_holder
+        if singleton.free_at is None:
+            singleton.free_at = self._clock.now() + delay_s
+        return self._clock.now() >= singleton.free_at
 
     def reset(self) -> None:
         """Mark all locks as lost and notify their holders, because the cluster has declared this node dead.

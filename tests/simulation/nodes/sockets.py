@@ -59,6 +59,7 @@ class Socket:
         self._streaming = self._producer_paused = False
         self._write_closing = self._fin_sent = False
         self._probing = False
+        self._on_orderly_end: Callable[[], None] | None = None  # set by `seal`
 
     def pair(self, peer: Socket) -> None:
         self.peer, peer.peer = peer, self
@@ -155,6 +156,19 @@ class Socket:
             self._read_due = True
             self.process.enter(self._readable)
 
+    # ---- in place of `sealed_sockets`
+
+    def route(self) -> str | None:
+        return "direct"
+
+    def seal(self, _key: bytes, on_orderly_end: Callable[[], None]) -> None:
+        self._push()
+        self._on_orderly_end = on_orderly_end
+
+    def say_farewell(self) -> None:
+        """Send the farewell without a reset, as on a Unix socket. That is the weaker of the two guards."""
+        self.network.segment(self, "data", b"-")
+
     # ---- what the reactor does
 
     def _readable(self) -> None:
@@ -233,6 +247,11 @@ class Socket:
         self.disconnected = True
         self.connected = False
         aborted = isinstance(reason, _ABORTED)
+        if self._on_orderly_end and not self._in_rst:
+            if isinstance(reason, _DONE):
+                self._on_orderly_end()
+            self.say_farewell()
+            aborted = False
         self._kernel_close(reset=aborted or bool(self._in))
         producer, self._producer = self._producer, None
         if producer is not None:

@@ -23,6 +23,7 @@ from twisted.internet.defer import Deferred
 from twisted.logger import LogLevel, formatEvent, globalLogPublisher
 
 from tests.checkers import history as h
+from tests.simulation.lifelines import LifelineChoice
 from tests.simulation.nodes.client import Client
 from tests.simulation.nodes.editions import PLAIN, Edition
 from tests.simulation.nodes.network import Network
@@ -34,12 +35,15 @@ from tests.simulation.nodes.watch import Watch, WatchedMachine
 from tests.simulation.nodes.wire import SPEECHES
 from tests.simulation.silences import Silences
 from tests.support.core import StepClock
+from wampha.cluster.lifelines import Lifeline
 from wampha.config.load import ConfigFile, Loaded
 from wampha.config.schema import Settings
 from wampha.ledger.consensus.pysyncobj_adapter import Options
 from wampha.ledger.disk import incarnation_lock, voter_list_file
 from wampha.ledger.timing import RHO
 from wampha.node.node import Node
+from wampha.routing.meta import death_notices
+from wampha.system import sealed_sockets
 from wampha.system.clock import MonotonicClock, ReactorClock
 from wampha.transport.output import outbox
 
@@ -77,15 +81,17 @@ class Host:
         self.gone = False  # stopped, with everything closed
         settings = world.settings(name, certified)
         self.dead_after_s = world.silences.draw(settings.cluster.election_timeout_s) if settings.cluster else None
+        drawn = {"dead_after_s": self.dead_after_s, "lifelines": world.lifelines.draw()}
+        self._drawn = {key: value for key, value in drawn.items() if value}
         self.node = Node(
-            settings=self._with_silence(settings),
+            settings=self._with_drawn(settings),
             reactor=self.reactor,
             rng=random.Random(world.chance.getrandbits(64)),
             machine=lambda counters: WatchedMachine(counters, world.watch, self),
             options=world.options,
             fresh_ids=world.fresh_ids,
             clock=SimulatedClock(self.reactor, world),
-            config_file=ConfigFile(name, lambda _: Loaded(self._with_silence(world.settings(name, certified))))
+            config_file=ConfigFile(name, lambda _: Loaded(self._with_drawn(world.settings(name, certified))))
             if world.operated
             else None,
         )
@@ -93,11 +99,11 @@ class Host:
         if world.step_s:
             self.node.work._clock = StepClock(self.node.work._clock, world.step_s)
 
-    def _with_silence(self, settings: Settings) -> Settings:
-        if self.dead_after_s is None or settings.cluster is None:
+    def _with_drawn(self, settings: Settings) -> Settings:
+        if not self._drawn or settings.cluster is None:
             return settings
-        self.world.note(f"{self.name} has a dead_after_s of {self.dead_after_s:g}")
-        cluster = settings.cluster.model_copy(update={"dead_after_s": self.dead_after_s})
+        self.world.note(f"{self.name} has {self._drawn}")
+        cluster = settings.cluster.model_copy(update=self._drawn)
         return settings.model_copy(update={"cluster": cluster})
 
     @property
@@ -161,6 +167,7 @@ class World:
     def __init__(self, seed: int, voters: int = 3, observers: int = 1, **options: Any) -> None:
         self.chance = random.Random(seed)
         self.silences = Silences(seed if self.draws_silences else 0)
+        self.lifelines = LifelineChoice(seed if self.draws_silences else 0)
         self.timeline = Timeline()
         self.network = self.network_kind(self.timeline, self.chance)
         self.history = h.History()
@@ -188,10 +195,25 @@ class World:
         self._systems.enter_context(patch.object(MonotonicClock, "now", lambda _: self.timeline.time))
         for writer in (incarnation_lock, voter_list_file):
             self._systems.enter_context(patch.object(writer, "_CLOSE_S", WRITING_S))
+        self._simulate_lifelines()
         globalLogPublisher.addObserver(self._logged)
         for name in self.names:
             self.network.boot(name)
         self.timeline.after(LOOK_S, self._look)
+
+    def _simulate_lifelines(self) -> None:
+        """Replace the kernel's part, and fail the run if a lifeline proves the exit of a running process."""
+        on_lost = Lifeline.connectionLost
+
+        def check_proof(line: Lifeline, reason: Any) -> None:
+            if line.proves_exit and line.transport.peer.process.alive:
+                self.violated("G2", f"the exit of {line.peer.name} is proved, but its process runs")
+            on_lost(line, reason)
+
+        self._systems.enter_context(patch.multiple(sealed_sockets, route=Socket.route, seal=Socket.seal))
+        self._systems.enter_context(patch.object(Lifeline, "connectionLost", check_proof))
+        if self.lifelines.ignores_watchers:
+            self._systems.enter_context(patch.object(death_notices, "would_be_missed", lambda *_: False))
 
     def close(self) -> None:
         """Remove the log observer, the patches and the temporary directory."""

@@ -80,7 +80,8 @@ def links_of(world: World) -> Iterator[tuple[Socket, str]]:
     for socket in world.network.sockets:
         if socket.here in world.hosts and socket.there in world.hosts:
             link = (socket.peer if socket.connector else socket).protocol  # Twisted wraps the dialling end
-            yield socket, link.channel.value
+            if link and link.channel.value != "lifeline":
+                yield socket, link.channel.value
 
 
 class Load:

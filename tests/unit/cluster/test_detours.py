@@ -6,7 +6,7 @@ import pytest
 
 from tests.unit.cluster.harness import VOTERS, Network, Peer, Wire, data_puppet, forward, settle
 from wampha.cluster.frames import Detoured, Step, decode_data, encode_frame
-from wampha.cluster.handshake import Channel
+from wampha.cluster.handshake import CHANNELS, Channel
 from wampha.cluster.link import DETOURED_BYTES_MAX
 from wampha.cluster.tunnel import DATA_WINDOW_BYTES
 from wampha.limits import Limits
@@ -68,7 +68,7 @@ def assert_whole(one: Peer, two: Peer, count: int) -> None:
     assert not one.of_kind("gap", "lost") and not two.of_kind("gap", "lost")
 
 
-@pytest.mark.parametrize("channel", [None, *Channel])
+@pytest.mark.parametrize("channel", [None, *CHANNELS])
 @pytest.mark.parametrize("how", ["drop", "from dialer", "to dialer", "reset"])
 def test_a_cut_link_loses_nothing_and_is_used_again_after_its_repair(network, how, channel):
     one, two, _ = cluster(network)
@@ -84,7 +84,7 @@ def test_a_cut_link_loses_nothing_and_is_used_again_after_its_repair(network, ho
     network.cuts.clear()
     assert_whole(one, two, exchange(network, one, two, 2, count))
     assert two.of_kind("control") == [("control", "n1", b"ping")]
-    assert not any(via(one, two, each) or via(two, one, each) for each in Channel)
+    assert not any(via(one, two, each) or via(two, one, each) for each in CHANNELS)
     assert not detours(one) and not detours(two) and not one.links._detours._tunnels
 
 
@@ -142,7 +142,7 @@ def test_the_leader_is_the_last_choice(network):
         peer.links.on_leader(three.name)
     cut(network, two, one, "reset")
     settle(network.clock, 1)
-    assert [via(one, two, channel) for channel in Channel] == ["w1", "w1"]
+    assert [via(one, two, channel) for channel in CHANNELS] == ["w1", "w1"]
 
 
 def test_a_detour_has_one_hop(network):

@@ -19,7 +19,7 @@ from wampha.cluster.frames import (
     encode_batch,
     framed,
 )
-from wampha.cluster.handshake import Channel, Refusal
+from wampha.cluster.handshake import CHANNELS, Channel, Refusal
 from wampha.cluster.streams import GONE_MAX
 from wampha.limits import Limits
 from wampha.messages.payload import NOTHING, Payload
@@ -707,7 +707,7 @@ def test_an_unauthenticated_second_connection_has_no_effect(network):
     assert one.links.forward(two.incarnation, forward())
 
 
-@pytest.mark.parametrize("channel", Channel)
+@pytest.mark.parametrize("channel", CHANNELS)
 def test_another_incarnation_ends_the_older_one_on_both_channels(network, channel):
     one = Peer(network, "n1").start()
     Puppet(member(identity=(1, 2))).connect(network)
@@ -725,7 +725,7 @@ def test_another_incarnation_ends_the_older_one_on_both_channels(network, channe
 @pytest.mark.limit("_TALKING_TICKS_MAX")  # the successor of a vanished peer is refused for one more second
 def test_a_second_process_with_a_peers_name_is_refused_while_the_peer_responds(network, clock, logged):
     one, two = _pair(network)
-    for channel in Channel:
+    for channel in CHANNELS:
         twin = Puppet(member(identity=(7, 8), channel=channel)).connect(network)
         assert (twin.heard, twin.closed) == ([Refusal.TWIN.value.encode()], True)
     assert one.take() == two.take() == []

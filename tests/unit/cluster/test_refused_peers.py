@@ -9,7 +9,7 @@ import pytest
 
 from tests.unit.cluster.harness import VOTERS, Network, Peer, Puppet, forward, member, settle
 from wampha.cluster.frames import framed
-from wampha.cluster.handshake import Channel, Refusal, configuration_hash
+from wampha.cluster.handshake import CHANNELS, Channel, Refusal, configuration_hash
 from wampha.cluster.refusal_log import RefusalLog
 from wampha.limits import Limits
 from wampha.state.commands import Incarnation
@@ -35,7 +35,7 @@ def pair(network: Network) -> tuple[Peer, Peer]:
     return peers
 
 
-@pytest.mark.parametrize("channel", Channel)
+@pytest.mark.parametrize("channel", CHANNELS)
 @pytest.mark.parametrize(("changes", "reason"), WRONG, ids=[reason.name for _, reason in WRONG])
 def test_a_refused_peer_gets_the_reason_and_has_no_other_effect(pair, logged, changes, reason, channel):
     one, _two = pair
@@ -59,7 +59,7 @@ def test_a_stale_incarnation_keeps_the_link_only_until_the_live_one_redials(netw
     assert one.events[-1][:2] == ("up", "n2") and one.events[-1][3] == two.identity[1]
 
 
-@pytest.mark.parametrize("channel", Channel)
+@pytest.mark.parametrize("channel", CHANNELS)
 def test_a_dead_incarnation_cannot_replace_the_live_ones_link(network, logged, channel):
     dead: list[int] = []
     one = Peer(network, "n1", is_dead=lambda incarnation: incarnation.id in dead).start()

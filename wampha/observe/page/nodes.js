@@ -131,7 +131,10 @@ function link(node, name) {
   if (found.fault) return [element("span", { class: "bad", title: found.fault }, "✕ faulty")];
   if (found.via) return [element("span", { class: "warn" }, `↷ via ${found.via}`)];
   const waits = found.queue_bytes ? element("small", {}, ` ${bytes(found.queue_bytes)} queued`) : null;
-  return [element("span", { class: found.behind ? "warn" : "good" }, milliseconds(found.round_trip_s)), waits].filter(Boolean);
+  let title = "";
+  if (found.lifeline) title = "A crash is noticed at once";
+  if (found.no_lifeline) title = `A crash is noticed only after a wait: ${found.no_lifeline}`;
+  return [element("span", { class: found.behind ? "warn" : "good", title }, milliseconds(found.round_trip_s)), waits].filter(Boolean);
 }
 
 export function renderNodes(overview, nodes, absent) {

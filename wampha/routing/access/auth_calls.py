@@ -437,6 +437,7 @@ class AuthCalls(Part):
         call.error = str(result.error)
         timeout_s = self._limits.authenticator_wait_s if call.is_login else self._timeout_s
         if call.timer is None and timeout_s is not None:
+            timeout_s += self._ledger.grace_delay_s()
             call.timer = StallTolerantTimer(self._clock, timeout_s, self._give_up, call, result)
 
     def _give_up(self, call: AuthCall, result: ProcedureResult) -> None:

@@ -17,7 +17,7 @@ from wampha.routing.storage.posting import Posting
 from wampha.routing.storage.store_conditions import ignore
 from wampha.state.commands import Incarnation
 from wampha.state.inbox_requests import Close, InboxLimits, Open, Trim
-from wampha.state.inbox_table import SEPARATOR, InboxTable
+from wampha.state.inbox_table import SEPARATOR, Inbox, InboxTable
 
 _INTERVAL_S: Final = 0.5  # between two sweeps, unless a realm is full, or the members or their settings change
 _INBOX_S: Final = 50e-6  # each inbox adds this much to the interval
@@ -41,6 +41,7 @@ class Sweep:
         limits_for: Callable[[InboxTable], InboxLimits],
     ) -> None:
         self._expiring: Final = WeakKeyDictionary[InboxTable, Expiring]()
+        self._closes_at: Final[dict[int, float]] = {}  # vanished holder -> the start of its grace period
         self._problems: Final = ports.counters.problems
         self._posting: Final = posting
         self._limits_for: Final = limits_for
@@ -103,7 +104,21 @@ class Sweep:
                 self._problems.report("queue_filling", message, realm, for_s=_FILLING_S)
             yield None
 
+    def _is_abandoned(self, inbox: Inbox) -> bool:
+        """Return True if an open inbox has lost its holder, and its expiry may start (protocol rule 463)."""
+        if inbox.closed_ms or SEPARATOR in inbox.name or self._ledger.tables.session_table.has(inbox.holder):
+            return False
+        delay_s = self._ledger.grace_delay_s()
+        if not delay_s:
+            return True
+        now = self._clock.now()
+        closes_at = self._closes_at.setdefault(inbox.holder, now + delay_s)
+        self.due_at = min(self.due_at, closes_at)
+        return now >= closes_at
+
     def _searching(self) -> _Search:
+        if not self._ledger.grace_delay_s():
+            self._closes_at.clear()
         for table in list(self._ledger.tables.kept.inboxes.values()):
             awaits_room = self._limits_for(table).bytes_max > table.limits.bytes_max
             if table.queue_bytes > table.queue_bytes_max and not awaits_room:
@@ -114,9 +129,7 @@ class Sweep:
                 if inbox.has_expired(now_ms) and inbox.has_expired(self._ledger.time.now_ms(inbox.expiry_s)):
                     expired[inbox.name] = inbox.count
                     yield Close(table.realm, inbox.name, inbox.holder, now_ms, 0)
-                elif not (
-                    inbox.closed_ms or SEPARATOR in inbox.name or self._ledger.tables.session_table.has(inbox.holder)
-                ):
+                elif self._is_abandoned(inbox):
                     yield Close(table.realm, inbox.name, inbox.holder, self._ledger.time.now_ms())
                 if not number % _STEP:
                     yield None

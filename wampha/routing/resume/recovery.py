@@ -62,14 +62,14 @@ class Recoveries:
         self._cookies: Final = services.cookies
         self._realms: Final = services.realms
         self._coordinator: Final = coordinator
-        self._deaths: Final[dict[Incarnation, float]] = {}  # dead incarnation -> when this node learned of its death
+        self._deaths: Final[dict[Incarnation, float]] = {}  # dead incarnation -> the start of its grace period
         services.session_updates.kill_lost = self._kill
 
     def node_gone(self, peer: Incarnation) -> None:
         """Start the grace period in which a dead node's sessions can be resumed, unless it has started already."""
         if peer not in self._deaths and len(self._deaths) >= DEAD_MAX:
             del self._deaths[next(iter(self._deaths))]
-        self._deaths.setdefault(peer, self._clock.now())
+        self._deaths.setdefault(peer, self._clock.now() + self._ledger.grace_delay_s())
 
     def can_recover(self, hello: Any, rules: ResumptionRules) -> bool:
         """Return True if HELLO has the valid resume token of a session whose node has died.

@@ -241,6 +241,11 @@ class ResumeCoordinator:
         self._resumptions.ended(session)
         self.old_connections.discard(session)
 
+    def has_arrivals_from(self, peer: Incarnation) -> bool:
+        """Return True if a session migrates here from `peer`, or has done so but is still listed there (rule 409)."""
+        listed = self._ledger.tables.session_table.owned(peer)
+        return self._takeovers.asks(peer) or not self._sessions.keys().isdisjoint(listed)
+
     def node_gone(self, peer: Incarnation) -> None:
         """Start the grace period in which clients can resume the resumable sessions of a dead node."""
         self._recoveries.node_gone(peer)

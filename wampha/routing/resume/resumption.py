@@ -123,6 +123,7 @@ class Resumptions:
         self._counters: Final = ports.counters
         self._ids: Final = ports.ids
         self._clock: Final = ports.clock
+        self._ledger: Final = ports.ledger
         self._work: Final = ports.work
         self._coordinator: Final = coordinator
         self.on_call_queued: Final = coordinator.on_call_queued
@@ -275,7 +276,8 @@ class Resumptions:
         resumption.session_outbox.detach()
 
     def _start_grace(self, resumption: Resumption) -> None:
-        resumption.timer = StallTolerantTimer(self._clock, resumption.rules.grace_s, self._expired, resumption)
+        grace_s = resumption.rules.grace_s + self._ledger.grace_delay_s()  # a death may have ended its migration
+        resumption.timer = StallTolerantTimer(self._clock, grace_s, self._expired, resumption)
 
     @staticmethod
     def _stop_grace(resumption: Resumption) -> None:

@@ -146,6 +146,9 @@ class Takeovers:
         self._counts: Final = Counter[bool]()  # `is_planned` -> number of takeovers
         self._unknown_since: Final[dict[str, float]] = {}  # name of a linked node that was no member
 
+    def asks(self, peer: Incarnation) -> bool:
+        return any(takeover.owner == peer for takeover in self._takeovers.values())
+
     def __contains__(self, session: int) -> bool:
         return session in self._takeovers
 

@@ -1,0 +1,105 @@
+"""Collect the evidence for declaring a member dead early, and delay its grace periods (protocol rules 461-463)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Final
+
+from wampha.ledger.context import LedgerContext
+from wampha.ledger.lease import LeaseBook
+from wampha.names.workers import node_of
+from wampha.routing.ports import LedgerEvents
+from wampha.state.changes import Change, NodeGone
+from wampha.state.commands import Incarnation
+from wampha.state.tables import Tables
+from wampha.system.logger import Logger
+
+_log: Final = Logger(namespace="wampha.ledger")
+
+
+class Exits:
+    """This node's knowledge of members whose process may have exited. It stays empty without `cluster.lifelines`."""
+
+    def __init__(self, context: LedgerContext, events: LedgerEvents, on_news: Callable[[], None]) -> None:
+        self.unlinked: Final[set[Incarnation]] = set()  # members whose links to this node have closed
+        self.proven: Final[set[Incarnation]] = set()  # members whose lifeline has proved their exit
+        self._now: Final = context.clock.now
+        self._timing: Final = context.timing
+        self._counters: Final = context.counters
+        self._events: Final = events
+        self._on_news: Final = on_news
+        self._grace_from: float | None = None
+
+    # ---- cluster.lifelines.ExitEvents
+
+    def on_handshake(self, peer: Incarnation) -> None:
+        self.proven.discard(peer)
+        if peer in self.unlinked:
+            self.unlinked.remove(peer)
+            self._on_news()
+
+    def on_unlinked(self, peer: Incarnation) -> None:
+        self.unlinked.add(peer)
+        self._on_news()
+
+    def on_exited(self, peer: Incarnation) -> None:
+        self.proven.add(peer)
+        self._on_news()
+
+    # ---- the declaration
+
+    def forget_departed(self, tables: Tables) -> None:
+        self.unlinked.intersection_update(tables.up)
+        self.proven.intersection_update(tables.up)
+
+    def ended(self, tables: Tables) -> list[Incarnation]:
+        """Return the members whose last messages this node has handled. After their death, it would drop them."""
+        return [peer for peer in tables.up if peer in self.unlinked and not self._events.has_input_from(peer)]
+
+    def mark_dying(
+        self, book: LeaseBook, own: Incarnation, tables: Tables, hung_up: Mapping[str, float]
+    ) -> list[Incarnation]:
+        """Return the exited members that this leader can declare dead at once. Rule 26 decides on the others later."""
+        if book.start is None:
+            return []
+        exited = [peer for peer in self.ended(tables) if peer in self.proven]
+        survivors = tables.up.keys() - {own, *self.proven}
+        for peer in exited:
+            if peer in book.dying or not book.has_ended_at(survivors, peer):
+                continue
+            if self._has_absent_subscribers(peer, tables):
+                self.proven.remove(peer)
+                _log.info(
+                    "{name} is declared dead only after the usual wait, so that its subscribers can fail over and "
+                    "get its testaments and meta events",
+                    name=peer.name,
+                )
+            else:
+                self._counters.add("early_deaths")
+                book.mark_exited(peer, hung_up.get(peer.name))
+        return [peer for peer in exited if peer in book.dying]
+
+    def _has_absent_subscribers(self, peer: Incarnation, tables: Tables) -> bool:
+        """Apply rule 464. The node's other workers count as absent, because they may be about to exit too."""
+        workers = {member for member in tables.up if node_of(member.name) == node_of(peer.name)}
+        return self._events.would_miss_death(peer, workers | self.unlinked)
+
+    # ---- grace periods
+
+    def grace_delay_s(self) -> float:
+        if self._grace_from is None:
+            return 0.0
+        return max(0.0, self._grace_from - self._now())
+
+    def on_applied(self, changes: Iterable[Change]) -> None:
+        for change in changes:
+            if type(change) is NodeGone and change.early_ms:
+                self._delay_grace(change.early_ms / 1000)
+
+    def on_installed(self, tables: Tables) -> None:
+        """Assume the longest delay if a snapshot has skipped a death that may have been early."""
+        if any(map(tables.is_dead, self.unlinked)):
+            self._delay_grace(self._timing.silence_s)
+
+    def _delay_grace(self, seconds: float) -> None:
+        self._grace_from = self._now() + max(seconds, self.grace_delay_s())

@@ -115,9 +115,11 @@ def failover(figures: Sequence[Figure]) -> Iterator[Panel]:
     for x, label, colour in ((8, "call", _CALLS), (68, "stored event", _OURS), (184, "stored events lost", _LOST)):
         legend += [f'<rect x="{x}" y="33" width="14" height="5" fill="{colour}"/>', _text(x + 19, 40, label)]
     yield 46, legend
+    columns = list(dict.fromkeys(failure for cells in rows.values() for failure in cells))
     for setup, cells in rows.items():
         elements = [_title(setup), _text(36, 46, f"{top_s} s", "end"), _text(36, 46 + _CELL_HEIGHT, "0 s", "end")]
-        for column, (failure, (calls, stored)) in enumerate(cells.items()):
+        for failure, (calls, stored) in cells.items():
+            column = columns.index(failure)
             cell = "".join(_failover_cell(failure, calls, stored, top_s))
             elements.append(f'<g transform="translate({42 + column * (_CELL_WIDTH + 16)} 42)">{cell}</g>')
         yield _CELL_HEIGHT + 66, elements

@@ -187,6 +187,7 @@ class Fleet:
         self.lost: Final[Counter[int]] = Counter()
         self.refused = 0  # attempts
         self.logins_max = _LOGINS_MAX
+        self.retry_s = _RETRY_S
         self.retry_spread_s = 0.0  # the most that is added to the pause before a retry
         self._opening: Final[dict[int, Client]] = {}
         self._waiting: Final[deque[Client]] = deque()
@@ -303,5 +304,5 @@ class Fleet:
         else:
             self.refused += 1
         if self._retries is not None:
-            due = time.monotonic() + _RETRY_S + random.uniform(0, self.retry_spread_s)
+            due = time.monotonic() + self.retry_s + random.uniform(0, self.retry_spread_s)
             insort(self._retries, (due, client), key=lambda each: each[0])

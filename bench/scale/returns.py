@@ -6,19 +6,25 @@ with the nodes.
 With `--storm`, the clients need more logins than can be checked in time, and retry 1 to 3 s after a refusal. They must
 get in at 80 % of the rate that 12 clients at a time reach before and afterwards, and no connected client may be lost.
 Otherwise the exit status is 1.
+
+With `--crash`, the leader has 5,000 clients, and is killed. They log in and subscribe on the other nodes. This checkout
+and another one take turns, each with its newest `defaults`.
 """
 
 from __future__ import annotations
 
+import signal
+import sys
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from statistics import median
 
 from bench.rig import fleet, load
 from bench.rig.command import SHORT, Report, new_parser, run_benchmark
 from bench.rig.process import Server, running
-from bench.rig.routers import Wampha, tls_port
+from bench.rig.routers import Wampha, leader_last, output, tls_port
 from tests.support.nodes import ALL_RIGHTS, REALM
 from wampha.auth.ticket import hashed
 
@@ -26,6 +32,7 @@ NODES = 3
 SESSIONS, SUBSCRIPTIONS, ROUNDS = 2000, 10, 5  # without a storm
 STORMS = {"authenticator": 5000, "hash": 2000}  # clients
 STORM_NAMES = {"authenticator": "at one authenticator", "hash": "with `ticket_hash` and TLS"}
+CRASH_CLIENTS = 5000
 CHECK_S = 0.05
 GOAL = 0.8
 CALM_CLIENTS, CALM_AT_ONCE = 150, 12
@@ -95,12 +102,58 @@ def storm(ports: Sequence[int], kind: str, total: int, report: Report, *, short:
     clients.close_all()
 
 
+def _newest_defaults(checkout: Path) -> str:
+    code = "import sys; sys.path.insert(0, sys.argv[1]); from wampha.config.defaults import NEWEST; print(NEWEST)"
+    return output(sys.executable, "-c", code, checkout.resolve())
+
+
+def back_after_crash_s(router: Wampha, total: int, report: Report) -> float:
+    """Kill a new cluster's leader, and return the seconds until all its clients have subscribed elsewhere."""
+    nodes = router.cluster(NODES)
+    release = _newest_defaults(router.checkout)
+    for node in nodes:
+        node.settings["defaults"] = release
+    clients = fleet.Fleet(keep_alive_s=0)
+    clients.retry_s = 0.05  # as in the client packages
+    clients.retry_spread_s = 0.1
+    with running(nodes):
+        one, two, leader = leader_last(nodes)
+        orders = ([leader.port, one.port, two.port], [leader.port, two.port, one.port])
+        clients.add(fleet.Client(number, fleet.WEBSOCKET, orders[number % 2]) for number in range(total))
+        clients.run(120, lambda: clients.is_settled)
+        clients.run(2)
+        victims = sum(each.port == leader.port for each in clients.up.values())
+        clients.lost.clear()
+        clients.logins_max = total
+        began = time.monotonic()
+        leader.signal(signal.SIGKILL)
+        clients.run(120, lambda: clients.lost[leader.port] == victims and clients.is_settled)
+        took_s = time.monotonic() - began
+        if clients.lost.total() != total:
+            report.fault(f"{router.checkout}: {clients.lost.total()} connections ended, instead of {total}")
+        clients.close_all()
+    return took_s
+
+
+def compare_crashes(other: Path, total: int, rounds: int, report: Report) -> None:
+    ours = []
+    theirs = []
+    for _ in range(rounds):
+        theirs.append(back_after_crash_s(Wampha(other), total, report))
+        ours.append(back_after_crash_s(Wampha(), total, report))
+    report.add(f"{total:,} clients are back after a crash, s", ours, str(other), theirs)
+
+
 def run(argv: Sequence[str], report: Report) -> int:
     parser = new_parser(__doc__)
     parser.add_argument("--storm", choices=STORMS, help="log in at one authenticator of 50 ms, or with hashes and TLS")
+    parser.add_argument("--crash", type=Path, metavar="CHECKOUT", help="compare a crash with this checkout")
     parser.add_argument("--short", action="store_true", help=SHORT)
     options = parser.parse_args(argv)
     sessions, rounds = (60, 1) if options.short else (STORMS.get(options.storm, SESSIONS), ROUNDS)
+    if options.crash:
+        compare_crashes(options.crash, sessions if options.short else CRASH_CLIENTS, rounds, report)
+        return 0
     nodes = Wampha().cluster(NODES)
     ports = prepare_storm(nodes, options.storm, sessions) if options.storm else []
     with running(nodes):

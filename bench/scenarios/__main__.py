@@ -12,7 +12,7 @@ from bench.rig.command import SHORT, Report, new_parser, run_benchmark
 from bench.rig.errors import BenchError
 from bench.rig.routers import CROSSBAR_VENV, Crossbar, Router, Wampha
 from bench.scenarios.recorder import Recorder
-from bench.scenarios.setup import Setup
+from bench.scenarios.setup import FAILOVER_CASES, Setup
 from tests.chaos.namespaces import end_on_signals
 
 NAMES: Final = ("availability", "container_size", "failover", "high_load", "ram", "scaling_out")
@@ -49,6 +49,7 @@ def run(argv: Sequence[str], report: Report) -> int:
     parser = new_parser(__doc__)
     parser.add_argument("name", choices=NAMES)
     parser.add_argument("--short", action="store_true", help=SHORT)
+    parser.add_argument("--cases", nargs="+", choices=FAILOVER_CASES, default=FAILOVER_CASES, help="of failover")
     options = parser.parse_args(argv)
     if 0 <= (files := resource.getrlimit(resource.RLIMIT_NOFILE)[0]) < FILES_MIN:
         raise BenchError(f"This process may open {files} files, and needs {FILES_MIN}: raise the limit (ulimit -Hn).")
@@ -60,7 +61,7 @@ def run(argv: Sequence[str], report: Report) -> int:
         peers = _crossbar(record, short=options.short) + _brokers(record, [Nats()])
     else:
         peers = _crossbar(record, short=options.short) + _brokers(record, REFERENCES)
-    setup = Setup(options.short, Wampha(), peers)
+    setup = Setup(options.short, Wampha(), peers, options.cases)
     import_module(f"bench.scenarios.{options.name}").measure(setup, record)
     return 0
 

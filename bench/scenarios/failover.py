@@ -21,7 +21,16 @@ from bench.rig.errors import BenchError
 from bench.rig.process import new_directory
 from bench.rig.routers import REPOSITORY
 from bench.scenarios.failover_clients import CALL, NATS_PY_VERSION, PING_S, PLAIN, STORED, Client, install_nats_py
-from bench.scenarios.failover_servers import CRASH, POWER, RESTART, CrossbarServers, NatsServers, Servers, WamphaServers
+from bench.scenarios.failover_servers import (
+    CRASH,
+    POWER,
+    RESTART,
+    CrossbarServers,
+    ImpatientWamphaServers,
+    NatsServers,
+    Servers,
+    WamphaServers,
+)
 from bench.scenarios.failover_tally import Message, Tally
 from bench.scenarios.recorder import Recorder
 from bench.scenarios.setup import Setup
@@ -29,6 +38,7 @@ from tests.chaos.mass import run_on_clients_host
 from tests.chaos.namespaces import why_impossible
 from tests.chaos.nodes import HostCluster
 
+FAILURES: Final = {"restart": RESTART, "crash": CRASH, "power": POWER}  # by the name of their case
 ROUNDS: Final = 3
 EVERY_S: Final = 0.1  # each client sends one message of each kind, and repeats a failed one, after this time
 CALM_S: Final = 2.0  # of traffic before the failure, and after the node's return
@@ -135,9 +145,9 @@ def _add_figures(report: Report, name: str, rounds: Sequence[Pair]) -> None:
     report.add(name, [each.duplicated() for each in stored], case="Stored events duplicated")
 
 
-async def _compare(record: Recorder, products: Sequence[Servers], rounds: int) -> None:
+async def _compare(record: Recorder, products: Sequence[Servers], failures: Sequence[str], rounds: int) -> None:
     await asyncio.gather(*(asyncio.to_thread(servers.start, *servers.nodes) for servers in products))
-    for failure in (RESTART, CRASH, POWER):
+    for failure in failures:
         measured: dict[str, list[Pair]] = defaultdict(list)  # library -> its pair of each round
         for number in range(rounds):
             record.tell(f"{failure}, round {number + 1}")
@@ -156,6 +166,16 @@ def measure(setup: Setup, record: Recorder) -> None:
         raise BenchError(f"Cannot give each node its own host: {why}.")
     sys.path.insert(0, str(REPOSITORY / "clients/python/src"))
     record.report.software.append(f"Autobahn {version('autobahn')}")
+    rounds = 1 if setup.short else ROUNDS
+    failures = [failure for case, failure in FAILURES.items() if case in setup.cases]
+    if failures:
+        _measure_beside_peers(setup, record, failures, rounds)
+    if "short-timeouts" in setup.cases:
+        with HostCluster(new_directory()) as cluster:
+            run_on_clients_host(cluster, _compare(record, [ImpatientWamphaServers(cluster)], [POWER], rounds))
+
+
+def _measure_beside_peers(setup: Setup, record: Recorder, failures: Sequence[str], rounds: int) -> None:
     with HostCluster(new_directory()) as cluster:  # its network also ends the peers
         products: list[Servers] = [WamphaServers(cluster)]
         for peer in setup.peers:
@@ -165,4 +185,4 @@ def measure(setup: Setup, record: Recorder) -> None:
                 products.append(NatsServers(cluster.network))
             else:
                 products.append(CrossbarServers(cluster.network))
-        run_on_clients_host(cluster, _compare(record, products, 1 if setup.short else ROUNDS))
+        run_on_clients_host(cluster, _compare(record, products, failures, rounds))

@@ -1,4 +1,4 @@
-"""The client libraries of `failover.py` behind one interface. Each leaves a silent node after 6 to 8 s."""
+"""The client libraries of `failover.py` behind one interface. Most leave a silent node after 6 to 8 s."""
 
 from __future__ import annotations
 
@@ -71,12 +71,16 @@ async def _work(_: object) -> None:
 class PackageClient(Client):
     """Wampha's Python package, with its defaults."""
 
+    heartbeat_s: float = PING_S
+
     async def open(self) -> None:
         import wampha_client.asyncio  # noqa: PLC0415 - it is not installed
 
         self.errors = (wampha_client.WampError,)
         urls = [f"ws://{address}/ws" for address in self._addresses]
-        self._client = wampha_client.asyncio.Client(urls, realm=REALM, authid=LOGIN, ticket=LOGIN, proxy=False)
+        self._client = wampha_client.asyncio.Client(
+            urls, realm=REALM, authid=LOGIN, ticket=LOGIN, proxy=False, heartbeat_s=self.heartbeat_s
+        )
         self._client.start()
         for kind in (PLAIN, STORED):
             await self._client.subscribe(f"{kind}.{self.name}", self._receive, on_missed=lambda: None).ready()
@@ -101,10 +105,12 @@ class AutobahnClient(Client):
     errors = (Error, Disconnected, TimeoutError)
     catches_up = False
     attempt_s: float | None = None
+    ping_s = PING_S
+    ping_timeout_s = PING_S * PINGS_MISSED
 
     async def open(self) -> None:
         logging.getLogger("autobahn").setLevel(logging.CRITICAL)  # it logs each lost connection and canceled call
-        pings = {"autoPingInterval": PING_S, "autoPingTimeout": PING_S * PINGS_MISSED}
+        pings = {"autoPingInterval": self.ping_s, "autoPingTimeout": self.ping_timeout_s}
         settings = {"max_retries": -1, "max_retry_delay": 1, "serializers": ["json"], "options": pings}
         transports = [{"url": f"ws://{address}/ws", **settings} for address in self._addresses]
         self._joined = asyncio.Event()
@@ -143,6 +149,19 @@ class AutobahnClient(Client):
     async def close(self) -> None:
         self._component.stop()
         await self._done
+
+
+class ImpatientPackageClient(PackageClient):
+    """The package with the heartbeat that the manual gives for `cluster.dead_after_s`."""
+
+    heartbeat_s = 0.5
+
+
+class ImpatientAutobahnClient(AutobahnClient):
+    """Autobahn with the pings that the manual gives for `cluster.dead_after_s`."""
+
+    ping_s = 1
+    ping_timeout_s = 1
 
 
 class CrossbarClient(AutobahnClient):

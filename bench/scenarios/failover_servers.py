@@ -71,7 +71,7 @@ class WamphaServers(Servers):
         self._cluster: Final = cluster
         principal = {"ticket": clients.LOGIN, "role": ALL_RIGHTS["name"]}
         for node in cluster:
-            node.settings["defaults"] = "0.12"
+            node.settings["defaults"] = "0.13"
             node.settings["listeners"][0]["auth"]["ticket"] = {"principals": {clients.LOGIN: principal}}
             realm = node.settings["realms"][0]
             realm["history"] = [{"uri": f"{clients.STORED}.*", "limit": 10_000, "ordered": True}]
@@ -80,6 +80,19 @@ class WamphaServers(Servers):
     def victim(self) -> str:
         self._cluster.wait_until_whole()
         return self._cluster.leader().name
+
+
+class ImpatientWamphaServers(WamphaServers):
+    """The same with the manual's lines for a shorter power failure."""
+
+    def __init__(self, cluster: HostCluster) -> None:
+        super().__init__(cluster)
+        self.libraries = {
+            "Wampha with short timeouts, own client": clients.ImpatientPackageClient,
+            "Wampha with short timeouts, Autobahn": clients.ImpatientAutobahnClient,
+        }
+        for node in cluster:
+            node.settings["cluster"]["dead_after_s"] = 2
 
 
 class CrossbarServers(Servers):

@@ -14,6 +14,7 @@ from bench.rig.routers import Router, Wampha
 from bench.scenarios.recorder import Recorder
 from tests.support.wampclient import AnsweredError, ConnectionEndedError
 
+FAILOVER_CASES: Final = ("restart", "crash", "power", "short-timeouts")
 SETTLE_S: Final = 1.0
 # Errors that a failing router causes. Test nodes raise AssertionError, and sockets raise OSError.
 _EXPECTED: Final = (BenchError, AssertionError, OSError, AnsweredError, ConnectionEndedError)
@@ -26,6 +27,7 @@ class Setup:
     short: bool  # the run only checks that the scenario works
     wampha: Wampha
     peers: Sequence[Router]  # the available peers
+    cases: Sequence[str] = FAILOVER_CASES  # only `failover` has cases
 
     def settle(self) -> None:
         """Wait briefly for a router to finish pending work."""

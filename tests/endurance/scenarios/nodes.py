@@ -32,7 +32,7 @@ _PAUSE: Final = {"longest pause of publishing": 0.2}
 def endurance(kinds: Iterable[str], election_timeout_s: float = 1.0) -> Row:
     """All features at once. A voter and the observer have workers."""
     setup = Setup(
-        observers="d", workers={"b": 2, "d": 2}, election_timeout_s=election_timeout_s, full=True, defaults="0.12"
+        observers="d", workers={"b": 2, "d": 2}, election_timeout_s=election_timeout_s, full=True, defaults="0.13"
     )
     return Row(setup, FEATURES, [Step(kind) for kind in kinds])
 

@@ -6,6 +6,7 @@ from itertools import permutations
 
 import pytest
 
+from tests.simulation.moves.cluster import ORDERED, Machine, MovingCluster
 from tests.simulation.nodes.world import World
 from wampha.components.extension import singleton_grace_s
 from wampha.config.schema import Settings
@@ -105,3 +106,61 @@ def test_a_shorter_pause_and_a_cut_link_end_no_session() -> None:
         world.network.cut("link", permutations((world.leader.name, world.followers[0])))
         world.run(6)
         assert not world.fences()
+
+
+class PackageCluster(MovingCluster):
+    """The manual's lines, and repeatable procedures."""
+
+    def settings(self, name: str, certified: bool) -> Settings:
+        given = super().settings(name, certified).model_dump(exclude_unset=True, by_alias=True)
+        given["cluster"]["dead_after_s"] = 2
+        given["realms"][0]["procedures"] = [{"uri": "work.*", "repeatable": True}]
+        return Settings.model_validate(given)
+
+
+class Partner(Machine):
+    """A near client with the manual's heartbeat, which exchanges calls and stored events with another one."""
+
+    heartbeat_s = 0.5
+    one_way_s = (0.0002, 0.001)
+
+    def serve(self) -> None:
+        self.waits_s: list[float] = []
+        self.events: list[tuple[str, int]] = []
+        self.client.register(f"work.{self.name}", lambda _: self.sleep(0.1), replace=True)
+        self.client.subscribe(ORDERED, lambda event: self.events.append(tuple(event.args)))
+
+    def send(self, other: str, number: int) -> None:
+        timeline = self.world.timeline
+        sent_at = timeline.time
+        self.client.publish("plain").addErrback(lambda _: None)  # a plain event may be lost
+        call = self.client.call(f"work.{other}", repeatable=True)
+        for request in (call, self.client.publish(ORDERED, other, number)):
+            request.addCallback(lambda _: self.waits_s.append(timeline.time - sent_at))
+
+
+def longest_wait_s(seed: int, *, of_leader: bool) -> float:
+    """Cut a node's power, check that nothing is lost, and return the time of the slowest request."""
+    with PackageCluster(seed, observers=0) as world:
+        world.start_all()
+        world.until_serving()
+        nodes = [world.leader.name, *world.followers]
+        partners = [Partner(world, "one", nodes), Partner(world, "two", nodes[::-1])]
+        for each in partners:
+            each.process.enter(each.serve)
+        world.run(2)
+        world.timeline.after(world.chance.uniform(0.3, 0.8), world.kill, nodes[0 if of_leader else -1], True)
+        for number in range(40):
+            for sender, receiver in permutations(partners):
+                sender.process.enter(sender.send, receiver.name, number)
+            world.run(0.1)
+        world.run(6)
+        for each in partners:
+            assert [number for name, number in each.events if name == each.name] == list(range(40))
+            assert len(each.waits_s) == 80
+        return max(wait_s for each in partners for wait_s in each.waits_s)
+
+
+@pytest.mark.parametrize("of_leader", [True, False])
+def test_a_power_failure_costs_three_seconds_and_no_call_or_stored_event(of_leader: bool) -> None:
+    assert 2 < longest_wait_s(1, of_leader=of_leader) <= 3

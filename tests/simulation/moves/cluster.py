@@ -80,6 +80,9 @@ class MovingCluster(World):
 class Machine:
     """A process with one client, which tries the nodes in the given order."""
 
+    heartbeat_s = 2.0
+    one_way_s = ONE_WAY_S
+
     def __init__(self, world: World, name: str, nodes: list[str]) -> None:
         self.name = name
         self.world = world
@@ -87,8 +90,8 @@ class Machine:
         self._reactor = SimReactor(world.network, self.process)
         world.network.boot(name)
         for node in nodes:
-            world.network.path(name, node).delay_s = ONE_WAY_S
-            world.network.path(node, name).delay_s = ONE_WAY_S
+            world.network.path(name, node).delay_s = self.one_way_s
+            world.network.path(node, name).delay_s = self.one_way_s
 
         class Loop(twisted._Loop):
             _reactor = self._reactor
@@ -97,7 +100,15 @@ class Machine:
             _create_loop = Loop
 
         urls = [f"ws://{node}:8080/ws" for node in nodes]
-        self.client = Package(urls, realm=REALM, authid="joe", ticket="secret", proxy=False, on_error=self._on_error)
+        self.client = Package(
+            urls,
+            realm=REALM,
+            authid="joe",
+            ticket="secret",
+            proxy=False,
+            on_error=self._on_error,
+            heartbeat_s=self.heartbeat_s,
+        )
         self.process.enter(self.client.start)
         self.process.enter(self.client.call, "wamp.session.add_testament", "gone", [], {})
 

@@ -3,7 +3,7 @@
 It compares retained and plain events. Publisher and subscriber connect to two followers, and the two
 clusters take turns. Only ratios within one run are meaningful. `--start` times a start with that many megabytes.
 `--on-disk` compares acknowledged retained events without and with `limits.acknowledge_on_disk`.
-`--defaults` compares events and calls without and with the recommended defaults.
+`--defaults` compares events and calls without and with the recommended defaults, and runs `posting_backend.py`.
 """
 
 from __future__ import annotations
@@ -15,11 +15,13 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 
+from bench.costs.posting_backend import compare_backends
 from bench.rig.command import Report, new_parser, run_benchmark
 from bench.rig.process import Server, cpu_s, running, start
 from bench.rig.routers import Wampha, leader_last
 from tests.support.nodes import eventually
 from tests.support.wampclient import CALL, EVENT, PUBLISH, PUBLISHED, Session
+from wampha.config.defaults import NEWEST
 
 ROUNDS = 200
 BURSTS = ((16, 5000), (10_000, 500))  # (bytes, events)
@@ -95,7 +97,7 @@ def compare_defaults(turns: int, report: Report) -> None:
     """Measure two clusters whose files differ only in the key `defaults`. They take turns."""
     found: dict[str, tuple[list[float], list[float]]] = defaultdict(lambda: ([], []))
     clusters = [Wampha(log="text").cluster(), Wampha(log="text").cluster()]
-    for cluster, release in zip(clusters, (None, "0.12"), strict=True):
+    for cluster, release in zip(clusters, (None, NEWEST), strict=True):
         for node in cluster:
             node.settings["defaults"] = release
             node.settings["realms"][0]["procedures"] = [{"uri": "bench.*"}]
@@ -167,11 +169,13 @@ def run(argv: Sequence[str], report: Report) -> int:
     parser.add_argument("--on-disk", action="store_true", help="measure the cost of limits.acknowledge_on_disk")
     parser.add_argument("--defaults", action="store_true", help="measure the cost of the recommended defaults")
     parser.add_argument("--turns", type=int, default=5, help="of each cluster")
+    parser.add_argument("--seconds", type=float, default=2, help="of each turn of the backend in --defaults")
     options = parser.parse_args(argv)
     if options.on_disk:
         compare_on_disk(options.turns, report)
     elif options.defaults:
         compare_defaults(options.turns, report)
+        compare_backends(options.turns, options.seconds, report)
     elif options.start is None:
         compare(options.turns, report)
     for megabytes in options.start or ():

@@ -342,6 +342,12 @@ class Limits(BaseModel):
         False,
         description="acknowledge a stored event only when a majority of the voters has synced it to `node.data_dir`",
     )
+    only_acknowledgements_wait: Live[Added[bool]] = Field(
+        False,
+        description="with `acknowledge_on_disk`, let a session's later messages continue while its acknowledgements "
+        "wait for the disks. A result can then precede the sync of an event that its backend did not await. The "
+        "PUBCOMP of a durable MQTT session waits too",
+    )
     trust_survivors: Live[Added[bool]] = Field(
         False,
         description="if this voter keeps running while the others restart, rely on what it saw of their stops. The "

@@ -1,10 +1,11 @@
-"""Whole nodes with simulated disks, for `limits.acknowledge_on_disk` (protocol rules 255-258)."""
+"""Whole nodes with simulated disks, for `limits.acknowledge_on_disk` (protocol rules 255-258, 440-443)."""
 
 from __future__ import annotations
 
 from collections import Counter
 from itertools import count
 from pathlib import Path
+from random import Random
 from typing import Any
 from unittest.mock import patch
 
@@ -14,21 +15,29 @@ from tests.simulation.nodes.reactor import SimReactor
 from tests.simulation.nodes.timeline import Process
 from tests.simulation.nodes.world import World
 from tests.support import mqtt
-from tests.support.wampclient import EVENT, PUBLISH, PUBLISHED, SUBSCRIBE
+from tests.support.wampclient import EVENT, INVOCATION, PUBLISH, PUBLISHED, REGISTER, SUBSCRIBE, YIELD
 from wampha.config.schema import Settings
 from wampha.ledger.disk import journal
 from wampha.node import cluster
 
 FAILURES_PER_WORLD = 5
+QUEUE = {"name": "jobs", "uri": "jobs.a", "call": "do.job"}
+
+
+def draw_only_answers(seed: int) -> bool:
+    """Return a seed's value of `limits.only_acknowledgements_wait`, without changing its other draws."""
+    return Random(f"only answers {seed}").random() < 0.7
 
 
 class DiskSite(Site):
     """Voters `v0`... and observers `w0`... A single voter is a standalone node."""
 
-    def __init__(self, seed: int = 0, voters: int = 3, observers: int = 0, *, on_disk: bool = True) -> None:
+    def __init__(
+        self, seed: int = 0, voters: int = 3, observers: int = 0, *, on_disk: bool = True, only_answers: bool = False
+    ) -> None:
         World.__init__(self, seed, voters, observers)
         self.election_timeout_s, self.realm = 0.5, {"history": [{"uri": "history.*", "limit": 10_000}]}
-        self.limits = {"acknowledge_on_disk": on_disk}
+        self.limits = {"acknowledge_on_disk": on_disk, "only_acknowledgements_wait": only_answers}
         self.disks = {name: Disk() for name in self.voters}
         self._directories: dict[str, SimulatedDirectory] = {}
         self._systems.enter_context(patch.object(cluster, "DataDirectory", self._directory))
@@ -81,12 +90,38 @@ class DiskSite(Site):
         return "".join(each.message for each in problems if each.kind == "disks_awaited")
 
 
+class Worker:
+    """A worker that publishes each job's number to a history, and answers without waiting for PUBLISHED."""
+
+    def __init__(self, site: DiskSite, node: str) -> None:
+        self.line, self._got = site.session(node, resumable=False)
+        self._requests = count(1)
+        self.line.send([REGISTER, next(self._requests), {"invoke": "roundrobin"}, QUEUE["call"]])
+
+    @property
+    def has_jobs(self) -> bool:
+        return any(each[0] == INVOCATION for each in self._got)
+
+    def work(self) -> None:
+        invocations = [each for each in self._got if each[0] == INVOCATION]
+        self._got.clear()
+        for invocation in invocations:
+            _job, *args = invocation[4]
+            self.line.send([PUBLISH, next(self._requests), {"acknowledge": True}, "history.a", args])
+            self.line.send([YIELD, invocation[1], {}])
+
+
 def count_losses(failures: int, seed: int, *, on_disk: bool) -> tuple[Counter[str], Counter[str]]:
-    """Cut the power in mid-traffic, and start a bare majority. Return the acknowledged and the lost events, by kind."""
+    """Cut the power in mid-traffic, and start a bare majority. Return the acknowledged and the lost events, by kind.
+
+    A job is lost unless its worker's event is stored in the end. So it must not finish on disk before that event.
+    """
     events, lost = Counter[str](), Counter[str]()
     for number, done in enumerate(range(0, failures, FAILURES_PER_WORLD), seed):
         voters, observers = ((3, 1), (1, 0), (3, 0), (5, 0))[number % 4]
-        with DiskSite(number, voters, observers, on_disk=on_disk) as site, patch.object(journal, "REWRITE_BYTES", 0):
+        site = DiskSite(number, voters, observers, on_disk=on_disk, only_answers=draw_only_answers(number))
+        with site, patch.object(journal, "REWRITE_BYTES", 0):
+            site.realm["queues"] = [QUEUE]
             site.serve()
             site.subscriber("v0", "asleep").disconnect()
             site.run(3)
@@ -95,6 +130,7 @@ def count_losses(failures: int, seed: int, *, on_disk: bool) -> tuple[Counter[st
                 site.serve()
                 acknowledged = _publish_until_power_fails(site, ids)
                 site.serve(*(majority := site.chance.sample(site.voters, voters // 2 + 1)))
+                _finish_jobs(site, majority[0])
                 found = _stored(site, majority[0])
                 events.update(kind for kind, _ in acknowledged)
                 lost.update(kind for kind, _ in (owed | acknowledged) - found)
@@ -108,20 +144,29 @@ def _publish_until_power_fails(site: DiskSite, ids: Any) -> set[tuple[str, int]]
     for name in chance.sample(site.voters, chance.randint(0, len(site.voters) // 2)):
         site.disks[name].hanging = True
     (line, got), device = site.session(chance.choice(site.names)), site.device(chance.choice(site.names))
+    worker = Worker(site, chance.choice(site.names))
     for _ in range(chance.randint(20, 80)):
         number = next(ids)
-        kind = kinds[number] = chance.choice(("retained", "history", "queue"))
+        kind = kinds[number] = chance.choice(("retained", "history", "queue", "job"))
         if kind == "queue":
             device.send(mqtt.publish_packet(5, mqtt.Message("cmd", b"%d" % number, 1, id=number)))
         else:
-            topic = f"retained.{number}" if kind == "retained" else "history.a"
-            line.send([PUBLISH, number, {"acknowledge": True, "retain": kind == "retained"}, topic, [number]])
+            topic = {"retained": f"retained.{number}", "history": "history.a", "job": QUEUE["uri"]}[kind]
+            line.send([PUBLISH, number, {"acknowledge": True, "retain": kind == "retained"}, topic, [number, kind]])
+        worker.work()
         site.run(chance.expovariate(50))
     site.cut_power()
     site.run(0.1)
     device.socket.is_closed = True
     numbers = [each[1] for each in got if each[0] == PUBLISHED] + [each.id for each in device.until_closed()]
     return {(kinds[number], number) for number in numbers}
+
+
+def _finish_jobs(site: DiskSite, node: str) -> None:
+    worker = Worker(site, node)
+    while site.run(3, lambda: worker.has_jobs):  # a new dispatcher may wait for 2 s
+        worker.work()
+    worker.line.transport.loseConnection()
 
 
 def _stored(site: DiskSite, node: str) -> set[tuple[str, int]]:
@@ -131,7 +176,7 @@ def _stored(site: DiskSite, node: str) -> set[tuple[str, int]]:
     assert site.run(10, lambda: len(got) == 2)
     line.send([48, 2, {}, "wamp.subscription.get_events", [got[1][2], 1000]])
     assert site.run(10, lambda: len(got) == 3)
-    found = {("history", each["args"][0]) for each in got[2][3]}
+    found = {(each["args"][1], each["args"][0]) for each in got[2][3]}
     line.send([SUBSCRIBE, 3, {"match": "prefix", "get_retained": True}, "retained."])
     device = site.device(node, "asleep", **KEPT)
     site.run(0.5)

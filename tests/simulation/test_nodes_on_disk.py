@@ -27,7 +27,7 @@ def kinds(got: list[Any]) -> list[int]:
 @pytest.mark.parametrize("on_disk", [True, False])
 def test_only_the_default_loses_acknowledged_events_with_the_power(seed: int, on_disk: bool) -> None:
     events, lost = count_losses(2, seed, on_disk=on_disk)
-    assert len(events) == 3
+    assert len(events) == 4
     assert bool(lost) is not on_disk
 
 
@@ -78,8 +78,9 @@ def test_voters_that_cannot_sync_are_named_and_a_reload_ends_the_wait() -> None:
         assert site.run(2, lambda: kinds(got) == [PUBLISHED])
 
 
-def test_neither_an_own_event_nor_a_repetition_is_acknowledged_early() -> None:
-    with DiskSite(voters=1) as site:
+@pytest.mark.parametrize("only_answers", [False, True])
+def test_neither_an_own_event_nor_a_repetition_is_acknowledged_early(only_answers: bool) -> None:
+    with DiskSite(voters=1, only_answers=only_answers) as site:
         site.serve()
         site.subscriber("v0", "asleep", 2).disconnect()
         site.disks["v0"].hanging = True

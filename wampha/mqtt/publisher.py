@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final
 
@@ -38,6 +38,7 @@ from wampha.routing.runtime.empty import NO_ITEMS
 from wampha.system.memory import NO_DEQUE
 
 _EXCESS_S: Final = 3.0  # time for a client above its Receive Maximum to release a message
+_UNSYNCED_RELEASES_MAX: Final = 1024  # that wait for the disks; then the next PUBREL waits too
 _DROPPED: Final = "the client has repeated the message, which is now dropped"
 _SUCCESS: Final = 0  # cheaper than the member of `Reason`
 
@@ -56,7 +57,7 @@ class Publisher:
 
     __slots__ = (
         *("_aliases", "_owner", "_confirmed", "_excess_timer", "_pending", "_receipts", "_retried", "_topics", "_wamp"),
-        *("_repeats", "channel", "inbox", "origin", "received"),
+        *("_repeats", "_unsynced_releases", "channel", "inbox", "origin", "received"),
     )
 
     def __init__(self, owner: Receiver, wamp: WampSide, repeats: Repeats) -> None:
@@ -71,6 +72,7 @@ class Publisher:
         self._repeats: Final = repeats
         self._owner: Final = owner
         self._excess_timer: Cancellable | None = None
+        self._unsynced_releases = 0
         self.channel: Channel | None = None
         self.inbox: Durable | None = None  # of a durable session
         self.origin = 0  # the mark for its messages, once it has asked for No Local
@@ -260,7 +262,8 @@ class Publisher:
         if is_exchange:
             del self.received[receipt.id]
         if is_exchange and self.inbox is not None:
-            self.inbox.release(receipt.id, partial(self._answer_not_retained, receipt))
+            answer = partial(self._answer_not_retained, receipt)
+            self.inbox.release(receipt.id, partial(self._sync_release, answer))
         else:
             receipt.reason = Reason.QUOTA_EXCEEDED
             self._send_receipts()
@@ -294,7 +297,13 @@ class Publisher:
             receipt.reason = refused.reason
 
     def release(self, packet_id: int) -> None:
-        """Handle a PUBREL. The client may reuse the identifier after PUBCOMP, so an inbox must release it first."""
+        """Handle a PUBREL. The client may reuse the identifier after PUBCOMP, so an inbox must release it first.
+
+        Raises RetryLater if the packet must come again.
+        """
+        if self._unsynced_releases >= _UNSYNCED_RELEASES_MAX:
+            self._wamp.host.counters.add("disk_waits_full")
+            raise RetryLater(self)
         if self.inbox is not None and packet_id in self.received:
             self.inbox.release(packet_id, partial(self._complete, packet_id))
         else:
@@ -302,16 +311,40 @@ class Publisher:
 
     def _complete(self, packet_id: int) -> None:
         is_known = packet_id in self.received
-        receipt = _Receipt(PUBCOMP, packet_id, Reason.SUCCESS)
+        may_lack_pubrec = is_known and packet_id not in self._confirmed
         self.received.pop(packet_id, None)
-        if is_known and packet_id not in self._confirmed:  # its PUBREC may be unsent
+        if is_known and not may_lack_pubrec:
+            del self._confirmed[packet_id]
+            self._stop_timer()
+        # An unknown identifier waits too, because an earlier connection may have just released it.
+        self._sync_release(partial(self._send_pubcomp, packet_id, is_last=may_lack_pubrec))
+        if self._receipts:
+            self._send_receipts()
+
+    def _send_pubcomp(self, packet_id: int, *, is_last: bool) -> None:
+        receipt = _Receipt(PUBCOMP, packet_id, _SUCCESS)
+        if is_last:
             self._own_receipts().append(receipt)
         else:
             self._own_receipts().appendleft(receipt)
-            if is_known:
-                del self._confirmed[packet_id]
-                self._stop_timer()
         self._send_receipts()
+
+    def _sync_release(self, answer: Callable[[], None]) -> None:
+        """Call `answer` once the disks have the inbox's releases (protocol rule 442), or at once without that rule."""
+        host = self._wamp.host
+        if self.inbox is None or not host.router.disk_waits.delays_only_answers:
+            answer()
+            return
+        self._unsynced_releases += 1
+        done = partial(self._on_release_synced, answer)
+        host.router.disk_waits.add(self._wamp.session, host.ledger.applied, done, times_out=False)
+
+    def _on_release_synced(self, answer: Callable[[], None], error: WampError | None) -> None:
+        self._unsynced_releases -= 1
+        if error is None:  # otherwise the session has ended
+            answer()
+        if self._unsynced_releases == _UNSYNCED_RELEASES_MAX // 2:
+            self._wamp.host.outbox.unblock(self)
 
     def _send_receipts(self) -> None:
         channel = self.channel

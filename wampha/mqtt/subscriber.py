@@ -460,6 +460,9 @@ class Subscriber:
             if each.text in refused and request.reasons[place] < FAILURE:
                 self._refuse(request, place, each, Refused(_NO_ROOM, Reason.QUOTA_EXCEEDED))
                 self._remove(each.text)
+        host = self._wamp.host
+        if self._outgoing.inbox is not None and host.router.disk_waits.delays_only_answers:
+            host.router.disk_waits.request_sync(host.ledger.applied)  # SUBACK cannot wait (protocol rule 443)
         request.done(request.reasons)
         if request.pauses:
             self._outgoing.pauses -= 1

@@ -32,6 +32,7 @@
 - /limits/logins_waiting_max
 - /limits/memory_reserved_percent
 - /limits/meta_list_max
+- /limits/only_acknowledgements_wait
 - /limits/order_wait_s
 - /limits/presence_users_max
 - /limits/realm_procedures_max

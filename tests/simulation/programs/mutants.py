@@ -25,6 +25,7 @@ from wampha.routing.sessions.pending_requests import PendingRequests
 Mutant = Callable[[pytest.MonkeyPatch], None]
 
 _NAMED = {name.lower(): kind for name, kind in vars(kinds).items() if name.isupper() and isinstance(kind, str)}
+del _NAMED["sync"]  # these routers have no disks; see test_nodes_pending_answers.py
 # The name in a mutant's name -> its kinds of steps. A new kind in the router gets its mutants from here.
 _GROUPS = {**{name: {kind} for name, kind in _NAMED.items()}, "change": set(CHANGES)}
 _ALL = frozenset().union(*_GROUPS.values())

@@ -51,17 +51,36 @@ class DiskWaits(Part):
         self._ledger = ports.ledger
         self._clock = ports.clock
         self._queries = cluster_queries
-        self._wanted_index = 0  # the highest that a publisher has waited for
+        self._wanted_index = 0  # the highest for which a sync was requested
         self._durable_index = 0  # the highest that a majority of the disks has
         self._retry_at = 0.0
         cluster_queries.answer_later(SyncJournal, self._sync, answers=str)
 
-    def add(self, session: Sender, index: int, done: Callable[[Unavailable | None], None], *, times_out: bool) -> None:
-        """Call `done` with None once a majority of the voters has synced the log up to `index`, or with an error."""
+    @property
+    def delays_sessions(self) -> bool:
+        """True if a session's later messages wait for the disks with its stored event (protocol rule 258)."""
+        limits = self._ports.limits
+        return limits.acknowledge_on_disk and not limits.only_acknowledgements_wait
+
+    @property
+    def delays_only_answers(self) -> bool:
+        """True if protocol rules 440-443 apply."""
+        limits = self._ports.limits
+        return limits.acknowledge_on_disk and limits.only_acknowledgements_wait
+
+    def request_sync(self, index: int) -> None:
+        """Ask the voters to sync the log up to `index` now."""
         if index > self._wanted_index:
             self._wanted_index = index
             self._clock.call_soon(self._ask_voters)
-        if index > self._durable_index:
+
+    def add(self, session: Sender, index: int, done: Callable[[Unavailable | None], None], *, times_out: bool) -> None:
+        """Call `done` with None once a majority of the voters has synced the log up to `index`, or with an error.
+
+        The waits of one session end in order.
+        """
+        self.request_sync(index)
+        if index > self._durable_index or self._waits.get(session):
             self._waits[session].append(_Wait(index, self._clock.now(), times_out, done))
         else:
             done(None)
@@ -84,7 +103,7 @@ class DiskWaits(Part):
 
     def _ask_voters(self, *, is_retry: bool = False) -> None:
         """Ask the voters that are behind to sync. Only a retry also asks those whose last sync failed."""
-        if not self._waits:
+        if self._wanted_index <= self._durable_index:
             return
         for node in list(self._ledger.tables.up):
             if node.name not in self._ledger.voters or node in self._asked:

@@ -27,42 +27,43 @@ CHECK: Final = "check"  # a testament's payload check, which later testaments mu
 END: Final = "end"  # GOODBYE, ABORT or a lost connection
 JOINED: Final = "joined"  # the session's `on_join`
 ADDED: Final = "added"  # the meta events of a SUBSCRIBE or REGISTER
+SYNC: Final = "sync"  # acknowledgements that wait for the disks; only END waits for them (rule 440)
 
 
 class _Passes(dict[str, Kinds]):
     def __missing__(self, kind: str) -> Kinds:
-        return frozenset((kind,))
+        return frozenset((kind, SYNC))
 
 
-# Kind -> the unfinished earlier steps that it need not wait for. Any other kind passes only its own.
+# Kind -> the unfinished earlier steps that it need not wait for. Any other kind passes only its own and SYNC.
 PASSES: Final = _Passes(
     {
-        TRAFFIC: frozenset((QUERY,)),
-        ANSWER: frozenset((QUERY,)),
-        **dict.fromkeys((EVENT, STORE), frozenset((QUERY, STORE))),  # the broker keeps publications in order
-        STORE_QUERY: frozenset((QUERY,)),
-        ADD: frozenset((ADDED,)),
-        FORCE: frozenset((ADDED,)),
-        WATCH: frozenset(),
-        WATCH_SESSIONS: frozenset((ADDED,)),
+        TRAFFIC: frozenset((QUERY, SYNC)),
+        ANSWER: frozenset((QUERY, SYNC)),
+        **dict.fromkeys((EVENT, STORE), frozenset((QUERY, STORE, SYNC))),  # the broker keeps publications in order
+        STORE_QUERY: frozenset((QUERY, SYNC)),
+        ADD: frozenset((ADDED, SYNC)),
+        FORCE: frozenset((ADDED, SYNC)),
+        WATCH: frozenset((SYNC,)),
+        WATCH_SESSIONS: frozenset((ADDED, SYNC)),
         END: frozenset((JOINED,)),  # `on_leave` follows `on_join` in the log
     }
 )
 
 # Kind -> the unfinished earlier steps that don't keep it from entering the log. Other kinds never start early.
 STARTS_PAST: Final[Mapping[str, Kinds]] = {
-    ADD: frozenset((ADD, ADDED, FORCE, WATCH_SESSIONS, STORE, EVENT, TRAFFIC, ANSWER, REMOVAL)),
-    FORCE: frozenset((FORCE, ADDED)),
-    WATCH: frozenset((WATCH, WATCH_SESSIONS)),
-    WATCH_SESSIONS: frozenset((WATCH, WATCH_SESSIONS, ADD, ADDED)),
-    STORE: frozenset((STORE, EVENT, TRAFFIC, ANSWER, QUERY)),
+    ADD: frozenset((ADD, ADDED, FORCE, WATCH_SESSIONS, STORE, EVENT, TRAFFIC, ANSWER, REMOVAL, SYNC)),
+    FORCE: frozenset((FORCE, ADDED, SYNC)),
+    WATCH: frozenset((WATCH, WATCH_SESSIONS, SYNC)),
+    WATCH_SESSIONS: frozenset((WATCH, WATCH_SESSIONS, ADD, ADDED, SYNC)),
+    STORE: frozenset((STORE, EVENT, TRAFFIC, ANSWER, QUERY, SYNC)),
 }
 # The kinds that have always started when later steps see them in the window.
-STARTED: Final[Kinds] = frozenset((ADD, ADDED, FORCE, WATCH, WATCH_SESSIONS, STORE))
+STARTED: Final[Kinds] = frozenset((ADD, ADDED, FORCE, WATCH, WATCH_SESSIONS, STORE, SYNC))
 # The kinds whose effects an authorizer cannot notice before it gets the next question (rule 88).
 UNNOTICED: Final[Kinds] = (STARTED - {STORE}) | {STORE_QUERY}
 # Meta events wait for SUBSCRIBED and REGISTERED (rule 87). So those must not follow a step that waits for meta events.
-ADD_IF_WATCHED: Final[Kinds] = frozenset((ADD, ADDED, FORCE, STORE))
+ADD_IF_WATCHED: Final[Kinds] = frozenset((ADD, ADDED, FORCE, STORE, SYNC))
 
 # The started steps that a session without a connection abandons.
 MOOT: Final[Kinds] = frozenset((JOINED, WATCH, WATCH_SESSIONS, QUERY, STORE_QUERY))

@@ -16,6 +16,7 @@ from wampha.routing.sessions.receiver_filter import ReceiverFilter
 from wampha.routing.sessions.session import Session
 from wampha.routing.storage.gathering import may_wait
 from wampha.routing.storage.parts import StoreParts
+from wampha.routing.storage.pending_answers import PendingAnswers
 from wampha.routing.storage.publisher_queue import Publication, PublisherQueue
 from wampha.routing.storage.retention import Retention, job_refusal, no_room, report_no_room
 from wampha.routing.storage.store_conditions import Condition, Kept
@@ -39,6 +40,7 @@ class LatePublications:
         self, ports: Ports, order: OrderParts, store: StoreParts, *, retention: Retention, broker: Sender
     ) -> None:
         self.queues: Final[dict[Session, PublisherQueue]] = {}  # only publishers with an event being stored
+        self.answers: Final = PendingAnswers(ports, order)
         self._pipelines: Final = order.pipelines
         self._link_order: Final = order.link_order
         self._disk_waits: Final = order.disk_waits
@@ -85,6 +87,8 @@ class LatePublications:
                 self._counters.add("events_not_kept")
                 raise Unavailable(self._room.refusal)
             self._event_store_writer.check_room()
+            if self.answers.backlogs and publish.options.get("acknowledge") is True:
+                self.answers.check_room(publisher)
             publication.requests = self._retention.prepare(publication, specs)
             if posts:
                 publication.requests = self._posting.posted(publication)
@@ -118,14 +122,14 @@ class LatePublications:
 
     def _may_exceed(self, publisher: Session, queue: PublisherQueue) -> bool:
         """Return True if a full queue may take another publication, because the log has room (protocol rule 266)."""
-        if self._retention.standalone or self._limits.acknowledge_on_disk:
+        if self._retention.standalone or self._disk_waits.delays_sessions:
             return False
         return not publisher.sent_to and queue.is_storing() and self._event_store_writer.takes_more(queue.bytes)
 
     def may_start_early(self, publisher: Session) -> bool:
         """Return True if the session's next stored event may enter the log before its turn (protocol rule 109)."""
         queue = self.queues.get(publisher)
-        must_wait = self._limits.acknowledge_on_disk or (queue is not None and queue.unstarted)  # rule 258
+        must_wait = self._disk_waits.delays_sessions or (queue is not None and queue.unstarted)  # rule 258
         return not must_wait and self._link_order.all_links_work()
 
     def _frees_room(self, publication: Publication, specs: tuple[HistorySpec, ...]) -> bool:
@@ -185,7 +189,10 @@ class LatePublications:
     def _on_stored(
         self, publication: Publication, kept: Kept | None, waited: bool = False, error: WampError | None = None
     ) -> None:
-        """Record that a publication is stored, or (None) had no room. Runs again after a wait for the disks."""
+        """Record that a publication is stored, or (None) had no room.
+
+        Runs again with `waited` after a wait for the disks, or at once if only the answer will wait.
+        """
         if kept is None and (
             refusal := self._posting.refusal(publication)
             or job_refusal(self._ledger.tables.kept, publication.requests[-1])
@@ -197,10 +204,13 @@ class LatePublications:
             publisher = publication.publisher
             report_no_room(self._ports, publisher.realm, publish.topic, publisher.id)
         elif self._limits.acknowledge_on_disk and not waited and publication.publish.options.get("acknowledge") is True:
-            publisher = publication.publisher
+            index = kept.index if kept.delivered else 0
+            if self._limits.only_acknowledgements_wait:
+                publication.sync_index = index
+                self._on_stored(publication, kept, waited=True)
+                return
             done = partial(self._on_stored, publication, kept, True)
-            is_mqtt = publisher.features.publisher_retains_if_room  # its errors all mean "not published"
-            self._disk_waits.add(publisher, kept.index if kept.delivered else 0, done, times_out=not is_mqtt)
+            self._disk_waits.add(publication.publisher, index, done, times_out=publication.may_time_out)
         else:
             publication.outcome = error or kept
             publication.id = kept.publication or publication.id
@@ -252,7 +262,7 @@ class LatePublications:
         elif queue.is_confirming:
             return False
         elif queue.started and (queue.blockers or publisher.sent_to):
-            if self._limits.acknowledge_on_disk or not self._link_order.all_links_work():
+            if self._disk_waits.delays_sessions or not self._link_order.all_links_work():
                 return False
             publication.is_early = not publication.blocks
             publication.blocks = publication.blocks or bool(publisher.sent_to) or not queue.started[-1].is_early
@@ -270,13 +280,29 @@ class LatePublications:
         outcome = publication.outcome
         if type(outcome) is not Kept:
             assert isinstance(outcome, WampError), "only a publication with an outcome is finished"
-            self._refuse(publication, outcome)
+            self._refuse_in_order(publication, outcome)
             return
-        self._acknowledge(publication)
+        if publication.sync_index:
+            self.answers.add(publication, partial(self._on_synced, publication))
+        else:
+            self._acknowledge(publication)
         if not outcome.delivered:
             self._broker.send_late(publication, outcome.index if publication.retained else 0)
         elif publication.is_early and not getattr(publication.requests[-1], "key", None):  # a repeat has no turn
             publication.publisher.sent_to.clear()  # all nodes have got those events before this one
+
+    def _on_synced(self, publication: Publication, error: WampError | None) -> None:
+        if error is None:
+            self._acknowledge(publication)
+        else:
+            self._refuse(publication, error)
+
+    def _refuse_in_order(self, publication: Publication, error: WampError) -> None:
+        """Refuse after the pending answers. A refusal can disconnect an MQTT client, which would repeat those."""
+        if publication.publisher in self.answers.backlogs and publication.publish.options.get("acknowledge") is True:
+            self.answers.add(publication, lambda _: self._refuse(publication, error))
+        else:
+            self._refuse(publication, error)
 
     def _acknowledge(self, publication: Publication) -> None:
         publish = publication.publish

@@ -38,6 +38,12 @@ class Publication(msgspec.Struct):
     blocks: bool = False  # a later event in the log could overtake it, or the messages before it
     size: int = 0  # in bytes, while it is queued
     answer: type[Published] = Published
+    sync_index: int = 0  # only its answer waits until the disks have this log index (protocol rule 440)
+
+    @property
+    def may_time_out(self) -> bool:
+        """False for MQTT, where each error means "not published" (protocol rule 257)."""
+        return not self.publisher.features.publisher_retains_if_room
 
 
 class PublisherQueue:

@@ -299,6 +299,16 @@ def test_a_permission_for_everything_allows_no_kill_deletion_or_takeover(site: T
 
 
 @pytest.mark.slow
+def test_a_claim_does_not_lock_out_an_offline_device(site: Tenants, shop: Shop) -> None:
+    for node in NODES[:2]:
+        site.member(shop.realm, "bob", "user", node).results("wampha.session.claim", "offline")
+        device = site.device_of(shop.ann.user, NODES[0], "offline", **KEPT)
+        assert device.connack.present
+        device.disconnect()
+        site.settle()
+
+
+@pytest.mark.slow
 def test_the_removal_of_a_user_spares_similar_names(site: Tenants, shop: Shop) -> None:
     for name in ("an", "anna", "Ann", "staff"):
         victim = site.member(shop.realm, name, "guest", "v1")

@@ -420,6 +420,29 @@ def test_a_lower_limit_applies_once_all_nodes_have_it(outdated):
         assert site.total("inbox_events_dropped") > site.total("deleted_by_setting") == deleted > 0
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "outdated", [{"limits": {"client_queue_bytes_max": 64 * KIB}}, {"options": {"queues_bytes_max": 64 * KIB}}]
+)
+def test_a_device_returns_with_more_unacknowledged_messages_than_a_nodes_own_limit(outdated):
+    backlog = [b"%10000d" % number for number in range(40)]
+    with MixedSite(File(), **outdated) as site:
+        site.leave("new/#")
+        site.send("v0", "new/a", *backlog)
+        device = site.reader("v0")
+        site.run(1)
+        device.close()
+        site.run(1)
+        device = site.reader("v1")
+        found = []
+        with site.device("v1") as other:
+            while len(found) < len(backlog):
+                other.publish("new/live", b"live", 0)  # each one makes the node check its limits
+                site.run(0.02)
+                found.append(device.message().payload)
+        assert found == backlog and not site.total("clients_cut_slow")
+
+
 def test_an_outdated_node_keeps_sessions_as_the_current_one_does():
     current = File(options={"extended_queues": True}, limits={"client_queue_bytes_max": 100 * MIB})
     options = {"kept_sessions_max": 1}

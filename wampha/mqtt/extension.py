@@ -115,5 +115,5 @@ class MqttExtension(Extension):
         return {
             "mqtt_connected_sessions": sum(each.online for each in self._gateways),
             "mqtt_offline_sessions": offline + sum(each.offline.total() for each in self._gateways),
-            "mqtt_queued_bytes": queued + sum(each.budget.size for each in self._gateways),
+            "mqtt_queued_bytes": queued + sum(each.budget.size + each.budget.reserved for each in self._gateways),
         }

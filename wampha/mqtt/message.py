@@ -91,4 +91,4 @@ class Copy(msgspec.Struct, gc=False):
     id: int = 0  # the packet identifier, once it was sent with QoS 1 or 2
     source: tuple[Any, int] | None = None  # (seat or None, serial), if it was read from an inbox
     after: int = 0  # the inbox's events up to this serial precede it
-    size: int = 0  # in its queue, set by `QueueBudget`
+    size: int = 0  # in its queue, set by `QueueBudget`; 0 while it is in the reserve

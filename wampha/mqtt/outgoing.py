@@ -230,8 +230,8 @@ class Outgoing:
         if not is_lost:
             self.send_soon()  # the first message may be another one now
 
-    def _remove(self, is_unwanted: Callable[[_Entry], bool], *, size: int = 0, newest_first: bool = False) -> int:
-        """Remove unwanted entries until at most `size` bytes remain. Return the number of their messages."""
+    def _remove(self, is_unwanted: Callable[[_Entry], bool], *, size: int = -1, newest_first: bool = False) -> int:
+        """Remove unwanted entries: all, or until at most `size` bytes remain. Return the number of their messages."""
         queue = self._queue or deque()
         kept = list[_Entry]()
         count = 0
@@ -275,11 +275,19 @@ class Outgoing:
         known = {copy.message.publication for copy in copies}
         self._remove(lambda entry: type(entry) is Copy and entry.message.publication in known)
         self._own_queue().extendleft(reversed(copies))
-        for copy in copies:
-            self._budget.add(self, copy)
+        self._count_inherited(copies)
         self.released = dict.fromkeys(released) or NO_ITEMS
         # A client may acknowledge a repeated message twice, so its identifier must not be the next one.
         self._last_id = max((*self.released, *(copy.id for copy in copies)), default=0)
+
+    def _count_inherited(self, copies: list[Copy]) -> None:
+        """Add messages to the budget. Those of an inbox use its reserve if they are too many here (rule 230)."""
+        reserved_max = 0
+        if self.inbox is not None and self._exceeds_half(sum(map(size_of, copies))):
+            reserved_max = self.inbox.owned.bytes_max
+        for copy in copies:
+            if not self._budget.reserve(copy, reserved_max):
+                self._budget.add(self, copy)
 
     # ---- sending
 
@@ -337,7 +345,10 @@ class Outgoing:
 
     def _is_half_full(self) -> bool:
         """Return True if the client must acknowledge first. Its Receive Maximum may far exceed the queue."""
-        return bool(self._in_flight) and 2 * self.size > self._host.limits.client_queue_bytes_max
+        return bool(self._in_flight) and self._exceeds_half(self.size)
+
+    def _exceeds_half(self, size: int) -> bool:
+        return 2 * size > self._host.limits.client_queue_bytes_max or 2 * size > self._budget.bytes_max
 
     def _read(self, inbox: Inbox) -> bool:
         """Put the inbox's next message in front of the queue, if it is older. Return False if there is none."""

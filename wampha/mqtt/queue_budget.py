@@ -40,8 +40,18 @@ class QueueBudget:
 
     def __init__(self, bytes_max: int) -> None:
         self._queues: Final[dict[Queue, None]] = {}  # those that are not empty
-        self._bytes_max: Final = bytes_max
+        self.bytes_max: Final = bytes_max
         self.size = 0
+        self.reserved = 0  # bytes outside `size` and the queues' sizes
+
+    def reserve(self, copy: Copy, reserved_max: int) -> bool:
+        """Count a message towards the reserve instead of its queue. Return False if the reserve is full."""
+        size = size_of(copy)
+        if self.reserved + size > reserved_max:
+            return False
+        copy.size = 0
+        self.reserved += size
+        return True
 
     def add(self, queue: Queue, entry: Copy | RetainedBatch) -> None:
         if not queue.size:
@@ -57,6 +67,9 @@ class QueueBudget:
 
     def remove(self, queue: Queue, entry: Copy | RetainedBatch) -> None:
         if isinstance(entry, Copy):
+            if not entry.size:
+                self.reserved -= size_of(entry)
+                return
             message = entry.message
             message.holders -= 1
             if message.holders:
@@ -68,9 +81,9 @@ class QueueBudget:
 
     def enforce(self) -> None:
         """If the total exceeds the limit, halve the longest queues until there is room again."""
-        if self.size <= self._bytes_max:
+        if self.size <= self.bytes_max:
             return
-        target = self._bytes_max - min(self._bytes_max // 10, _FREED_BYTES)
+        target = self.bytes_max - min(self.bytes_max // 10, _FREED_BYTES)
         while self.size > target:
             queues = sorted(self._candidates(), key=attrgetter("size"), reverse=True)
             half = queues[0].size // 2
@@ -86,7 +99,7 @@ class QueueBudget:
         messages would make the longest queue among those of many offline sessions.
         """
         spared = {queue for queue in self._queues if queue.is_online and queue.size <= _SPARED_BYTES}
-        if 2 * sum(queue.size for queue in spared) > self._bytes_max:
+        if 2 * sum(queue.size for queue in spared) > self.bytes_max:
             spared.clear()
         queues = [queue for queue in self._queues if queue not in spared]
         sizes = Counter[str]()

@@ -107,10 +107,16 @@ class SessionParts(Group):
         self.testaments: Final = TestamentApi(
             ports, realms=realms, session_registry=self.registry, pipelines=order.pipelines, ordered=ordered
         )
-        self.keys: Final = SessionKeys(
-            ports, order, realms=self.realms, manager=manager, read_index=self.read_index, ordered_testaments=ordered
-        )
         self.inboxes: Final = Inboxes(ports, store=store, log_delivery=order.log_delivery)
+        self.keys: Final = SessionKeys(
+            ports,
+            order,
+            realms=self.realms,
+            manager=manager,
+            read_index=self.read_index,
+            ordered_testaments=ordered,
+            inboxes=self.inboxes,
+        )
 
         # The meta API, and the parts that build on it.
         self.meta: Final = MetaApis(

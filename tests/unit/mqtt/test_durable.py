@@ -469,3 +469,19 @@ def test_a_will_on_an_ordered_topic_reaches_each_durable_session_once():
         node.connect(f"pump{version}", version, will=Message(f"dev/{version}", b"%d" % version, qos=1)).close()
         node.pass_time(0.2)
     assert [taken(node, each) for each in (present, worker, returned(node, "away"))] == 3 * [["4", "5"]]
+
+
+def test_the_reserve_for_repeats_holds_one_queue_and_is_freed():
+    node = durable(Limits(client_queue_bytes_max=64 * KIB))
+    budget = node.extension._gateways[0].budget
+    payloads = [str(number) * 20 * KIB for number in range(3)]
+    clients = [subscriber(node, name=name) for name in "ab"]
+    publish(node, *payloads)
+    node.pass_time(0.3)
+    for client in clients:
+        client.close()
+    first, second = (returned(node, name, receive_maximum=1) for name in "ab")
+    assert 32 * KIB < budget.reserved <= 64 * KIB
+    first.close()
+    assert taken(node, second) == payloads
+    assert budget.reserved == budget.size == 0

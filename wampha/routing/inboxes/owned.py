@@ -64,6 +64,12 @@ class OwnedInbox:
         return self._own() is not _LOST
 
     @property
+    def bytes_max(self) -> int:
+        """The limit of its queue, which is the same on all nodes."""
+        table = self._service.table(self.session.realm)
+        return 0 if table is None else table.limits.queue_bytes_max
+
+    @property
     def filters(self) -> tuple[Filter, ...]:
         return self._own().filters
 

@@ -17,6 +17,7 @@ import msgspec
 from wampha.auth.users import Name, User, kind_to_store
 from wampha.errors import InvalidArgument, NotAuthorized, Unavailable, WampError
 from wampha.routing.clients.session_manager import SessionManager
+from wampha.routing.inboxes.inboxes import Inboxes
 from wampha.routing.meta.ordered_testaments import OrderedTestaments
 from wampha.routing.meta.sessions import undecided
 from wampha.routing.meta.testaments import count_added
@@ -68,6 +69,7 @@ class SessionKeys(Part):
         manager: SessionManager,
         read_index: ReadIndex,
         ordered_testaments: OrderedTestaments,
+        inboxes: Inboxes,
     ) -> None:
         self._latest: Final[dict[Session, _Request]] = {}  # session -> its last proposed request, until that is decided
         self._granted: Final = Rounds(self._confirm)  # the log has decided these, and all nodes must confirm that
@@ -78,6 +80,7 @@ class SessionKeys(Part):
         self._read_index: Final = read_index
         self._order: Final = order
         self._ordered_testaments: Final = ordered_testaments
+        self._inboxes: Final = inboxes
         self._ledger: Final = ports.ledger
         self._limits: Final = ports.limits
         self._clock: Final = ports.clock
@@ -97,8 +100,17 @@ class SessionKeys(Part):
         """Raise InvalidArgument or NotAuthorized if this node can tell that `take` would fail."""
         self._check_usable(key)
         holder = self.holder(session.realm, key)
-        if holder is not None and not session.may_replace(User.of(session.grant).holder(holder)):
+        if holder is None or self._owns_inbox(session, key):
+            return
+        if not session.may_replace(User.of(session.grant).holder(holder)):
             raise NotAuthorized("A session of another user holds this key. Use another key.")
+
+    def _owns_inbox(self, session: Session, key: str) -> bool:
+        """Return True if the session's user has a verified name, and has left an inbox under this key (rule 166)."""
+        inbox = self._inboxes.find(session.realm, key)
+        if inbox is None or User.of(session.grant).kind is not Name.VERIFIED:
+            return False
+        return self._inboxes.is_own(session, inbox)
 
     def take(
         self,

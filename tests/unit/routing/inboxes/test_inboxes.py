@@ -409,3 +409,14 @@ def test_deleting_a_realms_data_deletes_its_inboxes_and_notifies_their_holders(f
     fleet["a"].router.erasures.erase(Target("realm1"), outcomes.append)
     fleet.run()
     assert (outcomes, fleet.table, holder.held.is_held, holder.changes) == ([None], None, False, 1)
+
+
+def test_an_unverified_owner_of_an_inbox_replaces_no_other_user():
+    fleet = Fleet()
+    fleet.open("a", "k").leave()
+    fleet.run()
+    granted = fleet.take(user(fleet, "b", "bob"), "k")
+    fleet.run()
+    refused = fleet.take(fleet["a"].join(), "k")
+    fleet.run()
+    assert granted == [None] and isinstance(refused[0], NotAuthorized)

@@ -406,6 +406,16 @@ def test_the_values_of_the_readme_make_a_cluster(foreign: dict[str, dict[str, by
     assert listener.tls and listener.auth.anonymous is None and listener.auth.ticket
 
 
+def test_the_production_values_lack_only_a_certificate(tmp_path: Path) -> None:
+    values = yaml.safe_load((CHART / "values-production.yaml").read_text())
+    objects = render(values)
+    own = {"tickets": {"backend": b"a long ticket"}}
+    settings = settled(objects, nodes(objects)[0], tmp_path / "pod", foreign=own, secrets=SECRETS)
+    assert settings.cluster and settings.cluster.wait_for_direct_links and settings.limits.acknowledge_on_disk
+    (warning,) = notes(values).partition("Before you use it in production:")[2].strip().splitlines()
+    assert "Client connections are not encrypted" in warning
+
+
 @pytest.mark.parametrize("text", README_VALUES)
 def test_documented_values_can_be_installed(text: str) -> None:
     assert lint(yaml.safe_load(text)) == []

@@ -72,6 +72,11 @@ def test_only_the_values_turn_on_the_recommended_defaults(has_volumes: bool, dat
     assert old != new, "the pods must restart"
 
 
+def test_newer_defaults_restart_the_pods() -> None:
+    old, new = (of_kind(render({"config": {"defaults": each}}), "StatefulSet")[0] for each in ("0.12", "0.13"))
+    assert old["spec"]["template"] != new["spec"]["template"]
+
+
 def test_a_single_voter_restarts_if_the_checks_are_skipped() -> None:
     one, three = (find(render(with_voters(count)), "StatefulSet", "router-wampha") for count in (1, 3))
     assert one["spec"]["template"]["metadata"] != three["spec"]["template"]["metadata"]
@@ -320,6 +325,11 @@ def test_a_change_of_the_volumes_is_refused_while_the_stateful_set_exists(
 ) -> None:
     with pytest.raises(Refused, match=r"kubectl delete statefulset router-wampha --namespace infra --cascade=orphan"):
         upgrade(after, of_kind(render(before), "StatefulSet"))
+
+
+def test_forgotten_values_are_named_before_the_steps_that_remove_the_volumes() -> None:
+    with pytest.raises(Refused, match=r"--reuse-values.*kubectl delete"):
+        upgrade({"image": {"tag": "2"}}, of_kind(render(STORED), "StatefulSet"))
 
 
 def test_only_voters_get_persistent_volumes_and_an_upgrade_keeps_them() -> None:

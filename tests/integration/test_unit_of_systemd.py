@@ -155,6 +155,8 @@ def test_a_node_with_tls_runs_under_the_restrictions_of_the_unit(tmp_path: Path)
 GUIDE: Final = "docs/migrate/high-availability.md"
 APPLICATION: Final = """#!/bin/bash
 exec 3<> /dev/tcp/127.0.0.1/8080 && echo connected >> /out/starts || echo refused >> /out/starts
+# The first run exits when its observer dies. Later ones stay until systemd restarts them.
+[ "$(grep -c . /out/starts)" = 1 ] && { read -r <&3; exit 0; }
 exec sleep infinity
 """
 OBSERVER_TRIAL: Final = f"""

@@ -32,10 +32,8 @@ FULL: Final = f"{RELEASE}-wampha"
 VOTERS: Final = tuple(f"{FULL}-{ordinal}" for ordinal in range(3))
 WAIT_S: Final = 300
 ANONYMOUS: Final = {"anonymous": {"role": "anonymous"}}
-# The README's value for a rollback to 0.12.0, whose voters are ready while DNS still has the pods' former addresses.
+# The README's value for voters that do not wait for direct links, and so are ready while DNS is outdated.
 SLOWER_THAN_DNS: Final = {"minReadySeconds": 20}
-# The README's value for a release that began with the chart of 0.12.0.
-WAITS_FOR_LINKS: Final = {"extraEnv": [{"name": "WAMPHA_WAIT_FOR_DIRECT_LINKS", "value": "true"}]}
 
 own_cluster_only: Final = pytest.mark.skipif(
     bool(CONTEXT), reason="it needs the machines or volumes of the own cluster"

@@ -22,7 +22,6 @@ from tests.helm.kubernetes.release import (
     SCRIPTS,
     SLOWER_THAN_DNS,
     VOTERS,
-    WAITS_FOR_LINKS,
     Release,
     earlier_chart,
     helm3,
@@ -64,8 +63,8 @@ def out_of_service(release: Release, machine: str) -> Iterator[None]:
 
 
 def test_upgrade_from_the_last_release_and_rollback(release: Release) -> None:
-    values = {**traffic.values(), **WAITS_FOR_LINKS}
-    release.apply({**values, **SLOWER_THAN_DNS, **image("-earlier")}, earlier_chart(release.directory))
+    values = {**traffic.values(), **SLOWER_THAN_DNS}
+    release.apply({**values, **image("-earlier")}, earlier_chart(release.directory))
     release.settle("the last release is installed")
     with traffic.running(release):
         release.apply(values)
@@ -80,10 +79,13 @@ def test_upgrade_from_the_last_release_and_rollback(release: Release) -> None:
 
 
 @own_cluster_only
-def test_five_rolling_restarts_with_the_default_values_keep_a_majority(release: Release) -> None:
+def test_five_rolling_restarts_with_the_production_values_keep_a_majority(release: Release) -> None:
     """No client is connected, so the pods stop at once, and DNS has the least time to forget their addresses."""
-    release.output("helm", "install", RELEASE, CHART, "--wait", "--values=-", given=json.dumps(image()).encode())
+    release.put("secret generic", "tickets", {"backend": b"the ticket of the backend"})
+    files = (f"--values={CHART / 'values-production.yaml'}", "--values=-")
+    release.output("helm", "install", RELEASE, CHART, "--wait", *files, given=json.dumps(image()).encode())
     release.settle("installed")
+    release.output("helm", "test", RELEASE)
     with majority.kept(release):
         for number in range(1, 6):
             before = release.uids()

@@ -13,7 +13,7 @@ from typing import Final
 import pytest
 import yaml
 
-from tests.helm.kubernetes.release import IMAGE, WAITS_FOR_LINKS, Release, earlier_chart, image
+from tests.helm.kubernetes.release import IMAGE, SLOWER_THAN_DNS, Release, earlier_chart, image
 from tests.support.manual import blocks
 from tests.support.releases import ROOT
 from tests.support.wampclient import ConnectionEndedError
@@ -97,7 +97,7 @@ def unnoticed(release: Release) -> Iterator[None]:
 
 def test_an_application_beside_a_sidecar_notices_no_upgrade(release: Release) -> None:
     values = yaml.safe_load((EXAMPLE / "values.yaml").read_text()) | {"persistence": {"enabled": True}}
-    values |= WAITS_FOR_LINKS
+    values |= SLOWER_THAN_DNS
     deploy_application(release, f"{IMAGE}-earlier")
     release.apply(values | image("-earlier"), earlier_chart(release.directory))
     with unnoticed(release):

@@ -78,9 +78,10 @@ NEWEST: Final = "0.13"
 
 
 class Defaults(NamedTuple):
-    """The values that the key has added to a file, or that the newest table would add to a file without the key."""
+    """The effect of the key on a file. The settings have their names in the tables."""
 
-    values: Mapping[str, object]  # by the setting's name in the table
+    values: Mapping[str, object]  # that the key has added
+    missing: Mapping[str, object]  # that the newest table would add to those
     are_applied: bool
 
 
@@ -88,17 +89,18 @@ def apply_defaults(document: Document) -> Defaults:
     """Add the values of the table that the document names. Record a problem if it names an unknown one."""
     data = document.data
     if not isinstance(data, dict):
-        return Defaults({}, are_applied=False)
+        return Defaults({}, {}, are_applied=False)
     given = Path(document.file)
     file = Path(os.path.realpath(given.parent), given.name)  # the file itself may be a link to its current version
     release = data.get(KEY)
     if isinstance(release, str) and release in TABLES:
         document.data, values = _completed(data, TABLES[release], file)
-        return Defaults(values, are_applied=True)
+        _, missing = _completed(document.data, TABLES[NEWEST], file)
+        return Defaults(values, missing, are_applied=True)
     if release is not None:
         document.report((KEY,), _mistake(release))
-    _, values = _completed(data, TABLES[NEWEST], file)
-    return Defaults(values, are_applied=False)
+    _, missing = _completed(data, TABLES[NEWEST], file)
+    return Defaults({}, missing, are_applied=False)
 
 
 def _mistake(release: object) -> str:

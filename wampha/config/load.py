@@ -39,7 +39,7 @@ from wampha.system.memory import uncollected
 from wampha.system.tls import CertificateError, files_of, has_signed, out_of_date, read_certificates
 from wampha.transport.tls import Certificates
 
-_NO_DEFAULTS: Final = Defaults({}, are_applied=False)
+_NO_DEFAULTS: Final = Defaults({}, {}, are_applied=False)
 _PROGRAMS: Final = ("wsgi", "resource")  # path types that run a program
 _TLS_FILES: Final = ("certificate", "chain_certificates.*", "key", "client_ca", "client_ca.*", "crl", "crl.*", "ca")
 _NEVER_EMPTY: Final = ("directory", "archive", "data_dir")  # an empty name stays, so that the schema reports it

@@ -13,7 +13,7 @@ from click.testing import CliRunner
 from tests.support.releases import ROOT
 from wampha.cli.configure.check import check
 from wampha.cli.operate.admin import socket_path
-from wampha.config.defaults import TABLES, apply_defaults
+from wampha.config.defaults import NEWEST, TABLES, apply_defaults
 from wampha.config.difference import differences
 from wampha.config.load import load
 from wampha.config.yaml_document import Document
@@ -137,9 +137,25 @@ def test_check_lists_only_what_the_key_would_change(file: Path) -> None:
     assert list(file.parent.iterdir()) == [file]
 
 
+def test_check_lists_what_newer_defaults_would_add(file: Path) -> None:
+    result = CliRunner().invoke(check, [str(written(file, defaults="0.12"))])
+    assert result.exit_code == 0 and "would set" not in result.stdout
+    assert "limits.abandon_slow_rewrites: true" in result.stderr and "Change to newer defaults" in result.stderr
+    assert "data_dir" not in result.stderr and "cluster.wait" not in result.stderr
+    assert not CliRunner().invoke(check, [str(written(file, defaults=NEWEST))]).stderr
+
+
+@pytest.mark.parametrize("is_durable", [True, False])
+def test_check_names_the_largest_message_of_a_durable_session(file: Path, is_durable: bool) -> None:
+    listener = MQTT | {"mqtt": {"realm": "app", "durable_sessions": is_durable}}
+    result = CliRunner().invoke(check, [str(written(file, listeners=[listener], node={"workers": 2}))])
+    assert result.exit_code == 0
+    assert ("misses messages above 65536 bytes" in result.stderr) is is_durable
+
+
 def test_the_examples_have_the_key_but_no_file_that_an_upgrade_replaces() -> None:
     examples = [*ROOT.glob("config/*.yaml"), *ROOT.glob("examples/*.yaml"), *ROOT.glob("examples/*/config.yaml")]
-    assert all("defaults" in yaml.safe_load(each.read_text()) for each in examples)
+    assert {yaml.safe_load(each.read_text())["defaults"] for each in examples} == {NEWEST}
     for name in ("packaging/compose/node.yaml", "packaging/image/config.yaml"):
         assert "defaults" not in yaml.safe_load((ROOT / name).read_text())
 

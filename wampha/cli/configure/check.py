@@ -10,7 +10,7 @@ import click
 
 from wampha.cli.configuration import configuration
 from wampha.cli.configure.check_calls import call_notes
-from wampha.cli.configure.check_defaults import defaults_note, defaults_summary
+from wampha.cli.configure.check_defaults import defaults_notes, defaults_summary
 from wampha.cli.configure.check_directory import check_directory
 from wampha.cli.configure.check_proxies import busy_client_notes
 from wampha.cli.configure.check_tokens import key_notes
@@ -74,7 +74,7 @@ def check(path: Path | None, cbdir: str | None) -> None:
     exit_if_too_old(serves_paths=any(listener.paths for listener in loaded.settings.listeners))
     host_notes, host_summary = _host_advice(loaded.settings)
     auths = loaded.settings.auth_sections()
-    for note in filter(None, (defaults_note(loaded), *key_notes(loaded.settings))):
+    for note in (*defaults_notes(loaded), *key_notes(loaded.settings)):
         click.echo(escape_controls(note), err=True)  # scripts may expect only the summary for a good file
     for line in (
         *(f"warning: {warning}" for warning in version_warnings()),

@@ -3,29 +3,51 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
 from typing import Final
 
 from wampha.config.defaults import KEY, NEWEST
 from wampha.config.load import Loaded
+from wampha.config.schema import Settings
+from wampha.node.memory_only import keeping_mqtt
 
-_GUIDE: Final = 'docs/reference/defaults.md, "Add the key to a running cluster"'
+_ADDING: Final = 'docs/reference/defaults.md, "Add the key to a running cluster"'
+_CHANGING: Final = 'docs/reference/defaults.md, "Change to newer defaults"'
 
 
-def defaults_note(loaded: Loaded) -> str | None:
-    """Return a note on what the key would change in a file without it, or on what it cannot set in a file with it."""
-    values, are_applied = loaded.defaults
-    if values and not are_applied:
-        listed = ", ".join(f"{setting}: {_shown(value)}" for setting, value in values.items())
-        return f'note: the recommended line `{KEY}: "{NEWEST}"` would set {listed}. First read {_GUIDE}'
-    if are_applied and "run_dir" not in loaded.settings.node.model_fields_set:
-        return "note: this file's path is too long for an admin socket beside it; to get one, set node.run_dir"
-    return None
+def defaults_notes(loaded: Loaded) -> Iterator[str]:
+    """Yield notes on what the newest defaults would change in a file, and on the limits of those that it has."""
+    defaults = loaded.defaults
+    if defaults.missing:
+        listed = ", ".join(f"{setting}: {_shown(value)}" for setting, value in defaults.missing.items())
+        guide = _CHANGING if defaults.are_applied else _ADDING
+        yield f'note: the recommended line `{KEY}: "{NEWEST}"` would set {listed}. First read {guide}'
+    if defaults.are_applied and "run_dir" not in loaded.settings.node.model_fields_set:
+        yield "note: this file's path is too long for an admin socket beside it; to get one, set node.run_dir"
+    if note := _large_messages_note(loaded.settings):
+        yield note
+
+
+def _large_messages_note(settings: Settings) -> str | None:
+    """Return a note if a listener accepts packets that are too large for its durable sessions."""
+    limits = settings.limits
+    key = "kept_event_bytes_max"
+    is_standalone = settings.cluster is None and settings.node.workers == 1
+    if is_standalone and limits.standalone_event_bytes_max > limits.kept_event_bytes_max:
+        key = "standalone_event_bytes_max"
+    bytes_max = getattr(limits, key)
+    if not any(each.durable_sessions and each.packet_bytes_max > bytes_max for each in keeping_mqtt(settings)):
+        return None
+    return (
+        f"note: an offline durable MQTT session misses messages above {bytes_max} bytes (limits.{key}), and MQTT 3 "
+        "cannot report that to the publisher; to queue them in memory, set mqtt.durable_sessions: false"
+    )
 
 
 def defaults_summary(loaded: Loaded) -> str:
     """Return an addition to the summary that names the data directory, if the file does not show it."""
-    values, are_applied = loaded.defaults
-    return f"; data: {values['node.data_dir']}" if are_applied and "node.data_dir" in values else ""
+    values = loaded.defaults.values
+    return f"; data: {values['node.data_dir']}" if "node.data_dir" in values else ""
 
 
 def _shown(value: object) -> str:

@@ -16,6 +16,12 @@ interface Run {
   readonly controller: AbortController;
   invocations: Invocation[]; // that await the answer, oldest first
   newest: Invocation;
+  hasReadSignal?: boolean; // so the handler can notice an interruption
+}
+
+/** The task of a call or job. */
+export interface Work extends Task {
+  readonly jobSignal?: AbortSignal; // for the package itself, because a job counts each read of `call.signal` as its handler's
 }
 
 /** The end of a run. */
@@ -41,9 +47,9 @@ export class Jobs {
   readonly #answers = new Map<string, Answer>(); // by job, oldest first
   readonly #procedure: Scope;
   readonly #concurrency: number;
-  readonly #start: (task: Task) => void;
+  readonly #start: (task: Work) => void;
 
-  constructor(procedure: Scope, concurrency: number, start: (task: Task) => void) {
+  constructor(procedure: Scope, concurrency: number, start: (task: Work) => void) {
     this.#procedure = procedure;
     this.#concurrency = concurrency;
     this.#start = start;
@@ -102,10 +108,25 @@ export class Jobs {
     }
   }
 
-  #taskOf(run: Run): Task {
+  #taskOf(run: Run): Work {
     const { call } = run.newest;
+    let { signal } = run.controller;
     return {
-      call: { ...call, meta: metaOf(call.args[0].details), isJob: true, signal: run.controller.signal },
+      call: {
+        ...call,
+        meta: metaOf(call.args[0].details),
+        isJob: true,
+        get signal() {
+          run.hasReadSignal = true;
+          return signal;
+        },
+        set signal(replacement) {
+          signal = replacement;
+        },
+      },
+      get jobSignal() {
+        return signal;
+      },
       sendPart: () => isAwaited(run.newest) && run.newest.sendPart?.(""), // it extends the job's time
       // Without a connection, the event loop must still run, or the client cannot reconnect.
       flush: () => (run.newest.link.isOpen ? run.newest.flush() : new Scope().sleep(0)),
@@ -152,8 +173,10 @@ export class Jobs {
   #end(run: Run, given: string, error?: string): void {
     const name = run.newest.job!;
     const payload = given.length > ERROR_CHARACTERS_MAX ? '["The values of this error are too large."]' : given;
-    const wasStopped = error === CANCELED && run.controller.signal.aborted;
     const isCurrent = this.#runs.get(name[0]) === run;
+    const mayHaveGivenUp = isCurrent && run.controller.signal.aborted && run.hasReadSignal;
+    if (mayHaveGivenUp) error ??= CANCELED; // a job may repeat, but must not vanish
+    const wasStopped = error === CANCELED && run.controller.signal.aborted;
     if (isCurrent) this.#runs.delete(name[0]);
     this.#waiting.delete(run);
     this.#running.delete(run);

@@ -1,7 +1,7 @@
 import { Attachment } from "./attachment.js";
 import { Lost } from "./connection.js";
 import type { Host } from "./host.js";
-import { Jobs, sizeOf } from "./jobs.js";
+import { Jobs, sizeOf, type Work } from "./jobs.js";
 import { encodePayload } from "./json.js";
 import type { Invocation, Link, Task } from "./link.js";
 import { readOptions } from "./options.js";
@@ -79,12 +79,12 @@ export class Procedure extends Attachment {
     return registerBytesMax - used;
   }
 
-  #start(task: Task): void {
+  #start(task: Work): void {
     const running: Promise<void> = this.#answer(task).finally(() => this.host.running.delete(running));
     this.host.running.add(running);
   }
 
-  async #answer(task: Task): Promise<void> {
+  async #answer(task: Work): Promise<void> {
     const { aroundHandler, isolate } = this.host;
     const handle = () => this.#handle(task);
     try {
@@ -95,7 +95,7 @@ export class Procedure extends Attachment {
     }
   }
 
-  async #handle(task: Task): Promise<unknown> {
+  async #handle(task: Work): Promise<unknown> {
     const result: any = await this.#handler(task.call);
     const final = result?.[Symbol.asyncIterator] ? await this.#stream(task, result) : result;
     if (task.call.isJob) checkStarted(final);
@@ -122,7 +122,7 @@ export class Procedure extends Attachment {
   }
 
   /** Send each item as a progressive result. Return the generator's own result. */
-  async #stream({ call, sendPart, flush }: Task, parts: AsyncIterable<unknown>): Promise<unknown> {
+  async #stream({ call, sendPart, flush, jobSignal }: Work, parts: AsyncIterable<unknown>): Promise<unknown> {
     if (!sendPart) throw new WampError("wamp.error.invalid_argument", [`${this.uri} has progressive results. Call it with \`stream\`.`]);
     let [final, unconfirmed]: [unknown, number] = [undefined, 0];
     const items = async function* () {
@@ -137,7 +137,7 @@ export class Procedure extends Attachment {
         unconfirmed = 0;
         await flush();
       }
-      call.signal.throwIfAborted();
+      (jobSignal ?? call.signal).throwIfAborted();
     }
     return final;
   }

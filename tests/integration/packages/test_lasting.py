@@ -268,6 +268,39 @@ def test_only_a_replaced_run_is_canceled(router: Router) -> None:
     assert router.answer(joined) == [{}]
 
 
+@pytest.mark.parametrize("cause", ["a replacement", "a minute"])
+def test_a_handler_that_returns_because_it_is_canceled_has_not_done_its_job(router: Router, cause: str) -> None:
+    name = f"canceled after {cause}"
+    router.call(name, "returns if canceled", run=name)
+    router.await_starts(name, 1)
+    router.reconnect()
+    if cause == "a replacement":
+        router.send(INTERRUPT, 2**53, {"mode": "killnowait", "x_job_run": name})
+    router.starts(cause)
+    again = router.call(name, run="second")
+    router.starts(name)
+    assert router.answer(again) == [{}]
+    assert router.starts().count(name) == 2
+
+
+@pytest.mark.parametrize("name", ["unaware", "yields once"])
+def test_a_handler_that_cannot_notice_its_cancellation_finishes_its_job(router: Router, name: str) -> None:
+    router.call(name, name, run=name, to=UNLIMITED)
+    router.await_starts(name, 1)
+    router.reconnect()
+    router.send(INTERRUPT, 2**53, {"mode": "killnowait", "x_job_run": name})
+    router.starts(name)
+    assert router.answer(router.call(name, name, run="second", to=UNLIMITED)) == [{}]
+    assert router.starts().count(name) == 1
+
+
+def test_a_return_after_a_timeout_is_a_late_result(router: Router) -> None:
+    request = router.call("overdue", "returns if canceled")
+    router.await_starts("overdue", 1)
+    router.time_out(request)
+    assert router.answer(request) == [{}]
+
+
 @pytest.mark.parametrize("kind", ["generator", "forgotten", "list", "yielded"])
 def test_work_that_never_ran_is_an_error(router: Router, kind: str) -> None:
     uri, (text,) = router.answer(router.call(f"unstarted {kind}", kind))

@@ -19,10 +19,16 @@ async function* extend(name) {
   yield;
 }
 
+async function* yieldOnce(name) {
+  yield;
+  await untilReleased(name);
+}
+
 const waiters = {}; // name -> the functions that end its handlers of `unlimited`
 
 async function unlimited({ args: [, , name] }) {
   starts.push(name);
+  if (name === "yields once") return yieldOnce(name);
   if (!released.has(name)) await new Promise((resolve) => (waiters[name] ??= []).push(resolve));
 }
 
@@ -49,6 +55,8 @@ async function work({ args: [, name, kind], signal, meta, isJob }) {
   if (kind === "progress") return extend(name);
   try {
     await untilReleased(name, signal);
+  } catch (error) {
+    if (kind !== "returns if canceled") throw error;
   } finally {
     if (kind === "slow to stop") await untilReleased(name);
   }

@@ -50,10 +50,18 @@ async def extend(name):
 
 async def unlimited(call):
     starts.append(name := call.args[2])
+    if name == "yields once":
+        return yield_once(name)
     if name not in released:
         waiter = defer.Deferred() if NAME == "twisted" else asyncio.Future()
         waiters.setdefault(name, []).append(waiter.callback if NAME == "twisted" else waiter.set_result)
         await waiter
+    return None
+
+
+async def yield_once(name):
+    yield
+    await until_released(name)
 
 
 async def yield_coroutine():
@@ -66,6 +74,17 @@ UNSTARTED = {
     "list": lambda: [until_released("")],
     "yielded": yield_coroutine,
 }
+
+
+async def until_released_or_canceled(name, kind):
+    try:
+        await until_released(name)
+    except BaseException:  # asyncio and Twisted cancel with different exceptions
+        if kind != "returns if canceled":
+            raise
+    finally:
+        if kind == "slow to stop":
+            await until_released(name)
 
 
 async def work(call):
@@ -84,11 +103,7 @@ async def work(call):
     starts.append(name)
     if kind == "progress":
         return extend(name)
-    try:
-        await until_released(name)
-    finally:
-        if kind == "slow to stop":
-            await until_released(name)
+    await until_released_or_canceled(name, kind)
     if kind == "later":
         raise WampError("wampha.job.later", 30)
     if kind == "large":

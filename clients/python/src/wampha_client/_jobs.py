@@ -63,7 +63,9 @@ class Run:
 class Jobs:
     """The runs of one procedure. At most `concurrency` handlers run, apart from the abandoned ones."""
 
-    def __init__(self, procedure: Scope, concurrency: int | None, start: Callable[[Run], None]) -> None:
+    def __init__(
+        self, procedure: Scope, concurrency: int | None, start: Callable[[Run], None], *, is_cancelable: bool
+    ) -> None:
         self._runs: Final[dict[str, Run]] = {}  # job -> the unfinished run that its next call joins
         self._waiting: Final[dict[Run, None]] = {}  # those that have not started, oldest first
         self._running: Final[set[Run]] = set()  # those that take a slot, also from earlier sessions
@@ -72,6 +74,7 @@ class Jobs:
         self._procedure: Final = procedure
         self._concurrency: Final = concurrency
         self._start: Final = start
+        self._is_cancelable: Final = is_cancelable
         self._is_starting = False
 
     def running_bytes(self) -> int:
@@ -168,6 +171,9 @@ class Jobs:
         self._abandoned.discard(run)
         if len(payload) > _ERROR_BYTES_MAX:
             payload = '["The values of this error are too large."]'
+        may_have_given_up = is_current and run.interrupted.is_done and self._is_cancelable
+        if error is None and may_have_given_up:  # a job may repeat, but must not vanish
+            error = CANCELED
         was_stopped = error == CANCELED and run.interrupted.is_done
         if error is None or (is_current and not was_stopped):
             self._remember(_Answer(run.name, payload, error, time.monotonic() + _KEPT_S))

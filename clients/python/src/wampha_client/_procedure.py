@@ -45,7 +45,7 @@ class Procedure(Attachment):
 
     def renew(self) -> None:
         super().renew()
-        self._jobs = Jobs(self, self._options.get("concurrency"), self._start)
+        self._jobs = Jobs(self, self._options.get("concurrency"), self._start, is_cancelable=self._is_cancelable)
         self._was_too_long = False  # the node has refused the last REGISTER for its size
 
     @property

@@ -18,6 +18,7 @@ from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.rpc.flow.call_bytes import CallBytes, CallingUser, is_large
 from wampha.routing.rpc.flow.full_connections import CLOSED, FLOODED, FULL, OVERFULL, FullConnections
 from wampha.routing.rpc.flow.transfers import TURN_S, Transfer, Transfers
+from wampha.routing.rpc.waiting.queue_policy import QueuePolicy
 from wampha.routing.runtime.parts import Part
 from wampha.routing.sessions.session import Session, audit_fields
 from wampha.state.tables import Registration
@@ -90,17 +91,22 @@ class CallerPacing(Part):
         row: Registration | None,
         *,
         level: int,
-        is_queue_full: bool,
+        queueing: QueuePolicy,
     ) -> None:
         """Raise RetryLater if a new call must wait, or Unavailable if it finds no room and cannot wait.
 
         `level` is that of the connection that may get the call.
         """
         cause = self._lack_of_bytes(caller, call, level)
+        if cause is Cause.NODE and self._may_pass_batch(caller, call):
+            can_start = row is not None and level < FULL and queueing.has_free_slot(row)
+            if can_start:
+                cause = None
         may_expire_unread = level >= FULL and timeout_s < math.inf
         if cause is None and may_expire_unread and self._must_pace_transfer(caller, call, row, timeout_s):
             cause = Cause.TIMEOUT
         if cause is None and self._may_wait_for_place(caller, level):
+            is_queue_full = row is not None and queueing.has_no_place(row)
             cause = self._lack_of_places(caller, call, level, is_queue_full)
         if cause is not None:
             self._slow_down(caller, call, cause, timeout_s)
@@ -136,6 +142,11 @@ class CallerPacing(Part):
         if is_only_call or self._can_hold_callee(caller, Cause.NODE):
             return self._limits.calls_bytes_max is not None and self._exceeds_share(caller, 2 * budget)
         return self._exceeds_share(caller, budget)
+
+    def _may_pass_batch(self, caller: Session, call: Call) -> bool:
+        """Return True if the session is too light to have filled the budget, and twice the budget has room for it."""
+        is_light = self._bytes.pending_by_session[caller] + len(call.payload.data) < _LARGE_SENDER_BYTES
+        return is_light and not self._exceeds_share(caller, 2 * self._connections.budget())
 
     def _stopping_level(self, caller: Session, call: Call) -> int:
         """Return the lowest level at which a connection has no room for the call."""

@@ -46,9 +46,8 @@ class FlowControl(Group):
         if caller.is_internal or is_reserved(call.procedure):
             return
         level = 0 if row is None else self.connections.level_for_call(row)
-        is_queue_full = row is not None and queueing.has_no_place(row)
         try:
-            self._pacing.admit(caller, call, timeout_s, row, level=level, is_queue_full=is_queue_full)
+            self._pacing.admit(caller, call, timeout_s, row, level=level, queueing=queueing)
         except (RetryLater, Unavailable):
             fixed = caller.permissions.fixed
             if fixed is not None:  # a forbidden call gets its true refusal, at once

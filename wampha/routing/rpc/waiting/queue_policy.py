@@ -104,6 +104,13 @@ class QueuePolicy:
             return local.slots is not None and local.slots.full
         return self._callees.count_early(row, callee) >= callee.concurrency
 
+    def has_free_slot(self, row: Registration) -> bool:
+        """Return True if a new call would start at once, as far as this node knows."""
+        queue = self._rpc.queues.by_registration.get(row.id)
+        if queue is not None and len(queue.calls) > 0:
+            return False
+        return any(not callee.concurrency or not self.is_full(row, callee) for callee in row.callees)
+
     def has_no_place(self, row: Registration) -> bool:
         """Return True if the calls that this node knows of fill all slots and queues of a registration."""
         if not all(callee.concurrency for callee in row.callees):

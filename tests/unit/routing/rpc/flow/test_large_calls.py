@@ -23,6 +23,7 @@ from wampha.routing.rpc.flow.transfers import Transfers
 from wampha.routing.rules.procedure_rules import ProcedureRule
 
 PIECE = Payload.of(["x" * (512 * KIB)])
+LIGHT = Payload.of(["x" * (100 * KIB)])
 SMALL = Payload.of(["x"])
 BUDGET = 256 * MIB
 REROUTES = {"callee": ["call_reroute"]}
@@ -159,6 +160,42 @@ def test_a_full_node_slows_only_its_largest_user_and_names_it() -> None:
     assert "calls_bytes_max" in note
     assert greedy.authid not in note, "the status is public"
     assert [fields["largest_user"] for kind, fields in node.audit if kind == "caller_slowed"] == [greedy.authid]
+
+
+def batch_at_budget() -> tuple[Cluster, Peer]:
+    """Return a cluster whose node `a` has reached its budget of 4 MiB, and the session that has filled it."""
+    cluster = Cluster("a", "b", limits=Limits(calls_bytes_max=4 * MIB, client_queue_bytes_max=MIB), call_queue_max=100)
+    serve(cluster, "a", "archive", concurrency=1)
+    batch = cluster["a"].join()
+    assert accepted(batch, 50, "archive") == 8
+    return cluster, batch
+
+
+@PLACES
+@pytest.mark.parametrize(
+    ("options", "count"),
+    [({}, 10), ({"concurrency": 3}, 3), ({"concurrency": 3, "invoke": "roundrobin"}, 3)],
+    ids=["up to 1 MiB", "free slots", "free slots of a shared procedure"],
+)
+def test_a_light_session_passes_the_batch_of_its_user(home: str, options: dict[str, Any], count: int) -> None:
+    cluster, batch = batch_at_budget()
+    serve(cluster, home, **options)
+    assert accepted(same_user(cluster["a"], batch), 50, payload=LIGHT) == count
+    assert accepted(batch, 1, payload=LIGHT) == 0
+
+
+@PLACES
+def test_a_light_session_does_not_pass_to_a_full_connection(home: str) -> None:
+    cluster, batch = batch_at_budget()
+    fill(cluster, serve(cluster, home), MIB)
+    assert accepted(same_user(cluster["a"], batch), 50, payload=LIGHT) == 1
+
+
+def test_light_sessions_pass_only_up_to_twice_the_budget() -> None:
+    cluster, batch = batch_at_budget()
+    serve(cluster, "a", features=REROUTES)
+    counts = [accepted(same_user(cluster["a"], batch), 50, payload=LIGHT) for _ in range(6)]
+    assert counts == [10, 10, 10, 10, 1, 0]
 
 
 def test_anonymous_users_with_random_authids_get_equal_shares_of_a_full_node() -> None:

@@ -31,6 +31,13 @@ class QueueSettings(UriEntry):
         "quarter more at random",
     )
     timeout_s: float = Field(600.0, gt=0, le=86_400, description="seconds after which an attempt has failed")
+    stall_s: Added[float] = Field(
+        0.0,
+        ge=0,
+        le=86_400,
+        description="seconds for which a job keeps its slot after its timeout, once `concurrency` other jobs of its "
+        "worker have timed out in a row",
+    )
     delay_s: Added[float] = Field(
         0.0, ge=0, le=JOB_DELAY_MAX_S, description="seconds before a job may start, unless its publisher gives a delay"
     )

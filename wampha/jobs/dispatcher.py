@@ -261,7 +261,11 @@ class Dispatcher:
 
     def expected_late_s(self, attempt: Attempt) -> float:
         worker = self._workers.by_session.get(attempt.worker)
-        return 0.0 if worker is None else worker.late_s
+        if worker is None:
+            return 0.0
+        if attempt.job.order in worker.first_overdue:
+            return worker.late_s
+        return max(worker.late_s, self.queue.settings.stall_s)
 
     def answered_late(self, attempt: Attempt, *, is_result: bool) -> None:
         if self._is_closed:

@@ -18,6 +18,7 @@ from wampha.limits import KIB
 from wampha.routing.rpc.choice.invocation_policy import SPREADING
 from wampha.routing.rpc.dealer import Dealer
 from wampha.state.apply_registrations import LAST
+from wampha.state.stored_event import Order
 from wampha.state.tables import Callee, Registration
 
 _SLOTS: Final = 16  # of a worker without `concurrency`
@@ -34,6 +35,7 @@ class Worker:
     callee: Callee
     running: int = 0  # attempts within their timeout
     timeouts: int = 0  # attempts that have timed out since its last timely result
+    first_overdue: set[Order] = attrs.Factory(set)  # the first `concurrency` jobs of those; more mean a stall
     late_s: float = 0.0  # the time by which its last result has missed its timeout
     suspect: Job | None = None  # the running job that may kill its workers
     probe: Job | None = None  # the running job that it got although it is failing
@@ -187,11 +189,14 @@ class Workers:
         if ending is FINISHED:
             worker.rests_until = 0.0
             worker.timeouts = 0
+            worker.first_overdue.clear()
             worker.late_s = 0.0
         elif ending.kind is End.UNDELIVERED:
             worker.rests_until = self._host.clock.now() + _REFUSED_S
         elif attempt.is_overdue:
             worker.timeouts += 1
+            if len(worker.first_overdue) < worker.callee.concurrency:
+                worker.first_overdue.add(attempt.job.order)
         if worker.suspect is attempt.job:
             worker.suspect = None
         if worker.probe is not attempt.job:

@@ -95,6 +95,41 @@ def test_jobs_that_all_hang_fail_visibly_and_leave_no_call(node, monkeypatch):
     assert (world.counts(), open_calls(world, node)) == ({"mail": (0, 20)}, 0)
 
 
+@pytest.mark.parametrize(("stall_s", "started"), [(0, 12), (3, 6), (60, 4)])
+def test_stall_s_limits_the_jobs_that_a_stalled_worker_starts(node, stall_s, started):
+    world = World("a", "b", timeout_s=1, retry_s=60, stall_s=stall_s)
+    worker, first = start(world, node, 20, concurrency=2)
+    world.run(6)
+    assert len(first + calls(worker)) == started
+
+
+def test_a_stall_shows_as_a_problem_and_ends_with_the_first_answers(node):
+    world = World("a", "b", timeout_s=1, retry_s=600, stall_s=600)
+    worker, first = start(world, node, 6, concurrency=2)
+    world.run(40, 0.5)
+    assert "handlers hang" in world.problems()["job_queue_stalled"]
+    for call in first + calls(worker):
+        worker.result(call.request)
+    assert (finish(world, worker), world.counts()) == ([4, 5], {"mail": (0, 0)})
+
+
+def test_hung_jobs_between_timely_results_are_no_stall(node):
+    world = World("a", "b", timeout_s=1, retry_s=60, stall_s=600)
+    worker, _ = start(world, node, 5, concurrency=1)
+    world.run(1)
+    (timely,) = calls(worker)
+    worker.result(timely.request)
+    world.run(1.6)
+    assert list(map(number_of, calls(worker))) == [2, 3]
+
+
+def test_the_attempts_of_one_hung_job_are_no_stall(node):
+    world = World("a", "b", timeout_s=1, retry_s=0.1, stall_s=600)
+    worker, _ = start(world, node, 1, concurrency=1)
+    world.run(4)
+    assert list(map(attempt_of, calls(worker))) == [2, 3]
+
+
 def slow_worker(world, node, jobs):
     """Return a worker whose first job has ended 2 s late, and the call of its second one."""
     worker, (first,) = start(world, node, jobs, concurrency=1, invoke="roundrobin")

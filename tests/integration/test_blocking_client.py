@@ -7,8 +7,10 @@ import os
 import signal
 import sys
 import threading
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -133,6 +135,47 @@ def test_a_request_without_a_node_ends_and_names_the_cause() -> None:
             return str(port) in str(failed.value)
 
         eventually(names_the_url, START_S, "the error names the node")
+
+
+def test_in_a_known_outage_only_the_first_request_waits() -> None:
+    (port,) = free_ports(1)
+    with Client([f"ws://127.0.0.1:{port}/ws"], **LOGIN, outage_s=0.5) as client:
+        started_at = time.monotonic()
+        with pytest.raises(WampError, match="unavailable"):
+            client.publish("topic")
+        assert time.monotonic() - started_at >= 0.5
+        for request in (client.publish, client.call, client.request):
+            with pytest.raises(WampError, match=f"unavailable.*outage_s.*{port}") as failed:
+                request("uri", timeout_s=0.001)
+            assert not failed.value.may_have_run
+
+
+def test_an_outage_ends_with_the_next_session_and_sends_no_refused_request(node: NodeProcess, peer: Session) -> None:
+    peer.subscribe("kept.outage")
+    with running(BreakingLine(node.port)) as line, Client([line.url], **LOGIN, outage_s=0.2) as client:
+
+        def publishes(text: str) -> bool:
+            with suppress(WampError):
+                return bool(client.publish("kept.outage", text))
+            return False
+
+        eventually(lambda: publishes("first"), START_S, "a session")
+        time.sleep(0.3)
+        assert publishes("a session is no outage")
+        line.breaks_at = [b"[17,"] + [b"HTTP"] * 1000
+        with pytest.raises(WampError, match="unavailable") as failed:
+            client.publish("kept.outage", "unanswered")
+        assert failed.value.may_have_run
+        assert not publishes("refused")
+        line.breaks_at = []
+        eventually(lambda: publishes("last"), START_S, "another session")
+    assert events(peer, "kept.outage") == ["first", "a session is no outage", "unanswered", "last"]
+
+
+@pytest.mark.parametrize("outage_s", [0, -1, float("nan")])
+def test_outage_s_must_be_positive(outage_s: float) -> None:
+    with pytest.raises(ValueError, match="outage_s"):
+        Client(["ws://127.0.0.1/ws"], **LOGIN, outage_s=outage_s)
 
 
 def test_a_refused_login_fails_only_the_requests_until_the_router_accepts_it(node: NodeProcess) -> None:

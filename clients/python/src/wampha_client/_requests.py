@@ -160,6 +160,7 @@ class Requests:
         self._bytes = 0
         self._link: Link | None = None
         self._closed: WampError | None = None
+        self._is_outage = False
 
     def add(self, request: Request, timeout_s: float | None) -> Awaitable[Any]:
         """Return a Future or Deferred for the answer."""
@@ -229,6 +230,8 @@ class Requests:
         request.meta = options_of(request.meta, self._host.encoder) if request.meta else None
         if self._closed:
             request.abandon(self._closed)
+        elif self._is_outage:
+            request.abandon(self._outage_error())
         elif len(self._pending) >= _REQUESTS_MAX or self._bytes + len(request.payload) > _BYTES_MAX:
             message = "Too many requests, or too large ones, are unanswered. Wait for answers."
             request.abandon(failure(_QUEUE_FULL, message))
@@ -290,6 +293,7 @@ class Requests:
 
     def joined(self, link: Link) -> None:
         """Send the queue on a new connection. Repeat a publication only if the router will recognize its key."""
+        self._is_outage = False
         doubtful = [request for request in self._pending if request.is_in_doubt]
         answers = {topic: link.position(topic) for topic in {request.uri for request in doubtful}}
         unanswered = len(answers) + 1
@@ -339,6 +343,16 @@ class Requests:
             cause.fail(error, may_have_run=True)  # a repeat would end the next connection too
         else:
             self._host.report(error)
+
+    def begin_outage(self) -> None:
+        """Fail the waiting requests, and refuse new ones until the next session."""
+        self._is_outage = True
+        for request in list(self._pending):
+            request.abandon(self._outage_error())
+
+    def _outage_error(self) -> WampError:
+        cause = self._host.problem or "Its login is not finished."
+        return failure(UNAVAILABLE, f"The client has had no session for `outage_s`, and keeps connecting. {cause}")
 
     def close(self, error: WampError) -> None:
         """Refuse new requests."""

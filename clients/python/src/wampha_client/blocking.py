@@ -21,6 +21,8 @@ from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar
 
 from wampha_client import WampError
 from wampha_client._client import BaseClient
+from wampha_client._scope import Undo
+from wampha_client._values import State
 from wampha_client.asyncio import Client as AsyncClient
 
 __all__ = ["Client"]
@@ -49,17 +51,30 @@ class Client:
     `call`, `publish` and `request` have the parameters of the asyncio client, and wait for the answer.
     """
 
-    def __init__(self, urls: Sequence[str], *, realm: str, token: Callable[[], str] | None = None, **options: Any):
+    def __init__(
+        self,
+        urls: Sequence[str],
+        *,
+        realm: str,
+        token: Callable[[], str] | None = None,
+        outage_s: float | None = None,
+        **options: Any,
+    ):
         """Create a client with the options of the asyncio client. Each process connects at its first request.
 
         `token` may block. It runs in another thread, as does `on_error`.
+
+        After `outage_s` without a session, requests fail at once with `wamp.error.unavailable`, until the client has
+        connected again. By default, each request waits for its own `timeout_s`.
         """
+        if outage_s is not None and not outage_s > 0:
+            raise ValueError("`outage_s` must be a positive number.")
         if callable(token) and not inspect.iscoroutinefunction(token):
             options["token"] = partial(asyncio.to_thread, token)
         elif token is not None:
             options["token"] = token
         self._workers: Final[dict[object, _Worker]] = {}  # by process
-        self._create: Final = partial(AsyncClient, urls, realm=realm, **options)
+        self._create: Final = partial(_OutageClient, urls, realm=realm, outage_s=outage_s, **options)
         self._realm: Final = realm
         self._is_closed = False
         self._create()  # raises for a wrong option
@@ -91,6 +106,25 @@ class Client:
         if self._is_closed:
             raise _closed()
         return self._workers[process]
+
+
+class _OutageClient(AsyncClient):
+    """An asyncio client that fails its requests once it has had no session for `outage_s`."""
+
+    def __init__(self, urls: Sequence[str], *, outage_s: float | None, **options: Any) -> None:
+        super().__init__(urls, **options)
+        self._outage_s: Final = outage_s
+        self._stop_outage_timer: Undo = lambda: None
+
+    def start(self) -> None:
+        super().start()
+        self.on_state(self._time_outage)
+        self._time_outage(self.state)
+
+    def _time_outage(self, state: State) -> None:
+        self._stop_outage_timer()
+        if self._outage_s is not None and state in ("connecting", "reconnecting"):
+            self._stop_outage_timer = self._loop.later(self._outage_s, self._requests.begin_outage)
 
 
 class _Loop(asyncio.SelectorEventLoop):

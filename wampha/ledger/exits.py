@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from wampha.ledger.context import LedgerContext
 from wampha.ledger.lease import LeaseBook
 from wampha.names.workers import node_of
 from wampha.routing.ports import LedgerEvents
-from wampha.state.changes import Change, NodeGone
 from wampha.state.commands import Incarnation
 from wampha.state.tables import Tables
 from wampha.system.logger import Logger
@@ -24,7 +23,6 @@ class Exits:
         self.unlinked: Final[set[Incarnation]] = set()  # members whose links to this node have closed
         self.proven: Final[set[Incarnation]] = set()  # members whose lifeline has proved their exit
         self._now: Final = context.clock.now
-        self._timing: Final = context.timing
         self._counters: Final = context.counters
         self._events: Final = events
         self._on_news: Final = on_news
@@ -76,7 +74,8 @@ class Exits:
                 )
             else:
                 self._counters.add("early_deaths")
-                book.mark_exited(peer, hung_up.get(peer.name))
+                book.dying.add(peer)
+                self.delay_grace(book.due_without_proof(peer, hung_up.get(peer.name)) - self._now())
         return [peer for peer in exited if peer in book.dying]
 
     def _has_absent_subscribers(self, peer: Incarnation, tables: Tables) -> bool:
@@ -91,15 +90,5 @@ class Exits:
             return 0.0
         return max(0.0, self._grace_from - self._now())
 
-    def on_applied(self, changes: Iterable[Change]) -> None:
-        for change in changes:
-            if type(change) is NodeGone and change.early_ms:
-                self._delay_grace(change.early_ms / 1000)
-
-    def on_installed(self, tables: Tables) -> None:
-        """Assume the longest delay if a snapshot has skipped a death that may have been early."""
-        if any(map(tables.is_dead, self.unlinked)):
-            self._delay_grace(self._timing.silence_s)
-
-    def _delay_grace(self, seconds: float) -> None:
+    def delay_grace(self, seconds: float) -> None:
         self._grace_from = self._now() + max(seconds, self.grace_delay_s())

@@ -190,6 +190,7 @@ class Claim(Frame, frozen=True, tag=4):
 
     cluster: Count
     index: Count
+    grace_delay_s: Seconds = 0.0  # only in the extra claim that precedes an early death (rule 463)
 
 
 class State(Frame, frozen=True, tag=5):

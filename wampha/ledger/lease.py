@@ -59,7 +59,6 @@ class LeaseBook:
         self.records: Final[dict[Incarnation, LeaseRecord]] = {}
         self.throttled: Final[dict[str, tuple[float, float]]] = {}  # lagging peer -> start and end of its throttling
         self.dying: Final[set[Incarnation]] = set()
-        self._due_at: Final[dict[Incarnation, float]] = {}  # exited member -> when rule 26 would declare it dead
         self.voter_recoveries: Final = VoterRecoveries()
         self.term: Final = term
         self.since: Final = now
@@ -249,7 +248,6 @@ class LeaseBook:
             if now > max(record.end, self._inherited_end, record.seen + self._timing.silence_s):
                 del self.records[node]
                 self.dying.discard(node)
-                self._due_at.pop(node, None)
                 if node.name not in self._voters:
                     self._echoes.pop(node.name, None)
 
@@ -302,17 +300,8 @@ class LeaseBook:
         """Return True if all these members have reported that they have handled the last messages of `node`."""
         return all(member in self.records and node.id in self.records[member].ended for member in members)
 
-    def mark_exited(self, node: Incarnation, hung_up_at: float | None) -> None:
-        """Add a member to `dying` before its lease has ended, because its process has exited (protocol rule 462)."""
-        self.dying.add(node)
-        self._due_at[node] = self._due_without_proof(node, hung_up_at)
-
-    def early_ms(self, node: Incarnation, now: float) -> int:
-        """Return how much later a dying member would be declared dead without the proof of its exit (rule 463)."""
-        return max(0, math.ceil(1000 * (self._due_at.get(node, now) - now)))
-
-    def _due_without_proof(self, node: Incarnation, hung_up_at: float | None) -> float:
-        """Return the time by which `mark_dying` would have returned a member that stays silent."""
+    def due_without_proof(self, node: Incarnation, hung_up_at: float | None) -> float:
+        """Return the time by which `mark_dying` would have returned a member that stays silent (rule 463)."""
         timing = self._timing
         record = self.records.get(node)
         due_at = (record.seen if record else self._silent_since) + timing.silence_s

@@ -7,7 +7,6 @@ from typing import Protocol
 
 import attrs
 
-from wampha.ledger.lease import LeaseBook
 from wampha.routing.ports import Cancellable, Clock, Time
 from wampha.state.commands import KEYS_SINCE, Command, Down, Incarnation, Leave, Outcome, SetTime, Up
 from wampha.state.tables import Tables
@@ -51,10 +50,10 @@ class MembershipProposals:
         if incarnation not in tables.up:
             self._propose_once(Up(incarnation, tuple(succeeds), self._address, self._version, self._reads), incarnation)
 
-    def propose_down(self, incarnations: Iterable[Incarnation], book: LeaseBook, now: float) -> None:
-        """Propose to declare these cluster members dead. Only the leader calls this (protocol rules 26, 462)."""
+    def propose_down(self, incarnations: Iterable[Incarnation], term: int) -> None:
+        """Propose to declare these cluster members dead. Only the leader of `term` calls this (protocol rule 26)."""
         for incarnation in incarnations:
-            self._propose_once(Down(incarnation, book.term, book.early_ms(incarnation, now)), incarnation)
+            self._propose_once(Down(incarnation, term), incarnation)
 
     def leave(self, incarnation: Incarnation, tables: Tables, done: Callable[[], None]) -> None:
         """Propose to remove this node's `incarnation` from the cluster. Retry while the outcome is unknown (rule 5).

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from wampha.ledger.claims import Claims
 from wampha.ledger.context import LedgerContext
+from wampha.ledger.exits import Exits
 from wampha.ledger.founding.cluster_identity import ClusterIdentity, IdentityEvents
 from wampha.ledger.founding.initial_data import FOUNDING_TERM
 from wampha.ledger.frames import AnyFrame, Claim, Forwarded, Found, Go, Listed, Piece, Ping, Raft, Reply, State, Taken
@@ -24,7 +25,9 @@ _SNAPSHOT_MESSAGES: Final = (Piece, Taken)
 class Peers:
     """Tracks which peers have a control link, and dispatches their frames."""
 
-    def __init__(self, context: LedgerContext, cluster_identity: ClusterIdentity, events: IdentityEvents) -> None:
+    def __init__(
+        self, context: LedgerContext, cluster_identity: ClusterIdentity, events: IdentityEvents, exits: Exits
+    ) -> None:
         self._name: Final = context.name
         self._voters: Final = context.voters
         self._now: Final = context.clock.now
@@ -33,6 +36,7 @@ class Peers:
         self._roster: Final = cluster_identity.roster
         self._send: Final = cluster_identity.send
         self._events: Final = events
+        self._exits: Final = exits
         self._claims: Final = Claims(context, cluster_identity)
         self.stop: Final = self._claims.stop
         self.connected: Final = cluster_identity.connected
@@ -183,6 +187,8 @@ class Peers:
             self._ping_leader(member)  # the leader needs a recent echo to grant leases, and to keep its own
 
     def _on_claim(self, name: str, claim: Claim) -> None:
+        if claim.grace_delay_s:
+            self._exits.delay_grace(min(claim.grace_delay_s, self._timing.silence_s + self._timing.ping_s))
         member = self._identity.member
         if member and claim.cluster == member.cluster and name in self._voters and member.raise_safe(claim.index):
             self._events.on_safe_advanced()
@@ -218,6 +224,12 @@ class Peers:
     def send_claim(self, member: RaftMember) -> None:
         """Tell all connected peers which log index all lease holders have applied (protocol rule 21)."""
         self._claims.send(Claim(member.cluster, member.safe))
+
+    def send_grace_delay(self, member: RaftMember) -> None:
+        """Announce the delay of the grace periods, ahead of the entry of an early death (protocol rule 463)."""
+        claim = Claim(member.cluster, member.safe, self._exits.grace_delay_s())
+        for peer in sorted(self.connected):
+            self._send(peer, claim)
 
     def ping(self, *, quiet: bool = False) -> None:
         """Ping the leader to renew this node's lease, or ping all voters if no leader was heard lately (rule 10).

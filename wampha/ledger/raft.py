@@ -126,8 +126,8 @@ class RaftLedger:
         )
         self._voter_change: Final = VoterChange(context, self._cluster_identity)
         counters.problems.watch(self._problems)
-        self._peers: Final = Peers(context, self._cluster_identity, self)
         self.exits: Final = Exits(context, events, self._schedule_processing)
+        self._peers: Final = Peers(context, self._cluster_identity, self, self.exits)
         self._apply_lag = ApplyLag(counters)  # replaced when the cluster changes
         self._suspension: Final = Suspension(self._timing)
         self._proposals: Final = Proposals(deadline_s=self._timing.proposal_s, counters=counters)
@@ -513,7 +513,7 @@ class RaftLedger:
                 member.book.forget_departed(member.tables, now)
                 member.book.mark_silent(member.tables, now, self._peers.silence_limits.seconds)
                 dying = member.book.mark_dying(self.incarnation, member.tables, now, self._peers.hung_up)
-                self._membership.propose_down(dying, member.book, now)
+                self._membership.propose_down(dying, member.book.term)
             if not self._cluster_identity.leaving:
                 member.slow_leader.tick(member.lease_end, now)
                 self._membership.propose_up(self.incarnation, self._cluster_identity.predecessors, member.tables)
@@ -609,7 +609,6 @@ class RaftLedger:
         self._proposals.run_callbacks()
         if member.engine.installed != self._installed:
             self._installed = member.engine.installed
-            self.exits.on_installed(member.tables)
             member.check_releases()
             self._guarded(self._events.installed)
         self._report_changes(member)
@@ -629,9 +628,11 @@ class RaftLedger:
         self.exits.forget_departed(member.tables)
         ended = self.exits.ended(member.tables)
         self._peers.report_ended(member, tuple(peer.id for peer in ended))
-        if member.book:
-            dead = self.exits.mark_dying(member.book, self.incarnation, member.tables, self._peers.hung_up)
-            self._membership.propose_down(dead, member.book, self._clock.now())
+        if member.book is None:
+            return
+        if dead := self.exits.mark_dying(member.book, self.incarnation, member.tables, self._peers.hung_up):
+            self._peers.send_grace_delay(member)
+            self._membership.propose_down(dead, member.book.term)
 
     def _report_changes(self, member: RaftMember) -> None:
         """Pass the changes of the replicated tables to `LedgerEvents.applied`.
@@ -641,8 +642,6 @@ class RaftLedger:
         many = member.machine.has_many_changes()
         changes = member.machine.take_changes()
         if changes:
-            if self.exits.unlinked:  # an early death needs this node's report
-                self.exits.on_applied(changes)
             member.check_releases()
             self._guarded(self._events.applied, changes)
         if many:

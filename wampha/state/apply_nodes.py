@@ -76,7 +76,7 @@ class NodeRules:
         """Declare a node dead and remove its rows. Refuse if the term has changed since the proposal (rule 26)."""
         if down.term != self._apply_context.tables.term:
             return Outcome.REFUSED
-        return self._end(index, down.owner, "down", down.early_ms)
+        return self._end(index, down.owner, "down")
 
     def _leave(self, index: int, leave: Leave) -> Outcome:
         context = self._apply_context
@@ -86,11 +86,11 @@ class NodeRules:
             context.stopped.append(name)
         return outcome
 
-    def _end(self, index: int, incarnation: Incarnation, reason: str, early_ms: int = 0) -> Outcome:
+    def _end(self, index: int, incarnation: Incarnation, reason: str) -> Outcome:
         if incarnation not in self._apply_context.tables.up:
             return self._apply_context.dead()
         first = len(self._apply_context.changes)
-        self._remove_node(index, incarnation, reason, early_ms)
+        self._remove_node(index, incarnation, reason)
         self._store_testaments(index, incarnation, first)
         return Outcome.OK
 
@@ -98,7 +98,7 @@ class NodeRules:
         if self._apply_context.tables.newest >= KEYS_SINCE:
             store_due(self._apply_context, index, incarnation, first)
 
-    def _remove_node(self, index: int, incarnation: Incarnation, reason: str, early_ms: int = 0) -> None:
+    def _remove_node(self, index: int, incarnation: Incarnation, reason: str) -> None:
         """Remove the incarnation from all tables, and mark it as dead so it cannot return (protocol rule 28)."""
         self._apply_context.index = index
         for rows in self._owned:
@@ -106,9 +106,7 @@ class NodeRules:
         tables = self._apply_context.tables
         del tables.up[incarnation], tables.nodes[incarnation], tables.number[incarnation]
         self._remember_dead(incarnation.id)
-        self._apply_context.changes.append(
-            NodeGone(incarnation, reason, self._other_worker_is_up(incarnation), early_ms)
-        )
+        self._apply_context.changes.append(NodeGone(incarnation, reason, self._other_worker_is_up(incarnation)))
 
     def _other_worker_is_up(self, incarnation: Incarnation) -> bool:
         """Return True if another worker of the same node is up. Other incarnations of this worker do not count."""

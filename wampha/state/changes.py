@@ -34,7 +34,6 @@ class NodeGone(Change, frozen=True, gc=False):
     incarnation: Incarnation
     reason: str  # "down", "left" or "succeeded"
     other_worker_up: bool = False  # another worker of the same node is still up
-    early_ms: int = 0  # as in `Down`
 
 
 class RouteAdded(Change, frozen=True, gc=False):

@@ -53,7 +53,6 @@ class Down(Command, frozen=True, gc=False, tag=3):
 
     owner: Incarnation
     term: int
-    early_ms: int = 0  # the time that the proof of its exit has saved (rule 463); no table depends on it
 
 
 class Leave(Command, frozen=True, gc=False, tag=4):

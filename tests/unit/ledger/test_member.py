@@ -8,15 +8,12 @@ from types import SimpleNamespace
 import pytest
 
 from tests.simulation.clock import VirtualClock
-from wampha.ledger.lease import LeaseBook
 from wampha.ledger.member import Proposals
 from wampha.ledger.membership import MembershipProposals
-from wampha.ledger.timing import Timing
 from wampha.metrics import Counters
 from wampha.state.commands import KEYS_SINCE, Command, Down, Incarnation, Leave, Outcome, SetTime, Up
 from wampha.state.tables import Tables
 
-BOOK = LeaseBook(timing=Timing.of(), name="a", voters=["a"], term=4, now=0.0, grants_from=0.0)
 ME = Incarnation("a", 1)
 
 
@@ -124,7 +121,7 @@ class TestMembership:
     def test_down_is_proposed_once_in_its_term(self) -> None:
         other = Incarnation("b", 2)
         for _ in range(3):
-            self.membership.propose_down([other], BOOK, 0.0)
+            self.membership.propose_down([other], 4)
         [(command, outcome)] = self.proposed
         assert command == Down(other, 4)
         outcome(Outcome.DEAD)  # another `Down` was applied first
@@ -133,7 +130,7 @@ class TestMembership:
     def test_the_time_precedes_a_death_once_the_log_may_have_retained_testaments(self) -> None:
         self.membership._ledger.tables.newest = KEYS_SINCE
         self.membership._ledger.time = SimpleNamespace(now_ms=lambda: 1234)
-        self.membership.propose_down([ME], BOOK, 0.0)
+        self.membership.propose_down([ME], 4)
         assert [command for command, _ in self.proposed] == [SetTime(1234), Down(ME, 4)]
 
     def test_leave_is_proposed_until_it_is_applied(self) -> None:

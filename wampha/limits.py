@@ -380,6 +380,11 @@ class Limits(BaseModel):
         description="size up to which a standalone node with one worker also stores events above "
         "`kept_event_bytes_max`, in bytes. The default is 0 if the configuration sets that limit",
     )
+    report_unqueued_events: Live[Added[bool]] = Field(
+        False,
+        description="answer a WAMP or HTTP publisher with an error if its event is too large for an offline durable "
+        "MQTT session. Connected subscribers still get the event",
+    )
     retained_topics_max: Live[int] = Field(
         10_000,
         ge=1,

@@ -71,6 +71,7 @@ _TABLE_0_13: Final[Mapping[str, object]] = {
     "cluster.wait_for_direct_links": True,
     "limits.abandon_slow_rewrites": True,
     "limits.only_acknowledgements_wait": True,
+    "limits.report_unqueued_events": True,
     "limits.trust_survivors": True,
 }
 TABLES: Final = {"0.12": _TABLE_0_12, "0.13": _TABLE_0_13}

@@ -39,6 +39,7 @@
 - /limits/realm_testaments_bytes_max
 - /limits/realm_testaments_max
 - /limits/realm_topics_max
+- /limits/report_unqueued_events
 - /limits/retained_bytes_max
 - /limits/retained_events_sent_max
 - /limits/retained_topics_max

@@ -6,6 +6,8 @@ import pytest
 
 from tests.unit.mqtt.durable import durable, inboxes, subscriber, taken
 from wampha.limits import KIB, Limits
+from wampha.messages.model import Published
+from wampha.messages.payload import Payload
 from wampha.state.stored_event import OVERHEAD_BYTES
 
 LIMITS = Limits(kept_event_bytes_max=64 * KIB, standalone_event_bytes_max=0)
@@ -50,3 +52,26 @@ def test_its_loss_is_counted_for_an_offline_session(retain):
         assert publisher.publish("cmd", "x" * 200 * KIB, 1, retain) == 0x97
     assert len(inboxes(node)) == 1
     assert node.core.counters["inbox_events_dropped"] == 1
+
+
+@pytest.mark.limit("report_unqueued_events")
+@pytest.mark.parametrize("reports", [False, True])
+@pytest.mark.parametrize("limit", ["kept_event_bytes_max", "client_queue_bytes_max"])
+def test_a_wamp_publisher_learns_that_an_offline_session_misses_it(limit, reports):
+    node = durable(Limits(report_unqueued_events=reports, **{limit: 64 * KIB}))
+    backend = node.core.join()
+    online = subscriber(node, name="online")
+
+    def answer_to(text):
+        backend.publish("cmd", Payload.of([text]), acknowledge=True)
+        assert taken(node, online) == [text]
+        return backend.one()
+
+    large = "x" * 70 * KIB
+    assert type(answer_to(large)) is Published
+    subscriber(node).disconnect()
+    if reports:
+        assert answer_to(large).error == "wamp.error.payload_size_exceeded"
+    else:
+        assert type(answer_to(large)) is Published
+    assert type(answer_to("small")) is Published

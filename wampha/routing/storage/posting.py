@@ -6,9 +6,10 @@ from collections import Counter
 from collections.abc import Callable, Collection
 from typing import Final
 
-from wampha.errors import NodeBehind, Unavailable
-from wampha.messages.model import NotRetained, Publish
+from wampha.errors import NodeBehind, PayloadSizeExceeded, Unavailable
+from wampha.messages.model import Error, NotRetained, Publish
 from wampha.metrics import Cut
+from wampha.routing import replies
 from wampha.routing.ports import Ports
 from wampha.routing.rules.inbox_limits import EXTENDED
 from wampha.routing.rules.realm_rules import RealmRules
@@ -34,7 +35,12 @@ _COUNTERS: Final = {  # of those other causes
 }
 _DROPPED: Final = (
     "dropped messages of durable sessions; search the log for inbox_events_dropped, and delete unused sessions with "
-    "`wampha kill`, or raise limits.client_queue_bytes_max or mqtt.queues_bytes_max"
+    "`wampha kill`, or raise limits.client_queue_bytes_max or mqtt.queues_bytes_max. If the cause is too_large, "
+    "publish smaller messages"
+)
+_UNQUEUED: Final = (
+    "The event was published, but an offline MQTT session misses it, because it is too large for a durable queue "
+    "(limits.kept_event_bytes_max, client_queue_bytes_max). Publish a smaller event, such as a link to the data."
 )
 
 
@@ -105,6 +111,8 @@ class Posting(Part):
             self.report(changes)
         if changes.dropped and publisher.features.publisher_retains_if_room:
             publication.answer = NotRetained
+        elif changes.dropped and self._ports.limits.report_unqueued_events:
+            publication.answer = _unqueued
         return requests
 
     def refusal(self, publication: Publication) -> Unavailable | None:
@@ -144,6 +152,10 @@ class Posting(Part):
             most = {shown_name(name): count for name, count in counts.most_common(5)}
             fields = {"realm": realm, "events": counts.total(), "inboxes": len(counts), "most": most, "cause": cause}
             self._ports.audit.record("inbox_events_dropped" if cause in _LIMITS else "inbox_events_discarded", fields)
+
+
+def _unqueued(request: int, _publication: int) -> Error:
+    return replies.refusal(replies.PUBLISH, request, PayloadSizeExceeded(_UNQUEUED))
 
 
 def _withheld(targets: dict[str, Inbox], forbidden: set[str]) -> tuple[tuple[str, ...], bool]:

@@ -10,7 +10,7 @@ import msgspec
 
 from wampha.errors import WampError
 from wampha.limits import KIB
-from wampha.messages.model import Options, Publish, Published
+from wampha.messages.model import Error, Options, Publish, Published
 from wampha.routing.order.pipeline import Step
 from wampha.routing.sessions.message_steps import weight_of
 from wampha.routing.sessions.receiver_filter import ReceiverFilter
@@ -37,7 +37,7 @@ class Publication(msgspec.Struct):
     is_early: bool = False  # it entered the log before its turn (protocol rule 109)
     blocks: bool = False  # a later event in the log could overtake it, or the messages before it
     size: int = 0  # in bytes, while it is queued
-    answer: type[Published] = Published
+    answer: Callable[[int, int], Published | Error] = Published  # gets the ids of the request and the publication
     sync_index: int = 0  # only its answer waits until the disks have this log index (protocol rule 440)
 
     @property

@@ -6,6 +6,7 @@ import os
 import re
 import signal
 import socket
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -111,9 +112,9 @@ def test_two_workers_are_one_node_and_each_can_die(node: NodeProcess, sessions: 
     assert not any(Path(f"/proc/{pid_of(node, worker)}").exists() for worker in (1, 2, 3))
 
 
-def test_a_stopping_node_answers_health_checks_until_its_last_worker_has_drained(tmp_path: Path) -> None:
+def test_a_stopping_node_votes_and_answers_health_checks_until_its_last_worker_has_drained(tmp_path: Path) -> None:
     """The manual's HAProxy disconnects the clients of a node that does not answer."""
-    node = standalone(tmp_path, workers=2, run_dir=None, drain={"deadline_s": 120.0})
+    node = standalone(tmp_path, workers=3, run_dir=None, drain={"deadline_s": 120.0})
     node.settings["realms"][0]["session_details"] = "crossbar"
     with node.serving():
         for name in ("node", "worker-2.node"):
@@ -125,7 +126,8 @@ def test_a_stopping_node_answers_health_checks_until_its_last_worker_has_drained
             invocation = session.next(INVOCATION)
             node.ask_to_end()
             node.wait_for_log(" node is stopping")
-            node.wait_for_log("control link to node is down")
+            eventually(lambda: '"leaving"' in asked(node, "/status"), WAIT_S, "worker 1 has drained", node.log)
+            time.sleep(2)  # longer than a lease
             assert "wampha_connections" in asked(node, "/metrics")
             assert asked(node, "/livez")
             assert not is_ready(node)

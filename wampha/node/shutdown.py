@@ -4,7 +4,7 @@
     2. transfer leadership and drain the sessions     until DRAIN_END_S before the deadline
        then let the extensions write their last changes
     3. wait until peers confirm all sent messages     until a third of the way from step 2's limit to step 4's
-       a sole voter waits for its other workers       until two thirds of that way
+       a sole node's voters wait for its workers      until two thirds of that way
     4. commit `leave` and close client connections    until LINKS_S before the deadline
     5. close the links                                until the deadline
     6. worker 1 waits for the other workers' clients  until the deadline
@@ -29,7 +29,7 @@ from wampha.cluster.links import Links
 from wampha.config.checks.limits import DRAIN_END_S
 from wampha.config.node import Drain
 from wampha.ledger.base import NodeLedger
-from wampha.names.workers import node_of
+from wampha.names.workers import node_of, nodes_in
 from wampha.node.extensions import Extensions
 from wampha.node.lifecycle import Lifecycle
 from wampha.routing.clients.drain import BEAT_S, await_running_calls
@@ -110,7 +110,9 @@ class Shutdown:
         closed = self._after_ends(self._listeners.force_close)
         self._ledger.stop()
         yield self._wait_until(end, closed, self._links.stop() if self._links else defer.succeed(None))
-        yield self._await_other_clients(end)
+        if node_of(self._name) == self._name and self._other_workers_stop():
+            # Worker 1 answers health checks. Without an answer, a load balancer would cut the calls that still run.
+            yield self._await_other_clients(end)
         self._log.info("{name} has stopped", name=self._name)
 
     def _await_running_calls(self, done: Callable[[], None]) -> None:
@@ -130,11 +132,15 @@ class Shutdown:
 
     @defer.inlineCallbacks
     def _await_other_workers(self, end: float) -> Any:
-        """Let a cluster's only voter stay until the other workers of its node have left, or until the time `end`.
+        """If this node has all the voters, let them stay while its other workers need them, or until the time `end`.
 
-        Without its vote, they could neither finish their calls nor store the testaments of their sessions.
+        Without those votes, the workers could neither finish their calls nor store the testaments of their sessions.
         """
-        if list(self._ledger.voters) != [self._name] or not self._other_workers_stop():
+        voters = list(self._ledger.voters)
+        if self._name not in voters or len(nodes_in(voters)) > 1 or not self._other_workers_stop():
+            return
+        if len(voters) > 1:  # a standalone node's voters cannot all leave last, and its stored data ends with it
+            yield self._await_other_clients(end)
             return
         while self._has_other_workers():
             if self._clock.now() >= end:
@@ -144,12 +150,7 @@ class Shutdown:
 
     @defer.inlineCallbacks
     def _await_other_clients(self, end: float) -> Any:
-        """Let worker 1 answer health checks until the other workers have drained, or until the time `end`.
-
-        A load balancer that gets no answer takes the node for dead, and cuts the calls that still run there.
-        """
-        if node_of(self._name) != self._name or not self._other_workers_stop():
-            return
+        """Wait until the other workers have drained, or until the time `end`."""
         while self._other_workers_have_clients() and self._clock.now() < end:
             yield self._pause(BEAT_S)
 

@@ -21,7 +21,9 @@ ORDER = [*BEFORE, "drain", "confirm", "leave", "cut", "stop"]
 class World:
     """Fakes the parts of a node. Each step stays pending until the test finishes it."""
 
-    def __init__(self, shuts_at_once: bool = True, *, is_standalone: bool = False, **drain: float) -> None:
+    def __init__(
+        self, shuts_at_once: bool = True, *, is_standalone: bool = False, name: str = "node", **drain: float
+    ) -> None:
         self.clock = FakeClock()
         self.work, self.lease_gate = Work(self.clock, Ledger(self)), SimpleNamespace(open=lambda: True)
         self.shuts_at_once = shuts_at_once
@@ -36,7 +38,7 @@ class World:
         self.drain_times: tuple[float, float] | None = None  # `spread_s` and `calls_s`
         links = SimpleNamespace(confirm=self.confirm_links, stop=lambda: self.wait_for("links"))
         shutdown = Shutdown(
-            name="node",
+            name=name,
             drain=Drain(**drain),
             router=Router(self),
             listeners=Listeners(self),
@@ -233,6 +235,20 @@ def test_only_a_sole_voter_waits_for_its_other_workers(voters: list[str], waits:
     world.clock.advance(10)
     assert ("leave" not in world.calls) == waits
     world.members.remove("worker-2.node")
+    world.clock.advance(0.1)
+    assert "leave" in world.calls
+
+
+@pytest.mark.parametrize(("name", "waits"), [("node", True), ("worker-3.node", True), ("worker-4.node", False)])
+def test_a_standalone_nodes_voters_stay_while_other_workers_have_clients(name: str, waits: bool) -> None:
+    world = World(name=name)
+    world.voters = ["node", "worker-2.node", "worker-3.node"]
+    world.members = [*world.voters, "worker-4.node"]
+    world.other_workers_have_clients = True
+    world.finish("transfer leadership", "drain sessions", "confirm")
+    world.clock.advance(15)
+    assert ("leave" not in world.calls) == waits
+    world.other_workers_have_clients = False
     world.clock.advance(0.1)
     assert "leave" in world.calls
 

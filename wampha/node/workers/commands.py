@@ -100,6 +100,8 @@ class WorkerCommands:
             self._cluster_queries.ask(question, on_answers, nodes=other_workers(self._ledger), extra_s=extra_s)
         except Unavailable as error:
             others.callback([{"problems": [str(error)]}])
+        if self._cluster_queries.stopped and not others.called:  # worker 1 outlasts its drain, but gets no answers
+            others.callback([{"problems": [f"the node is stopping, so its other workers cannot confirm the {action}"]}])
         return others
 
 

@@ -251,6 +251,15 @@ def test_a_reload_is_done_when_all_workers_have_done_it(cluster: Cluster) -> Non
     ]
 
 
+def test_a_first_worker_that_has_drained_answers_a_reload_at_once(cluster: Cluster) -> None:
+    first, _ = commands(cluster[FIRST], [])
+    cluster[FIRST].router.cluster_queries.stop()
+    results: list[dict[str, Any]] = []
+    first.reload().addCallback(results.append)
+    first.dry_run().addCallback(results.append)
+    assert ["is stopping" in each["problems"][0] for each in results] == [True, True]
+
+
 @pytest.mark.parametrize("changed", [True, False])
 def test_a_worker_catches_up_on_a_reload_that_it_missed(tmp_path: Path, changed: bool) -> None:
     file = tmp_path / "node.yaml"

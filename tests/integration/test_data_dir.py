@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
+import signal
 from pathlib import Path
 from urllib.request import urlopen
 
 import pytest
+import yaml
 
 from tests.integration.cookies import log_in
 from tests.support.nodes import ALL_RIGHTS, START_S, Cluster, NodeProcess, client_settings, eventually, free_ports
+from tests.support.watched import standalone
+from wampha.cli.operate.admin_client import open_stream
 
 pytestmark = pytest.mark.integration
 
@@ -97,3 +102,61 @@ def test_status_and_metrics_show_the_disk_and_a_kept_journal_until_it_is_removed
             assert re.search(f"^{line}", metrics, re.MULTILINE)
         kept.unlink()
         eventually(lambda: not node.status()["problems"], START_S, "no problem", node.log)
+
+
+def test_protected_voters_write_their_deleted_directories_again(tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path)
+    for node in cluster:
+        node.settings["node"].update(data_dir=f"{node.name}.data", protect_data_dir=True)
+        node.expect_log("a restart may not find the stored data")
+    try:
+        cluster.start()
+        with cluster["a"].session() as session:
+            session.publish("com.sea.height", ["1 m high"], acknowledge=True, retain=True)
+        for node in cluster:
+            data = tmp_path / f"{node.name}.data"
+            eventually((data / "journal").exists, START_S, "the first journal", node.log)
+            data.rename(data.with_suffix(".deleted"))
+        for node in cluster:
+            data = tmp_path / f"{node.name}.data"
+            node.wait_for_log("is writable again")
+            assert {".gitignore", "voter.json", "lineage.json", f"{node.name}.voters"} < set(os.listdir(data))
+            assert b"1 m high" in (data / "journal").read_bytes()
+    finally:
+        cluster.tear_down()
+
+
+def test_a_directory_that_is_deleted_just_before_a_restart_keeps_its_data(tmp_path: Path) -> None:
+    node = standalone(tmp_path, data_dir="data", protect_data_dir=True)
+    users = {"joe": {"secret": "c2VjcmV0", "salt": "salt", "role": ALL_RIGHTS["name"]}}
+    node.settings["listeners"][0]["auth"]["wampcra"] = {"users": users}
+    node.expect_log("a restart may not find the stored data")
+    with node.serving():
+        with node.session() as session:
+            session.publish("com.sea.height", ["1 m"], acknowledge=True, retain=True)
+        assert {file.parent.name for file in tmp_path.glob("*/.gitignore")} == {"data", "run"}
+        (tmp_path / "data").rename(tmp_path / "deleted")
+        node.stop()
+        assert f"{tmp_path}/data; it is new" in node.log()
+        node.launch().wait_until_serving()
+        with node.session() as session:
+            session.subscribe("com.sea.height", get_retained=True)
+            assert session.next(36)[4] == ["1 m"]
+    assert (tmp_path / "data/decoy.key").read_bytes() == (tmp_path / "deleted/decoy.key").read_bytes()
+    assert "it is new" not in re.findall("the data directory is .*", node.log())[-1]
+
+
+@pytest.mark.parametrize("workers", [1, 2])
+def test_a_reload_opens_a_first_admin_socket_for_a_backup(tmp_path: Path, workers: int) -> None:
+    node = standalone(tmp_path, run_dir=None, workers=workers)
+    node.expect_log("still has no admin socket|only after a restart")
+    with node.serving():
+        node.wait_for_log(" node accepts ")
+        for run_dir, line in (("node.yaml/run", "still has no admin socket"), ("run", "opened the admin socket")):
+            node.settings["node"]["run_dir"] = run_dir
+            (tmp_path / "node.yaml").write_text(yaml.safe_dump(node.settings))
+            os.kill(node.pid, signal.SIGHUP)
+            node.wait_for_log(line)
+        with open_stream(tmp_path / "run/admin.sock", "/backup", START_S) as response:
+            assert response.read().startswith(b"wampha backup")
+    assert not (tmp_path / "run/admin.sock").exists()

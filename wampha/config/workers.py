@@ -38,8 +38,9 @@ def _data_dir(data: Any) -> Iterator[tuple[PathInFile, str]]:
             yield (
                 path,
                 (
-                    "works only with a single worker on a standalone node; set node.workers to 1, or write "
-                    "`data_dir: null` to keep stored data only in memory"
+                    "works only with a single worker on a standalone node; set node.workers to 1, add a `cluster` "
+                    "section with this node as its only voter, or write `data_dir: null` to keep stored data only in "
+                    "memory"
                 ),
             )
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import random
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from functools import cached_property, partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol
@@ -44,6 +45,7 @@ from wampha.routing.router import Router
 from wampha.state.changes import Change, LeaderChanged, NodeGone, NodeUp
 from wampha.state.commands import Incarnation
 from wampha.state.machine import Machine
+from wampha.system.directories import make_directory
 from wampha.system.logger import Logger
 from wampha.transport.output.delivery import Delivery
 
@@ -289,6 +291,8 @@ class ClusterLayer:
 
     def __attrs_post_init__(self) -> None:
         self._name, self._data_dir = self._settings.node.name, self._settings.node.data_dir
+        self.other_data_files: list[Callable[[], None]] = [self._rewrite_voter_file]  # see `DataDirectory.protect`
+        self._voter_file: VoterListFile | None = None
         self.files = ClusterFiles()
         self._next_journal: Journal | None = None  # opened by a reload that makes this observer a voter
         self.links: Links | None = None
@@ -419,9 +423,16 @@ class ClusterLayer:
         if not self._data_dir:
             return None
         directory = DataDirectory(Path(self._data_dir))
+        if self._settings.node.protect_data_dir:
+            directory.protect(self.other_data_files)
         journal = Journal(directory, machine, self._clock.wall_ms, voter, counters=self._counters)
+        _log.info("the data directory is {directory}", directory=directory.describe())
         self._counters.problems.watch(lambda: () if journal.closed else journal.problems())
         return journal
+
+    def _rewrite_voter_file(self) -> None:
+        if self._voter_file and self.raft:
+            self._voter_file.rewrite()
 
     def _flush_follows(self) -> bool:
         return self._parts.delivery.write_batcher.in_chunk or (self.raft is not None and self.raft.ticking)
@@ -432,6 +443,10 @@ class ClusterLayer:
         has_choice = directory and len(voters) > 1 and not has_workers(voters)
         store = VoterListFile(Path(directory or ""), self._name, cluster.name, load=not growth) if has_choice else None
         stands = self._name in (*voters, *first_list(voters, store).names())
+        self._voter_file = store
+        if self._data_dir and self._settings.node.protect_data_dir and not stands:
+            with suppress(OSError):  # an observer needs the directory only for small files, which report their errors
+                make_directory(Path(self._data_dir), hides_from_git=True)
         record = VoterRecord(cluster.name, self._name)
         return RaftLedger(
             name=self._name,

@@ -116,10 +116,10 @@ class DecoyKey:
         self._dated = dated
         if not self._secret:
             self.value[:] = dated[_DATE_BYTES:]
-        self._workers.run(self._store, lambda _: None)
+        self._workers.run(self.store, lambda _: None)
 
-    def _store(self) -> None:
-        """Write the key that this node adopted from another node to the key file. Runs in a thread.
+    def store(self) -> None:
+        """Write the key file, after this node has adopted another key or has lost the file. Runs in a thread.
 
         Ignore write errors: after a restart, the node adopts that key from the cluster again.
         """

@@ -161,6 +161,7 @@ class Node:
 
         # Keys and certificates for logins.
         self._decoy_key: Final = DecoyKey(self._rng.randbytes(32), self._clock, self._threads)
+        self.cluster.other_data_files.append(self._decoy_key.store)
         self._access_points: Final = AccessPoints(self._decoy_key.value)  # type: ignore[arg-type]  # it changes in place
         self._certificates: Final = NodeCertificates(self._access_points, self.cluster.files.encryption)
         self._expiry_watch: Final = ExpiryWatch(self._certificates, self._clock)
@@ -413,7 +414,7 @@ class Node:
         }
 
     def socket_routes(self) -> Routes:
-        """Return this node's HTTP routes for the admin socket. Call this only once."""
+        """Return this node's HTTP routes for the admin socket. Only one set may be in use."""
         backups = Backups(
             ledger=self.ledger, read_index=self.router.read_index, membership=self._membership, clock=self._clock
         )

@@ -15,6 +15,7 @@ from twisted.internet import defer
 
 from wampha.config.difference import Difference
 from wampha.config.load import ConfigFile
+from wampha.config.node import NodeSettings
 from wampha.config.reload_plan import ReloadPlan, plan_reload
 from wampha.config.rules import rules_of
 from wampha.config.schema import Settings
@@ -72,6 +73,7 @@ class _Prepared(NamedTuple):
 
     plan: ReloadPlan
     updates: Sequence[Callable[[], None]]  # one per part
+    wanted_node: NodeSettings
 
 
 @attrs.define(eq=False, repr=False, kw_only=True)
@@ -96,6 +98,7 @@ class Reloader:
     _dry_waiters: list[defer.Deferred[ReloadResult]] = attrs.field(factory=list, init=False)
     _reading: bool = attrs.field(default=False, init=False)
     file_rejected: bool = attrs.field(default=False, init=False)  # the last read found the file invalid
+    wanted_node: NodeSettings | None = attrs.field(default=None, init=False)  # as in the last accepted reload's file
     _restart: Sequence[str] = attrs.field(default=(), init=False)  # see `show_pending`
     _ignored: Sequence[str] = attrs.field(default=(), init=False)
 
@@ -178,9 +181,10 @@ class Reloader:
     def _prepare(self) -> _Prepared:
         """Read the file and prepare each change without applying it. Runs in a thread: thousands of users are slow."""
         assert self._file is not None, "`_start` checked this"
-        plan = plan_reload(self.settings, self._file.read(), standalone=self._growth.standalone)
+        loaded = self._file.read()
+        plan = plan_reload(self.settings, loaded, standalone=self._growth.standalone)
         own = self._derive(plan.settings)
-        return _Prepared(plan, [part(own) for part in (self._growth.prepare, *self._parts)])
+        return _Prepared(plan, [part(own) for part in (self._growth.prepare, *self._parts)], loaded.settings.node)
 
     def _finish(self, waiters: list[defer.Deferred[ReloadResult]], read: _Prepared | ConfigError) -> None:
         self._reading = False
@@ -219,6 +223,7 @@ class Reloader:
         except StartError as error:  # only the first update raises it, so nothing has changed
             return self._reject([str(error)])
         self.settings = plan.settings
+        self.wanted_node = read.wanted_node
         self.show_pending(plan.restart, plan.ignored)
         self._counters.problems.clear("certificate_unusable")
         if (links := self._certificates.encryption) and links.problem:

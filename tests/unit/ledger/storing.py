@@ -45,9 +45,14 @@ def soon(holds: Callable[[], Any]) -> None:
 class Process:
     """One run of a node: a state machine and its journal."""
 
-    def __init__(self, directory: Path, wall_ms: Callable[[], int] = lambda: NOW_MS) -> None:
+    def __init__(
+        self, directory: Path, wall_ms: Callable[[], int] = lambda: NOW_MS, *, is_protected: bool = False
+    ) -> None:
         self.machine = Machine(Counters())
-        self.journal = Journal(DataDirectory(directory), self.machine, wall_ms)
+        data = DataDirectory(directory)
+        if is_protected:
+            data.protect()
+        self.journal = Journal(data, self.machine, wall_ms)
         self.index = self.journal.index
         self.incarnation = Incarnation("node", self.index + 1)
         self.execute(Up(self.incarnation, (), "", "", self.machine.reads))

@@ -51,7 +51,7 @@ def backup(file: str, path: Path | None, config: Path | None, timeout: float) ->
     """
     if not file:
         raise click.UsageError("FILE is empty; name a file, or - for standard output")
-    address = socket_path(path, config, "a copy of `journal` in node.data_dir")
+    address = socket_path(path, config)
     with _standard_output() if file == "-" else _new_file(file) as output:
         with closing(_request(address, timeout)) as response:
             length = _copy(response, output)

@@ -36,6 +36,7 @@ class _Target(NamedTuple):
     cluster: str | None
     addresses: frozenset[str]  # of the voters
     directory: Path
+    is_protected: bool
 
 
 @click.command("restore")
@@ -68,6 +69,7 @@ def restore_command(
     """
     try:
         target = _read_target(config)
+        _check_link(config, target)
         stored = _read_backup(file, allow_incomplete)
         _check_source(stored, target, name_of(file), allow_other_cluster)
         description, queued = "\n".join(describe(stored)), queued_events(stored.data.tables)
@@ -115,7 +117,31 @@ def _read_target(config: Path) -> _Target:
     if cluster and name not in voters:
         raise _RefusedError(f"{config}: {name} is not a voter, so it stores nothing; use one of {', '.join(voters)}")
     addresses = frozenset(values("cluster", "voters", EACH, "address"))
-    return _Target(name, cluster, addresses, config.parent.absolute() / directories[0])
+    is_protected = "true" in map(str.lower, values("node", "protect_data_dir"))
+    return _Target(name, cluster, addresses, config.parent.absolute() / directories[0], is_protected)
+
+
+def _check_link(config: Path, target: _Target) -> None:
+    """Refuse a link to the configuration if the node has only used the file's own path. Warn if that is unclear.
+
+    A default or relative `node.data_dir` lies beside the path with which the node was started.
+    """
+    if not config.is_symlink():
+        return
+    file = config.resolve()
+    try:
+        other = _read_target(file).directory
+        if target.cluster:
+            read_voter(DataDirectory(other), VoterRecord(target.cluster, target.name))
+    except (_RefusedError, StartError, OSError):  # this node could not start with that path
+        return
+    if os.path.realpath(other) == os.path.realpath(target.directory):
+        return
+    doubt = f"{config} is a link, and a node that starts with {file} uses {other}"
+    if os.path.exists(other / "lock") and not os.path.exists(target.directory):
+        raise _RefusedError(f"{doubt}; name that file, or create {target.directory} if the node starts with the link")
+    if os.path.exists(other) or not os.path.exists(target.directory):
+        print_note(f"warning: {doubt}; only a node that starts with the link gets this data")
 
 
 def _read_backup(file: str, allow_incomplete: bool) -> StoredFile:
@@ -147,6 +173,8 @@ def _check_source(stored: StoredFile, target: _Target, file: str, allow_other_cl
 def _write(target: _Target, stored: StoredFile) -> str | None:
     """Write the data to the node's directory. Return the name under which the previous journal is kept, if any."""
     directory = DataDirectory(target.directory)
+    if target.is_protected:
+        directory.protect()
     try:
         with _as_owner(target.directory):
             directory.lock()

@@ -8,16 +8,21 @@ import filecmp
 import os
 import shutil
 import time
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from threading import Thread, Timer
 from typing import IO, Final, Protocol
 
+from wampha.ledger.disk.displacement import DELETED, TAKEN, UNMOUNTED
+from wampha.ledger.disk.journal_file import FILE
+from wampha.system.directories import Mount, make_directory, mount_of, why_temporary
 from wampha.system.logger import Logger
 from wampha.system.supported import sync_data
 
 _SLOW_START_S: Final = 15.0  # loading takes about a second for 50 MB
 _UNSUPPORTED: Final = (errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP)
+_GONE: Final = (errno.ENOENT, errno.ENOTDIR, errno.ESTALE)
 
 
 class Writer(Protocol):
@@ -37,11 +42,23 @@ class DataDirectory:
     def __init__(self, path: Path) -> None:
         self.path: Final = path
         self.stopped_ms = 0  # the time of the last `note_stop`, or of the first `lock`; 0 in a new directory
+        self.is_protected = False
+        self._other_files: Sequence[Callable[[], None]] = ()
+        self._mount: Mount | None = None  # as `lock` found it
+        self._is_new = False
         self._lock: IO[bytes] | None = None
         self._thread: Thread | None = None
         self._syncs_names = True
         self._slow_start: Final = Timer(_SLOW_START_S, self._log_slow_start)  # the event loop does not run yet
         self._slow_start.daemon = True
+
+    def protect(self, other_files: Sequence[Callable[[], None]] = ()) -> None:
+        """Apply `node.protect_data_dir`. Call this before `lock`.
+
+        Each function of `other_files` writes a file of another part of the node again. The writer thread calls it.
+        """
+        self.is_protected = True
+        self._other_files = other_files
 
     def lock(self) -> None:
         """Create the directory if necessary, and lock it until `unlock` or the end of the process.
@@ -50,11 +67,75 @@ class DataDirectory:
         OSError if another process has the lock, and RuntimeError if the timer's thread cannot start.
         """
         self._slow_start.start()
-        self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_directory(self.path, hides_from_git=self.is_protected)
+        self._mount = mount_of(self.path)
+        self._is_new = not self.exists(FILE)
         if self.exists("lock"):
             self.stopped_ms = round(1000 * self.size_and_time("lock")[1])
-        self._lock = self.open("lock", "ab")
-        fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        self._take_lock()
+
+    def _take_lock(self) -> None:
+        self._lock = _open_private(self.path / "lock", "ab")
+        try:
+            fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except OSError:
+            self._lock.close()
+            raise
+
+    def describe(self) -> str:
+        """Return the path for the start log, and say if `lock` found the directory new or temporary."""
+        facts = [str(self.path)]
+        if self._is_new:
+            facts.append("it is new, and has no stored data")
+        if self._mount and (reason := why_temporary(self.path, self._mount)):
+            facts.append(f"it is temporary, because {reason}")
+        return "; ".join(facts)
+
+    def displacement(self) -> str | None:
+        """Return the reason why the path no longer leads to the locked directory, or None.
+
+        Without protection, any directory on the same volume is good enough.
+        """
+        if not self._has_lost_lock():
+            return None
+        if mount_of(self.path) != self._mount:
+            return UNMOUNTED
+        return DELETED if self.is_protected or not self.path.exists() else None
+
+    def _has_lost_lock(self) -> bool:
+        if self._lock is None:
+            return False
+        return self._lock.closed or not self.is_unchanged("lock", self._lock, None)
+
+    def reclaim(self) -> bool:
+        """Create and lock a displaced directory again, if it is protected. Return True after doing so (rule 446)."""
+        cause = self.displacement()
+        if cause is None:
+            return False
+        if not self.is_protected:
+            if self.path.exists():
+                return False
+            raise OSError(cause)
+        self.unlock()  # an open file would keep an unmounted volume busy
+        if cause == UNMOUNTED:
+            raise OSError(cause)
+        make_directory(Path(os.path.realpath(self.path)), hides_from_git=True)  # the path may be a dangling link
+        with suppress(PermissionError):
+            DataDirectory(self.path.parent).sync_names()
+        try:
+            self._take_lock()
+        except BlockingIOError:
+            raise OSError(TAKEN) from None
+        return True
+
+    def rewrite_other_files(self) -> None:
+        for rewrite in self._other_files:
+            rewrite()
+
+    def _check_owned(self) -> None:
+        """Raise OSError if a protected path now leads to another disk, or perhaps to another node's files."""
+        if self.is_protected and (cause := self.displacement()):
+            raise OSError(cause)
 
     def note_stop(self, time_ms: int) -> None:
         """Record the time of a clean stop on the lock file. That needs no disk space, and never raises."""
@@ -97,7 +178,8 @@ class DataDirectory:
 
     def open(self, name: str, mode: str) -> IO[bytes]:
         """Open a binary file. If this creates the file, only the current user can access it."""
-        return open(self.path / name, mode, opener=lambda path, flags: os.open(path, flags, 0o600))
+        self._check_owned()
+        return _open_private(self.path / name, mode)
 
     def sync(self, file: IO[bytes]) -> None:
         """Make the file's content survive a power failure."""
@@ -123,15 +205,22 @@ class DataDirectory:
         finally:
             os.close(descriptor)
 
-    def is_unchanged(self, name: str, file: IO[bytes], length: int) -> bool:
-        """Return True if `name` still refers to the open `file`, and the file has `length` bytes."""
-        ours = os.fstat(file.fileno())
-        return os.path.samestat(os.stat(self.path / name), ours) and ours.st_size == length
+    def is_unchanged(self, name: str, file: IO[bytes], length: int | None) -> bool:
+        """Return True if `name` still refers to the open `file`, and the file has `length` bytes, if that is given."""
+        try:
+            ours = os.fstat(file.fileno())
+            return os.path.samestat(os.stat(self.path / name), ours) and length in (None, ours.st_size)
+        except OSError as error:
+            if error.errno in _GONE:
+                return False
+            raise
 
     def rename(self, name: str, new_name: str) -> None:
+        self._check_owned()
         (self.path / name).replace(self.path / new_name)
 
     def remove(self, name: str) -> None:
+        self._check_owned()
         (self.path / name).unlink(missing_ok=True)
 
     def keep(self, name: str, second_name: str) -> None:
@@ -184,3 +273,7 @@ class DataDirectory:
             path=self.path,
             seconds=_SLOW_START_S,
         )
+
+
+def _open_private(path: Path, mode: str) -> IO[bytes]:
+    return open(path, mode, opener=lambda name, flags: os.open(name, flags, 0o600))

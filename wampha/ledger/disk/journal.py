@@ -10,13 +10,13 @@ from __future__ import annotations
 import secrets
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from typing import IO, Any, Final, NamedTuple
 
 import msgspec
 
 from wampha.errors import StartError
-from wampha.ledger.disk import voter_files
+from wampha.ledger.disk import displacement, voter_files
 from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.journal_file import COMMAND, END, FILE, HEADS, NUMBER_BYTES, PIECE, Frame, pack
 from wampha.ledger.disk.journal_load import JournalLoad, LoadedJournal, directory_error
@@ -74,6 +74,7 @@ _EARLY_SYNCS: Final = 8  # after a `sync`, so many further commands are synced w
 _URGENT_PIECES: Final = 10  # per tick while the old file is outdated; at most 20 ms of work
 _ERASED_BYTES_PER_S: Final = 4 * MIB  # limits the rate of the rewrites that remove deleted data
 _CLOSE_S: Final = 3.0  # timeout for the final writes
+_RESCUE_S: Final = 20.0  # the same for a displaced journal, because all its data must be written
 _POLL_S: Final = 0.001  # polling interval during the final writes
 _PERSISTED: Final = frozenset(
     (StoreBatch, ExtendedStoreBatch, InboxStoreBatch, Erase, Delete, MoveJobs, RememberCookie, ForgetCookie, EndPeriod)
@@ -506,23 +507,37 @@ class Journal:
             self._begin_rewrite()
 
     def close(self) -> None:
-        """Write the queued data, waiting at most three seconds, and unlock the directory.
+        """Write the queued data, waiting at most `_CLOSE_S` or `_RESCUE_S`, and unlock the directory.
 
         If the disk hangs for longer, the directory stays locked until the process ends.
         """
-        self.closed, writer, until = True, self._writer, time.monotonic() + _CLOSE_S
-        if self.tables and (writer.failure or self._gap):  # try again: an operator may have freed disk space just now
-            self.restart(self.tables, self.generation, self.index)
-            while self._encoder and time.monotonic() < until:
-                self._continue_rewrite(self._encoder)
-                time.sleep(_POLL_S)
-        ended = writer.close(max(0.0, until - time.monotonic()))
+        self.closed = True
+        writer = self._writer
+        began = time.monotonic()
+        ended = self._finish_writing(began + (_RESCUE_S if writer.needs_rescue else _CLOSE_S))
+        if ended and writer.needs_rescue:  # the last sync may have been the first to notice
+            self._report(writer.failure or self.failure)
+            with suppress(RuntimeError):  # the process may not start another thread
+                self._directory.start(writer)
+                ended = self._finish_writing(began + _RESCUE_S)
         self._report(writer.failure or (None if ended and not self._gap else _TOO_SLOW))
         if self.seal and not self.failure:
             self.seal.write(self._directory)
         if ended:
             self._directory.note_stop(self._wall_ms())
             self._directory.unlock()
+
+    def _finish_writing(self, until: float) -> bool:
+        """Rewrite a file that lacks changes, and stop the writer thread. Return False if it still runs at `until`."""
+        writer = self._writer
+        is_repairing = self._encoder is not None and self.failure not in (None, _HANGS)
+        lacks_changes = writer.failure or writer.needs_rescue or self._gap or is_repairing
+        if self.tables and lacks_changes:  # try again: an operator may have freed disk space just now
+            self.restart(self.tables, self.generation, self.index)
+            while self._encoder and time.monotonic() < until:
+                self._continue_rewrite(self._encoder)
+                time.sleep(_POLL_S)
+        return writer.close(max(0.0, until - time.monotonic()))
 
     def status(self) -> dict[str, Any]:
         """Return the journal's path, its position on the disk, its faults, and the paths of the kept journals."""
@@ -543,8 +558,8 @@ class Journal:
 
     def problems(self) -> Iterator[Problem]:
         """Yield the problems for `wampha status`: a failing or nearly full disk, and unused or damaged journals."""
-        if self.failure:
-            yield Problem("journal_unwritable", _UNWRITABLE.format(path=self.path, failure=self.failure))
+        if failure := self.failure or self._writer.displacement:
+            yield Problem("journal_unwritable", _message_for(failure).format(path=self.path, failure=failure))
         elif self._rewrite_error == _TOO_SLOW:
             yield Problem("journal_unwritable", _OUTPACED.format(path=self.path))
         elif self._rewrite_error:
@@ -656,7 +671,11 @@ class Journal:
     def _report(self, failure: str | None) -> None:
         """Set `failure`. Log once when writing starts to fail, and once when it works again."""
         if failure and not self.failure:
-            self._log.error(_UNWRITABLE, path=self.path, failure=failure)
+            self._log.error(_message_for(failure), path=self.path, failure=failure)
         elif self.failure and not failure:
             self._log.info("node.data_dir: {path} is writable again", path=self.path)
         self.failure = failure
+
+
+def _message_for(failure: str) -> str:
+    return displacement.MESSAGES.get(failure, _UNWRITABLE)

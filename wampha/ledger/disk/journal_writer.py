@@ -10,16 +10,17 @@ from typing import IO, Final
 
 from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.disk_survey import DiskSurvey, survey
+from wampha.ledger.disk.displacement import CHANGED
 from wampha.ledger.disk.journal_file import FILE
 from wampha.ledger.disk.kept_journals import FORMER, keep_unused
 from wampha.ledger.disk.sync_times import SyncTimes
-from wampha.ledger.disk.voter_files import INCOMPLETE, VOTER_FILE
+from wampha.ledger.disk.voter_files import INCOMPLETE, RESTORED, VOTER_FILE
 from wampha.limits import MIB
 from wampha.metrics import Counters
 
 _NEW: Final = f"{FILE}.new"
 _SYNC_S: Final = 1.0  # maximum time between a write and its fdatasync
-_SURVEY_S: Final = 1.0  # time between two looks at the kept journals and the free space
+_SURVEY_S: Final = 1.0  # time between two looks at the journal, the kept journals and the free space
 _SYNC_NEW_BYTES: Final = 8 * MIB  # sync a new file in such steps, because one long sync looks like a hanging disk
 
 _Data = bytes | bytearray
@@ -48,6 +49,8 @@ class JournalWriter:
         self.length = file.tell() if file else 0  # in bytes
         self.snapshot_bytes = snapshot_bytes  # size of the file up to the end of its snapshot
         self.failure: str | None = None  # the error that stopped writing
+        self.displacement: str | None = None  # the reason why a restart would not find an unprotected journal
+        self.needs_rescue = False  # a protected journal was displaced, and no new file has replaced it yet
         self.submitted = self.finished = 0  # operation counts; only one thread changes each
         self.syncing = False  # the periodic sync is running
         self.syncs = 0  # the number of finished periodic syncs
@@ -147,6 +150,7 @@ class JournalWriter:
         if self._surveyed_at is None or now - self._surveyed_at >= _SURVEY_S:
             self._surveyed_at = now
             self._survey()
+            self._watch_place()
         try:
             task = self._tasks.get(wait, left_s or _SURVEY_S)
         except Empty:
@@ -165,10 +169,28 @@ class JournalWriter:
         try:
             task(data)
         except Exception as error:  # also a MemoryError: this thread must survive for the next attempt
-            self.failure = getattr(error, "strerror", None) or str(error) or type(error).__name__
-            self._close_files()
-            if self.marks_failure:
-                self._mark_incomplete(b"")
+            self._fail(getattr(error, "strerror", None) or str(error) or type(error).__name__)
+
+    def _fail(self, cause: str) -> None:
+        self.failure = self.failure or cause  # an attempt's later errors follow from its first
+        self._close_files()
+        if self.marks_failure:
+            self._mark_incomplete(b"")
+
+    def _watch_place(self) -> None:
+        """Notice a displaced journal without a write. Only a protected one fails, and so is rewritten (rule 445)."""
+        with suppress(OSError, MemoryError):
+            cause = self._directory.displacement()
+            if cause is None and self._is_changed():
+                cause = CHANGED
+            if not self._directory.is_protected:
+                self.displacement = cause
+            elif cause and self._file is not None:
+                self.needs_rescue = True
+                self._fail(cause)
+
+    def _is_changed(self) -> bool:
+        return self._file is not None and not self._directory.is_unchanged(FILE, self._file, self.length)
 
     def _survey(self) -> None:
         with suppress(OSError, MemoryError):
@@ -210,6 +232,8 @@ class JournalWriter:
     def _begin(self, data: _Data) -> None:
         if self._next is not None:  # an abandoned rewrite: its buffered data must not end up in the new file
             self._next.close()
+        if self._directory.reclaim():
+            self.needs_rescue = True
         self._next = self._directory.open(_NEW, "wb")
         self._next_synced = 0
         self._next.write(data)
@@ -233,6 +257,9 @@ class JournalWriter:
             return
         directory = self._directory
         self._sync_file(self._next)
+        if self.needs_rescue:
+            self._keep_foreign_journal()
+            directory.rewrite_other_files()
         if self._is_unused and directory.exists(FILE):
             keep_unused(directory, self.generation)
         if erased not in (0, self.erased):
@@ -254,7 +281,16 @@ class JournalWriter:
             old.close()
         self.length = self._file.tell()
         self.snapshot_bytes = snapshot_bytes
+        self.needs_rescue = False
         self.failure = None
+        self._watch_place()
+
+    def _keep_foreign_journal(self) -> None:
+        """Keep a journal that has taken this one's place. A volume that returns has this one, at its last length."""
+        directory = self._directory
+        if directory.exists(FILE) and directory.size_and_time(FILE)[0] not in (0, self.length):
+            keep_unused(directory, None)
+            self._remove(RESTORED, b"")  # that journal's mark must not apply to the new one
 
     def _store(self, name: str, data: _Data) -> None:
         with self._directory.open(f"{name}.new", "wb") as file:
@@ -267,8 +303,9 @@ class JournalWriter:
         if self._file is None or (position and position <= self.synced) or (is_early and not self._tasks.empty()):
             return
         self._sync_file(self._file)
-        if not self._directory.is_unchanged(FILE, self._file, self.length):
-            raise OSError("another process has moved or changed the file")
+        if self._is_changed():
+            self.needs_rescue = self._directory.is_protected
+            raise OSError(self._directory.displacement() or CHANGED)
         self.synced = position or self.synced
 
     def _sync_file(self, file: IO[bytes]) -> None:

@@ -10,7 +10,7 @@ import os
 import zlib
 from contextlib import suppress
 from pathlib import Path
-from threading import Lock, Thread
+from threading import RLock, Thread
 from typing import Final
 
 import msgspec
@@ -48,21 +48,30 @@ class VoterListFile:
     def __init__(self, directory: Path, node: str, cluster: str, *, load: bool = True) -> None:
         self._path: Final = directory / f"{node}.voters"
         self._cluster: Final = cluster
-        self._lock: Final = Lock()  # guards the next two attributes
+        self._lock: Final = RLock()  # guards the next two attributes, and `_latest`
         self._pending: bytes | None = None
         self._writer: Thread | None = None
         self.lacks_checksum = False
         self.loaded: Final = self._read() if load else None
+        self._latest = self.loaded
 
     def save(self, voters: VoterList) -> None:
         content = _Content(self._cluster, (voters.cluster, voters.term, voters.number), dict(voters.voters))
         content = msgspec.structs.replace(content, checksum=content.expected_checksum())
         with self._lock, suppress(RuntimeError):  # the process may not start another thread
+            self._latest = voters
             self._pending = _HEAD + msgspec.json.encode(content) + b"\n"
             if self._writer is None:
                 writer = Thread(target=self._write_pending, daemon=True)
                 writer.start()
                 self._writer = writer
+
+    def rewrite(self) -> None:
+        """Write the latest list again, and wait briefly for that. Any thread may call this."""
+        with self._lock:
+            if self._latest is not None:
+                self.save(self._latest)
+        self.close()
 
     def close(self) -> None:
         if writer := self._writer:

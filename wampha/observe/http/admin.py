@@ -27,6 +27,7 @@ from wampha.metrics import Counters
 from wampha.observe.http.actions import Action, wrapped
 from wampha.observe.http.server import Handler, HttpRequest, HttpResponse, Respond, Routes, Server, json, text
 from wampha.routing.ports import Audit
+from wampha.system.directories import make_directory
 from wampha.system.logger import Logger
 from wampha.system.sockets import cannot_listen
 from wampha.system.threads import Threads
@@ -71,9 +72,11 @@ class Admin:
         level: Level,
         counters: Counters,
         reactor: Any,
+        hides_from_git: bool = False,
     ) -> None:
         """Prepare a socket in `directory` that serves `routes`, and also the commands of this module."""
         self.path: Final = directory / SOCKET
+        self._hides_from_git: Final = hides_from_git
         self._audit: Final = audit
         self._node: Final = node
         self._level: Final = level
@@ -118,10 +121,10 @@ class Admin:
 
         Return None if the file exists, or cannot be created.
         """
-        if os.path.lexists(self.path):
+        if os.path.lexists(self.path) or not os.path.isdir(self.path.parent.parent):
             return None
         try:
-            self.path.parent.mkdir(mode=0o700, exist_ok=True)
+            make_directory(self.path.parent, hides_from_git=self._hides_from_git)
             return bind_private(str(self.path))
         except OSError:  # for example, the disk is full or read-only
             return None

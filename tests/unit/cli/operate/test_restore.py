@@ -92,6 +92,19 @@ def test_a_restore_keeps_the_previous_journal_and_needs_no_secret(site: Site) ->
     assert {path.stat().st_mode & 0o777 for path in site.data.iterdir()} == {0o600}
 
 
+def test_a_link_to_the_configuration_does_not_restore_into_an_unused_directory(site: Site, tmp_path: Path) -> None:
+    link = tmp_path / "elsewhere/a.yaml"
+    link.parent.mkdir()
+    link.symlink_to(site.config)
+    site.config = link
+    assert f"uses {site.data}" in site.refusal()
+    link.with_name("data").mkdir()
+    result = site.restore()
+    assert result.exit_code == 0 and "is a link" in result.stderr
+    site.configure(data_dir=str(site.data))
+    assert "is a link" not in site.restore().stderr and site.topics() == ["com.h.saved"]
+
+
 def test_a_copied_journal_is_restored_from_standard_input_without_its_cookies(site: Site) -> None:
     result = wampha("restore", "-", "-c", str(site.config), input=site.journal_copy)
     assert result.exit_code == 0 and "does not name its cluster or its length" in result.stdout

@@ -1,0 +1,192 @@
+"""A running node's directory or journal is deleted, replaced or unmounted (protocol rules 445, 446)."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+from tests.unit.ledger.storing import Process, publications, retained, soon
+from wampha.ledger.disk import journal_writer
+from wampha.ledger.disk.data_directory import DataDirectory
+from wampha.ledger.disk.displacement import DELETED, TAKEN, UNMOUNTED
+from wampha.ledger.disk.journal import RETRY_S
+from wampha.system.directories import Mount, make_directory, why_temporary
+
+HARMS = ("delete directory", "delete parent", "delete journal", "copy over", "replace directory")
+OWN_MOUNTS = ("unshare", "--mount", "--propagation=private")
+
+
+@pytest.fixture(autouse=True)
+def frequent_surveys(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(journal_writer, "_SURVEY_S", 0.005)
+
+
+class IdleNode(Process):
+    """A node that has stored event 1, and has no sync pending that could notice a fault."""
+
+    def __init__(self, data: Path, *, is_protected: bool = True) -> None:
+        earlier = Process(data)
+        earlier.keep(retained(1))
+        earlier.end()
+        super().__init__(data, is_protected=is_protected)
+        self._times = count(step=RETRY_S)
+
+    def problem(self) -> str:
+        return "".join(each.message for each in self.journal.problems() if each.kind == "journal_unwritable")
+
+    def retry(self) -> None:
+        """Wait until the journal has failed, and run one attempt to rewrite it."""
+        soon(lambda: self.journal._writer.failure)
+        now = next(self._times)
+        self.journal.ticked(now)
+        self.settle(now)
+        soon(lambda: self.journal._writer.finished == self.journal._writer.submitted)
+        self.journal.ticked(now)
+
+
+def stored(data: Path) -> list[int]:
+    node = Process(data)
+    node.end()
+    return publications(node)
+
+
+def inflict(harm: str, data: Path) -> None:
+    trial = data.with_name("trial")
+    other = Process(trial)
+    other.keep(retained(9, data=b"only a trial"))
+    other.end()
+    (trial / "restored").write_text('{"time_ms": 1}')
+    if harm == "delete journal":
+        (data / "journal").unlink()
+    elif harm == "delete parent":
+        shutil.rmtree(data.parent)
+    elif harm != "copy over":
+        shutil.rmtree(data)
+    if not harm.startswith("delete"):
+        shutil.copytree(trial, data, dirs_exist_ok=True)
+
+
+@pytest.mark.parametrize("harm", HARMS)
+def test_an_idle_node_writes_its_data_again(tmp_path: Path, harm: str) -> None:
+    data = tmp_path / "app/data"
+    node = IdleNode(data)
+    inflict(harm, data)
+    node.retry()
+    assert not node.problem() and not (data / "restored").exists()
+    kept = [b"only a trial" in file.read_bytes() for file in data.glob("journal.unused*")]
+    assert kept == ([] if harm.startswith("delete") else [True])
+    assert stored(shutil.copytree(data, tmp_path / "after a kill")) == [1]
+    rival = DataDirectory(data)
+    with pytest.raises(BlockingIOError):
+        rival.lock()
+    rival.unlock()
+    node.end()
+
+
+@pytest.mark.parametrize("is_protected", [True, False])
+@pytest.mark.parametrize("harm", HARMS)
+def test_only_a_protected_node_writes_its_data_again_as_it_stops(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, harm: str, is_protected: bool
+) -> None:
+    monkeypatch.setattr(journal_writer, "_SURVEY_S", 1000)
+    data = tmp_path / "app/data"
+    node = IdleNode(data, is_protected=is_protected)
+    inflict(harm, data)
+    node.end()
+    assert (stored(data) == [1]) == is_protected
+
+
+@pytest.mark.parametrize("harm", HARMS)
+def test_an_unprotected_node_only_reports_it(tmp_path: Path, harm: str) -> None:
+    data = tmp_path / "app/data"
+    node = IdleNode(data, is_protected=False)
+    inflict(harm, data)
+    soon(lambda: "wampha backup" in node.problem())
+    node.journal.ticked(0.0)
+    node.end()
+    assert 1 not in stored(data)
+
+
+def test_a_stop_finishes_the_rewrite_after_a_failure(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    node = IdleNode(data, is_protected=False)
+    shutil.rmtree(data)
+    node.journal.sync(node.index)
+    node.retry()
+    assert DELETED in node.problem()
+    data.mkdir()
+    node.journal.ticked(RETRY_S)
+    node.end()
+    assert stored(data) == [1]
+
+
+def test_a_directory_that_another_node_has_taken_is_left_alone(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    node = IdleNode(data)
+    shutil.rmtree(data)
+    other = Process(data)
+    (data / "journal.new").write_bytes(b"its rewrite")
+    before = {file: file.read_bytes() for file in data.iterdir()}
+    node.retry()
+    assert TAKEN in node.problem()
+    node.end()
+    assert {file: file.read_bytes() for file in data.iterdir()} == before
+    other.end()
+
+
+def test_only_a_new_directory_is_hidden_from_git(tmp_path: Path) -> None:
+    make_directory(tmp_path, hides_from_git=True)
+    make_directory(tmp_path / "plain", hides_from_git=False)
+    make_directory(tmp_path / "parent/new", hides_from_git=True)
+    (file,) = tmp_path.rglob(".gitignore")
+    assert file.parent.name == "new" and file.read_text().endswith("\n*\n")
+
+
+@pytest.mark.parametrize(
+    ("path", "file_system", "is_temporary"),
+    [("/srv/a", "ext4", False), ("/tmp/a", "ext4", True), ("/run/a", "tmpfs", True), ("/srv/a", "overlay", True)],
+)
+def test_temporary_directories(path: str, file_system: str, is_temporary: bool) -> None:
+    assert bool(why_temporary(Path(path), Mount(Path("/"), (file_system,)))) == is_temporary
+
+
+@pytest.mark.slow
+def test_an_unmounted_volume(tmp_path: Path) -> None:
+    if not shutil.which("unshare") or subprocess.run([*OWN_MOUNTS, "true"], check=False).returncode:
+        pytest.skip("a mount namespace needs root and `unshare`")
+    program = f"from {__name__} import unmount_volumes; unmount_volumes({str(tmp_path)!r})"
+    subprocess.run([*OWN_MOUNTS, sys.executable, "-c", program], check=True, cwd=Path(__file__).parents[4])
+
+
+def unmount_volumes(directory: str) -> None:
+    """Run only in a mount namespace of its own."""
+    journal_writer._SURVEY_S = 0.005
+    unmount(Path(directory, "the mount point"), ".", is_protected=True)
+    unmount(Path(directory, "below it"), "data", is_protected=True)
+    unmount(Path(directory, "unprotected"), ".", is_protected=False)
+
+
+def unmount(directory: Path, name: str, *, is_protected: bool) -> None:
+    """A bind mount is the hard case, because it has the same device as the disk below it."""
+    volume, point = directory / "volume", directory / "point"
+    volume.mkdir(parents=True)
+    point.mkdir()
+    subprocess.run(["mount", "--bind", volume, point], check=True)
+    node = IdleNode(point / name, is_protected=is_protected)
+    subprocess.run(["umount", "--lazy", point], check=True)
+    node.keep(retained(2, "com.h.b"))
+    node.journal.sync(node.index)
+    node.retry()
+    assert UNMOUNTED in node.problem()
+    if is_protected:
+        assert not node.journal.sync(node.index) and not list(point.iterdir())
+        subprocess.run(["mount", "--bind", volume, point], check=True)
+        node.retry()
+        assert not node.problem() and not node.journal.status()["kept"]
+    node.end()
+    assert stored(point / name) == [1, 2]

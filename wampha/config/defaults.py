@@ -67,6 +67,7 @@ _TABLE_0_12: Final[Mapping[str, object]] = {
 }
 _TABLE_0_13: Final[Mapping[str, object]] = {
     **_TABLE_0_12,
+    "node.protect_data_dir": True,
     "cluster.lifelines": True,
     "cluster.wait_for_direct_links": True,
     "limits.abandon_slow_rewrites": True,

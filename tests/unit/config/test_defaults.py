@@ -141,7 +141,7 @@ def test_check_lists_what_newer_defaults_would_add(file: Path) -> None:
     result = CliRunner().invoke(check, [str(written(file, defaults="0.12"))])
     assert result.exit_code == 0 and "would set" not in result.stdout
     assert "limits.abandon_slow_rewrites: true" in result.stderr and "Change to newer defaults" in result.stderr
-    assert "data_dir" not in result.stderr and "cluster.wait" not in result.stderr
+    assert "node.data_dir" not in result.stderr and "cluster.wait" not in result.stderr
     assert not CliRunner().invoke(check, [str(written(file, defaults=NEWEST))]).stderr
 
 

@@ -18,4 +18,4 @@ const options = {
 buildSync({ ...options, outfile: "dist/wampha-client.js", minify: true });
 buildSync({ ...options, outfile: "dist/readable.js" });
 buildSync({ ...options, entryPoints: ["src/opentelemetry.ts"], outfile: "dist/opentelemetry.js", packages: "external" });
-for (const file of ["node.js", "proxy.js", "webpack.js"]) copyFileSync(`src/${file}`, `dist/${file}`);
+for (const file of ["node.js", "proxy.js", "rotation.js", "webpack.js"]) copyFileSync(`src/${file}`, `dist/${file}`);

@@ -18,6 +18,7 @@ LINKS: Final = """\
 [pass a key]: ../build/failover.md#publish-each-event-once
 [progressive results]: client-packages.md#progressive-results
 [run again]: client-packages.md#asyncio-and-fastapi
+[chooses a node]: client-packages.md#the-choice-of-a-node
 [session could move]: client-packages.md#planned-stops
 [slow links]: client-packages.md#slow-links
 [your own types]: client-packages.md#your-own-types

@@ -1,6 +1,7 @@
 import type { Attachment } from "./attachment.js";
 import { Replies } from "./commands.js";
 import { Patience } from "./connection.js";
+import { Dialer } from "./dialer.js";
 import { Feed } from "./feed.js";
 import { combine, withUrl } from "./hooks.js";
 import type { Host, Source } from "./host.js";
@@ -16,7 +17,7 @@ import { Flag, ignore, Scope } from "./scope.js";
 import { onStopSignal } from "./signals.js";
 import type * as types from "./types.js";
 import { webSocketUrl, withoutSecrets } from "./urls.js";
-import { CANCELED, failure, TIMEOUT, type Result, type WampError } from "./values.js";
+import { CANCELED, failure, TIMEOUT, UNAVAILABLE, type Result, type WampError } from "./values.js";
 
 const RETRY_MIN_S = 0.1;
 const ROUND_MAX_S = 2; // the pauses of one round through all URLs, on average; calls wait 10 s for a backend
@@ -42,6 +43,7 @@ const OPTIONS = {
   binary: "string",
   lazy: "boolean",
   movable: "boolean",
+  shuffle: "boolean",
   WebSocket: "any",
 } as const;
 
@@ -53,7 +55,6 @@ type Answer<V> = V | Result | (V extends AsyncIterable<any> ? never : AsyncItera
 /** A connection to a Wampha cluster that outlasts its nodes. It starts to connect at once, unless it is `lazy`. */
 export class Client<A extends types.Api = types.Untyped> {
   readonly #refusals = new Map<string, WampError>(); // by URL, since the last session
-  readonly #failures = new Map<string, string>(); // URL -> the reason for its latest failure, since the last session
   readonly #attachments = new Set<Attachment>();
   readonly #listeners = new Set<(state: types.State) => unknown>();
   readonly #scope = new Scope();
@@ -62,6 +63,7 @@ export class Client<A extends types.Api = types.Untyped> {
   readonly #login: Login;
   readonly #requests: Requests;
   readonly #linkOptions: LinkOptions;
+  readonly #dialer: Dialer;
   #urls: string[];
   #finished?: Promise<void>;
   #warnAt = 0;
@@ -89,6 +91,7 @@ export class Client<A extends types.Api = types.Untyped> {
     // A server that renders a page has no base for relative URLs, and never starts the client.
     this.#urls = options.lazy && !globalThis.location ? [...urls] : urls.map(webSocketUrl);
     this.#linkOptions = { realm, heartbeatS, binary, movable, WebSocket, patience: new Patience() };
+    this.#dialer = new Dialer(this.#linkOptions, Boolean(options.shuffle));
     if (!options.lazy) this.#start();
   }
 
@@ -303,8 +306,13 @@ export class Client<A extends types.Api = types.Untyped> {
     };
     const report = (error: unknown, source?: Source) =>
       attempt(() => (source && takesOrigin(onError) ? onError(error, { ...source, realm }) : onError(error)), console.error);
-    const timedOut = (what: string) =>
-      failure(TIMEOUT, `${what} took too long.${this.#error ? ` The client is not connected: ${this.#error.message}` : ""}`);
+    const timedOut = (what: string) => {
+      const { trying } = this.#dialer;
+      let message = `${what} took too long.`;
+      if (this.#error) message += ` The client is not connected: ${this.#error.message}`;
+      if (trying.length) message += ` The client is trying ${trying.join(", ")}.`;
+      return failure(TIMEOUT, message);
+    };
     const url = () => this.#session?.url ?? this.#urls[0];
     const warned = new Set<string>();
     const warn = (message: string, subject = message) => {
@@ -340,25 +348,30 @@ export class Client<A extends types.Api = types.Untyped> {
 
   /** Connect to one node after the other, until the client is closed. Never rejects. */
   async #run(options: LinkOptions): Promise<void> {
-    const [scope, urls] = [this.#scope, this.#urls];
+    const scope = this.#scope;
+    const dialer = this.#dialer;
+    dialer.start(this.#urls);
     let former = ""; // the router ends that session before it opens the next one
     this.#warnAt = Date.now() + OUTAGE_MS;
-    for (let attempt = 0, failures = 0; !scope.error; attempt++, failures++) {
+    for (let failures = 0; !scope.error; failures++) {
       const started = Date.now();
-      let pauseMaxS = ROUND_MAX_S / urls.length;
+      let pauseMaxS = ROUND_MAX_S / dialer.urls.length;
       try {
         const method = await this.#login.prepare(scope);
         if (scope.error) break;
         method.hello.x_former = former;
-        const link = (this.#link = new Link(urls[attempt % urls.length], options, method));
+        const connection = await dialer.dial(scope, !this.#refusals.size); // after a refusal, each URL must get its own turn
+        if (scope.error) connection.drop("The client is closed.");
+        const link = (this.#link = new Link(connection, options, method));
         if (await this.#serve(link)) pauseMaxS = TOKEN_RETRY_MAX_S;
-        if (link.url !== urls[attempt % urls.length]) attempt = urls.indexOf(link.url); // the session has moved
+        dialer.continueAfter(link.url);
         if (link.session) former = link.former;
         if (link.session && Date.now() - started > STABLE_MS) failures = 0;
       } catch (error) {
         if (scope.error) break;
         this.#error = error instanceof Error ? error : new Error(String(error));
         this.#host.report(error);
+        dialer.continueAfter(dialer.url);
         pauseMaxS = TOKEN_RETRY_MAX_S;
       }
       if (await this.#pause(Math.min(RETRY_MIN_S * 2 ** (failures / 2), pauseMaxS) * (0.5 + Math.random()))) failures = 0;
@@ -378,8 +391,8 @@ export class Client<A extends types.Api = types.Untyped> {
 
   /** Use the connection until it ends. Return true if the node refused the login, so that the next try should wait longer. */
   async #serve(link: Link): Promise<boolean> {
-    link.onOffer = (offerS) => new Move(link, offerS, this.#linkOptions).run(this.#urls).catch(this.#host.report);
-    link.onMoved = () => (this.#session = link.session);
+    link.onOffer = (offerS) => new Move(link, offerS, this.#dialer).run().catch(this.#host.report);
+    link.onMoved = () => this.#setSession(link.session);
     await link.joined.then(() => this.#scope.error || this.#joined(link), ignore);
     const reason = await link.ended;
     this.#isConnected.set(false);
@@ -402,14 +415,15 @@ export class Client<A extends types.Api = types.Untyped> {
   /** Log an outage once, when each URL has failed. An `onError` that ends the program must not get it. */
   #noteFailure(link: Link, reason: WampError): void {
     if (link.session) {
-      this.#failures.clear();
       this.#warnAt = Date.now() + OUTAGE_MS;
       return;
     }
-    this.#failures.set(link.url, reason.message);
-    if (Date.now() < this.#warnAt || !this.#urls.every((url) => this.#failures.has(url))) return;
+    this.#dialer.noteFailure(link.url, reason.message);
+    const reasons = [...this.#dialer.failures.values()].join("; ");
+    if (reason.uri === UNAVAILABLE) this.#error = failure(UNAVAILABLE, reasons);
+    if (Date.now() < this.#warnAt || !this.#urls.every((url) => this.#dialer.failures.has(url))) return;
     this.#warnAt = Infinity;
-    console.warn(`The Wampha client cannot connect, and keeps trying. ${[...this.#failures.values()].join("; ")}`);
+    console.warn(`The Wampha client cannot connect, and keeps trying. ${reasons}`);
   }
 
   /**
@@ -423,7 +437,7 @@ export class Client<A extends types.Api = types.Untyped> {
       refusals.set(link.url, reason);
     }
     if (refusals.size) this.#triesSinceRefusal++;
-    if (this.#urls.every((url) => refusals.has(url)) || (!this.#session && this.#triesSinceRefusal >= this.#urls.length)) {
+    if (this.#urls.every((url) => refusals.has(url)) || (!this.#session && this.#triesSinceRefusal >= this.#dialer.urls.length)) {
       return [...refusals.values()][0];
     }
     if (this.#session && refusals.size > before) this.#reportRefusal(reason, link.url);
@@ -439,7 +453,7 @@ export class Client<A extends types.Api = types.Untyped> {
   #joined(link: Link): void {
     if (!this.#session) this.#refusals.forEach(this.#reportRefusal);
     this.#refusals.clear();
-    this.#session = link.session;
+    this.#setSession(link.session);
     this.#error = undefined;
     attachAll([...this.#attachments], link);
     this.#requests.joined(link);
@@ -448,6 +462,11 @@ export class Client<A extends types.Api = types.Untyped> {
     link.onGap = () => this.#feeds().forEach((feed) => feed.onGap());
     this.#isConnected.set(true);
     this.#setState("connected");
+  }
+
+  #setSession(session: types.Session): void {
+    this.#session = session;
+    this.#dialer.reset();
   }
 
   #feeds(): Feed[] {

@@ -10,6 +10,9 @@ const UPLOADED_MIN = 2048; // bytes of a long message that leave in one heartbea
 
 export type ConnectionOptions = Required<Pick<ClientOptions, "heartbeatS" | "WebSocket">> & { patience: Patience };
 
+/** A socket's progress before its handshakes. It is `preparing` while it waits for DNS or a proxy. */
+type Stage = "preparing" | "connecting" | "accepted";
+
 /** The error of requests whose connection has ended. */
 export class Lost extends Error {}
 
@@ -41,10 +44,11 @@ export class Connection extends Scope {
   readonly unread: string[] = [];
   hasSession = false;
   wasTooLarge = false;
+  onAccept: () => void = ignore;
   onOpen: () => void = ignore;
   onUnread: () => void = ignore;
 
-  readonly #socket: WebSocket & { terminate?(): void; onprogress?: unknown };
+  readonly #socket: WebSocket & { terminate?(): void; onprogress?: unknown; stage?: Stage };
   readonly #patience: Patience;
   readonly #timer: ReturnType<typeof setInterval>;
   #listener?: Listener;
@@ -58,6 +62,7 @@ export class Connection extends Scope {
     const socket = (this.#socket = new options.WebSocket(url, ["wamp.2.json"]) as WebSocket);
     socket.addEventListener("open", () => {
       this.#heard();
+      this.onAccept();
       this.onOpen();
     });
     socket.addEventListener("message", ({ data }) => this.#receive(data));
@@ -70,7 +75,13 @@ export class Connection extends Scope {
       this.drop(reason || "The connection was closed.");
     });
     if ("onprogress" in socket) socket.onprogress = this.#heard; // see node.js
+    if ("onaccept" in socket) socket.onaccept = () => this.onAccept();
     this.#timer = setInterval(() => this.#beat(), options.heartbeatS * 1000);
+  }
+
+  /** A browser does not show it. */
+  get stage(): Stage | undefined {
+    return this.#socket.stage;
   }
 
   get isOpen(): boolean {

@@ -1,4 +1,4 @@
-import { Connection, type ConnectionOptions, type Listener, type Lost } from "./connection.js";
+import type { Connection, ConnectionOptions, Listener, Lost } from "./connection.js";
 import { decode, encodePayload } from "./json.js";
 import { metaOf } from "./meta.js";
 import type { Method } from "./methods.js";
@@ -149,16 +149,17 @@ export class Link extends Scope implements Listener {
   #isCallee = false; // it has sent a REGISTER
   #farewell?: WampError;
 
-  constructor(url: string, options: LinkOptions, method: Method) {
+  constructor(connection: Connection, options: LinkOptions, method: Method) {
     super();
     this.#options = options;
     this.#method = method;
     this.#decode = options.binary === "string" ? JSON.parse : decode;
-    this.connection = new Connection(url, options);
-    this.connection.onOpen = () => this.#sayHello(this.connection, method.hello);
-    this.connection.listen(this);
+    this.connection = connection;
     this.ended = this.guard<never>().catch((lost: Lost) => this.#farewell ?? failure(UNAVAILABLE, lost.message));
     this.joined = this.guard(new Promise<void>((resolve) => (this.#onJoined = resolve)));
+    connection.listen(this);
+    if (connection.isOpen) this.#sayHello(connection, method.hello);
+    else connection.onOpen = () => this.#sayHello(connection, method.hello);
   }
 
   /** The handle for the next HELLO. It is empty if this session can neither act late nor take calls. */

@@ -5,8 +5,10 @@
 // 3. Resume the session on the second connection, and send the held messages.
 //
 // If that fails, the session stays, and its node drains it like any other.
-import { Connection, type ConnectionOptions, type Listener, Lost } from "./connection.js";
+import { type Connection, type Listener, Lost } from "./connection.js";
+import type { Dialer } from "./dialer.js";
 import { ERROR, GOODBYE, type Link, RESULT } from "./link.js";
+import type { Race } from "./race.js";
 import { ignore } from "./scope.js";
 import { WampError } from "./values.js";
 
@@ -20,24 +22,24 @@ const nowS = () => performance.now() / 1000;
 export class Move {
   readonly #link: Link;
   readonly #offerS: number;
-  readonly #options: ConnectionOptions;
+  readonly #dialer: Dialer;
   readonly #old: Connection;
   #expiresAt: number;
   #token = "";
   #refusals = 0;
 
   /** The node waits `offerS` for the request for a token, and then as long for its use. */
-  constructor(link: Link, offerS: number, options: ConnectionOptions) {
+  constructor(link: Link, offerS: number, dialer: Dialer) {
     this.#link = link;
     this.#offerS = offerS;
-    this.#options = options;
+    this.#dialer = dialer;
     this.#old = link.connection;
     this.#expiresAt = nowS() + offerS;
   }
 
-  async run(urls: string[]): Promise<void> {
+  async run(): Promise<void> {
     try {
-      await this.#tryAll(urls);
+      await this.#tryAll(this.#dialer.urls);
     } catch (error) {
       if (!(error instanceof Lost || error instanceof WampError)) throw error;
     } finally {
@@ -51,36 +53,30 @@ export class Move {
     const first = urls.indexOf(link.url) + 1;
     for (let attempt = 0; attempt < Math.max(urls.length, TRIES); attempt++) {
       if (nowS() > this.#expiresAt || this.#refusals === TRIES || !link.mayMove) return;
-      const next = new Connection(urls[(first + attempt) % urls.length], this.#options);
+      const race = this.#dialer.dialBeside(this.#old, urls[(first + attempt) % urls.length]);
       try {
-        if (await this.#try(next)) return;
+        if (await this.#try(race)) return;
       } finally {
-        if (link.connection !== next) next.drop("The session has not moved.");
+        if (!race.runners.includes(link.connection)) race.abort("The session has not moved.");
       }
     }
   }
 
   /** Return true if the session has moved. Rejects if no other connection may be tried. */
-  async #try(next: Connection): Promise<boolean> {
+  async #try(race: Race): Promise<boolean> {
     const link = this.#link;
-    await this.#waitFor(next, "onOpen", this.#offerS / 2); // a dead address leaves time for another
-    if (!next.isOpen || !link.mayMove) return false;
+    const next = await link.guard(opened(race), this.#offerS / 2, () => undefined); // a hung node leaves time for another
+    if (!next?.isOpen || !link.mayMove) return false;
     if (!this.#token) {
       link.hold();
       await link.callNow(MOVE, { convert: (token) => this.#onToken(token) });
     }
     link.askToResume(next, this.#token);
-    await this.#waitFor(next, "onUnread", 2 * this.#offerS);
+    await link.guard(waitFor(next, "onUnread"), 2 * this.#offerS, ignore);
     if (!next.unread.length) throw new Lost();
     if (link.resumeOn(next)) return true;
     this.#refusals++;
     return false;
-  }
-
-  /** Wait for an event of a new connection, for its end, or for that of the session. */
-  #waitFor(next: Connection, event: "onOpen" | "onUnread", seconds: number): Promise<void> {
-    const happened = new Promise<void>((resolve) => (next[event] = resolve));
-    return this.#link.guard(next.guard(happened), seconds, ignore).catch(ignore);
   }
 
   #onToken(token: string): void {
@@ -96,6 +92,18 @@ export class Move {
     if (this.#token) this.#old.listen(inDoubt(link, link.lastRequest));
     else link.release();
   }
+}
+
+/** Wait for an event of a new connection, or for its end. */
+function waitFor(next: Connection, event: "onOpen" | "onUnread"): Promise<void> {
+  return next.guard(new Promise<void>((resolve) => (next[event] = resolve))).catch(ignore);
+}
+
+/** Return the winner when it is open, or has ended. */
+async function opened(race: Race): Promise<Connection> {
+  const winner = await race.winner;
+  if (!winner.isOpen) await waitFor(winner, "onOpen");
+  return winner;
 }
 
 /**

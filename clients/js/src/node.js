@@ -2,11 +2,13 @@
 import "./webpack.js";
 
 import { AsyncResource } from "node:async_hooks";
+import { isIP } from "node:net";
 
 import WebSocket from "ws";
 
 import { Route, tunnel } from "./proxy.js";
 import { Client as BrowserClient } from "./readable.js";
+import { Rotation } from "./rotation.js";
 
 export * from "./readable.js";
 
@@ -14,15 +16,29 @@ const PING_BYTES = 8192;
 
 /** A WebSocket that reports all bytes from the node, so that a message may take longer than the heartbeat allows. */
 class Socket extends WebSocket {
+  stage = "preparing"; // see connection.ts
+  onaccept = null;
   onprogress = null;
   #unpinged = 0; // bytes
   #tcp; // Bun's imitation of `ws` has none, so the client treats it as a browser's WebSocket
 
-  constructor(route, address, protocols) {
+  /** A rival joins the race of a direct connection. It is direct too, and counts as no attempt of the route. */
+  constructor({ route, rotation, isRival }, address, protocols) {
     const url = new URL(address);
-    const proxy = route.next(url);
+    const proxy = isRival ? undefined : route.next(url);
     let giveUp;
-    super(address, protocols, proxy && { createConnection: (_, done) => void (giveUp = tunnel(proxy, url, done)) });
+    const createConnection = (_, done) => void (giveUp = tunnel(proxy, url, done));
+    super(address, protocols, proxy ? { createConnection } : { lookup: rotation.lookupFor(address) });
+    const request = proxy ? undefined : this._req; // Bun has none
+    request?.once("socket", (tcp) => {
+      if (isIP(request.host)) this.stage = "connecting";
+      tcp.once("lookup", () => (this.stage = "connecting"));
+      tcp.once("connect", () => {
+        this.stage = "accepted";
+        rotation.noteUsed(address, tcp.remoteAddress);
+        this.onaccept?.();
+      });
+    });
     this.once("close", () => giveUp?.());
     this.once("open", () => {
       route.worked(proxy);
@@ -52,8 +68,11 @@ export class Client extends BrowserClient {
 
   constructor(options) {
     const route = new Route(options?.proxy, options?.urls?.length);
+    const rotation = new Rotation(options?.shuffle);
+    const OwnSocket = Socket.bind(null, { route, rotation, isRival: false });
+    OwnSocket.Rival = Socket.bind(null, { route, rotation, isRival: true });
     // The base class warns of a `proxy` that has no effect.
-    super(options?.WebSocket ? options : { ...options, proxy: undefined, WebSocket: Socket.bind(null, route) });
+    super(options?.WebSocket ? options : { ...options, proxy: undefined, WebSocket: OwnSocket });
   }
 
   /** Give a handler a copy of the context in which the client was created. So its `enterWith` reaches no other handler. */

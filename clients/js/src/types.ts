@@ -35,7 +35,7 @@ export type Rest<A, Options> = [] extends A ? [args?: A, options?: Options] : [a
  * A page needs HTTPS or `localhost` for `secret`, `password` and `privateKey`.
  */
 export interface ClientOptions {
-  /** The nodes' WebSocket URLs, which the client tries in this order. Shuffle them to spread the load. In a page they may be relative, such as `/ws`. */
+  /** The nodes' WebSocket URLs, which the client tries in this order, unless you pass `shuffle`. In a page they may be relative, such as `/ws`. */
   urls: readonly string[];
   /** The realm's name. */
   realm: string;
@@ -71,6 +71,8 @@ export interface ClientOptions {
   heartbeatS?: number;
   /** With false, the client logs in again when its node stops, even if the [session could move]. Default: true. */
   movable?: boolean;
+  /** With true, the client [chooses a node] at random, and passes a dead one sooner. Use it unless you prefer the first URL. Default: false. */
+  shuffle?: boolean;
   /** The type of received binary values: a Uint8Array, or WAMP's string of NUL and base64. Default: "bytes". */
   binary?: "bytes" | "string";
   /** Connect only at the first request, subscription, registration, `ready` or `onState`. For server-side rendering. */

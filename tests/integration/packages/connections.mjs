@@ -10,8 +10,9 @@ assert(process.env.WS_NO_BUFFER_UTIL);
 const plan = JSON.parse(process.argv[3]);
 const errors = [], warnings = [], clients = [];
 const at = (host) => `ws://${host}:${plan.port}/ws`, url = at("127.0.0.1");
-const addresses = ["127.0.0.2", "127.0.0.1"].map((address) => ({ address, family: 4 }));
-dns.lookup = (name, _, done) => setImmediate(done, name === "two.test" ? null : new Error("unknown name"), addresses);
+const names = { "two.test": ["127.0.0.2", "127.0.0.1"], "hung.test": ["127.0.0.3", "127.0.0.1"], "dead.test": ["127.0.0.2"] };
+const addressesOf = (name) => names[name]?.map((address) => ({ address, family: 4 }));
+dns.lookup = (name, _, done) => setImmediate(done, name in names ? null : new Error("unknown name"), addressesOf(name));
 console.warn = (message) => warnings.push(message);
 
 function create(url, options) {
@@ -31,6 +32,18 @@ const checks = {
   async "a silent address and an unusable proxy variable do no harm"() {
     process.env.HTTPS_PROXY = plan.proxy.replace("ann", "eve");
     await create(at("two.test")).ready();
+  },
+
+  async "it passes a dead URL and a hung address"() {
+    const { random } = Math;
+    const shuffling = (first) => create(url, { urls: [first, url], shuffle: true, heartbeatS: 60 });
+    Math.random = () => 0; // keeps the order
+    const inHandshake = shuffling(at("127.0.0.3").replace("ws:", "wss:"));
+    const passing = [shuffling(at("127.0.0.2")), shuffling(at("dead.test")), create(at("hung.test"), { heartbeatS: 0.3, proxy: false })];
+    Math.random = random;
+    create(at("127.0.0.2")); // it is closed during its race
+    await Promise.all(passing.map((client) => client.ready()));
+    assert(!inHandshake.session);
   },
 
   async "it uses a proxy"() {

@@ -14,6 +14,7 @@ import weakref
 from collections.abc import Awaitable, Callable
 from importlib import import_module
 from itertools import product
+from pathlib import Path
 from typing import Any
 from unittest import TestCase, mock
 
@@ -21,14 +22,15 @@ from wampha_client import WampError, _backlog, _client
 
 NAME, PLAN = sys.argv[1], json.loads(sys.argv[2])
 URL, PROXY = f"ws://127.0.0.1:{PLAN['port']}/ws", PLAN["proxy"]
+NAMES = {"two.test": ["127.0.0.2", "127.0.0.1"], "hung.test": ["127.0.0.3", "127.0.0.1"]}
 errors: list[Any] = []
 warnings: list[str] = []
 
 
 def look_up(host: str, *args: Any, real: Any = socket.getaddrinfo, **options: Any) -> Any:
-    if host.endswith(".test") and host != "two.test":
+    if host.endswith(".test") and host not in NAMES:
         raise socket.gaierror("unknown name")
-    hosts = ["127.0.0.2", "127.0.0.1"] if host == "two.test" else [host]
+    hosts = NAMES.get(host, [host])
     return [found for each in hosts for found in real(each, *args, **options)]
 
 
@@ -60,6 +62,10 @@ async def until(condition: Callable[[], Any]) -> Any:
     return condition()
 
 
+def count_sockets() -> int:
+    return sum(each.is_socket() for each in Path("/proc/self/fd").iterdir())
+
+
 async def problem_of(client: Any) -> str:
     async with client:
         return str(await until(lambda: client.error))
@@ -77,6 +83,24 @@ async def a_silent_address_and_an_unusable_proxy_variable_do_no_harm() -> None:
     os.environ["HTTPS_PROXY"] = PROXY.replace("ann", "eve")
     async with create(at("two.test")) as client:
         await client.ready()
+
+
+async def it_passes_a_dead_url_and_a_hung_address() -> None:
+    def shuffling(first: str) -> Any:
+        return Client([first, URL], realm="realm1", shuffle=True, heartbeat_s=60)
+
+    before = count_sockets()
+    with mock.patch("wampha_client._dialer.shuffled", list):
+        async with (
+            shuffling(at("127.0.0.3").replace("ws:", "wss:")) as in_handshake,
+            create(at("127.0.0.2")),  # it is closed during its race
+            shuffling(at("127.0.0.2")) as racing,
+            create(at("hung.test"), heartbeat_s=0.3, proxy=False) as named,
+        ):
+            await racing.ready()
+            await named.ready()
+            assert not in_handshake.session
+    await until(lambda: count_sockets() <= before)
 
 
 async def it_uses_a_proxy() -> None:
@@ -319,6 +343,7 @@ CHECKS = (
     a_client_runs_again,
     a_client_runs_again,
     a_silent_address_and_an_unusable_proxy_variable_do_no_harm,
+    it_passes_a_dead_url_and_a_hung_address,
     it_uses_a_proxy,
     token_never_runs_twice_at_once,
     a_large_result_fails_no_other_request,

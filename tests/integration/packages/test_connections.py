@@ -16,7 +16,8 @@ from typing import Any, Final
 import pytest
 
 from tests.chaos.proxy import End, Line, connect, running
-from tests.support import warm
+from tests.integration.packages.web import site
+from tests.support import browser, warm
 from tests.support.nodes import ALL_RIGHTS, REALM, START_S, NodeProcess
 from tests.support.ports import free_ports
 from tests.support.releases import ROOT
@@ -75,6 +76,7 @@ def plan(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Any]]:
         running(Tunnel()) as proxy,
         socket.create_server(("127.0.0.2", port), backlog=0) as silent,
         socket.create_connection(silent.getsockname()),  # its queue is now full
+        socket.create_server(("127.0.0.3", port)),  # like a hung node
     ):
         proxy_url = f"http://ann:hidden%40@127.0.0.1:{proxy.port}"
         yield {
@@ -98,7 +100,7 @@ def with_small_backlog(folder: Path) -> Path:
 
 @pytest.mark.parametrize("library", ["javascript", "asyncio", "uvloop", "twisted"])
 def test_a_package_connects_as_other_clients_do(plan: dict[str, Any], library: str, tmp_path: Path) -> None:
-    """Each program names its checks. Its mock of DNS knows `two.test`, and only the proxy knows `far.test`."""
+    """Each program names its checks. Its mock of DNS knows two names, and only the proxy knows `far.test`."""
     command = [sys.executable, "-W", "error::ResourceWarning", HERE / "connections.py", library]
     if library == "javascript":
         command = ["node", HERE / "connections.mjs", with_small_backlog(tmp_path)]
@@ -108,3 +110,18 @@ def test_a_package_connects_as_other_clients_do(plan: dict[str, Any], library: s
         [*command, json.dumps(plan)], env=environment, capture_output=True, text=True, timeout=2 * START_S, check=False
     )
     assert not done.returncode and not done.stderr, done.stdout + done.stderr
+
+
+@pytest.mark.skipif(browser.program() is None, reason=f"needs a browser; {browser.HOW}")
+def test_a_page_passes_a_dead_and_a_hung_node(plan: dict[str, Any], tmp_path: Path) -> None:
+    urls = [f"ws://127.0.0.{number}:{plan['port']}/ws" for number in (2, 3, 1)]
+    options = json.dumps({"urls": urls, "realm": REALM, "shuffle": True, "heartbeatS": 60})
+    shutil.copy(ROOT / "clients/js/dist/wampha-client.js", tmp_path)
+    (tmp_path / "index.html").write_text(f"""<script type="module">
+import {{ Client }} from "./wampha-client.js";
+Math.random = () => 0; // keeps the order
+window.client = new Client({options});
+</script>""")
+    with site(tmp_path) as address, browser.browser(tmp_path) as open_tab, open_tab() as page:
+        page.show(address)
+        assert page.wait_for("client.session.url", START_S) == urls[-1]

@@ -8,22 +8,26 @@ from collections.abc import Sequence
 from itertools import chain, zip_longest
 from typing import Any, Final
 
+from wampha_client._socket import Socket
+
 _HEAD_START_S: Final = 0.25  # of each address before the next one
 
 
-async def connect_any(host: str, port: int) -> socket.socket:
+async def connect_any(host: str, port: int, owner: Socket) -> socket.socket:
     """Return a connected socket. Raises OSError with the reasons if all addresses fail."""
-    addresses = await _look_up(host, port)
+    addresses = _alternate(owner.resolved(await _look_up(host, port), _address_of))
     reasons = []
-    attempts: set[asyncio.Task[socket.socket]] = set()
+    attempts: dict[asyncio.Task[socket.socket], str] = {}  # -> its address
     try:
         while addresses or attempts:
             if addresses:
-                attempts.add(asyncio.create_task(_connect(addresses.pop(0))))
+                found = addresses.pop(0)
+                attempts[asyncio.create_task(_connect(found))] = _address_of(found)
             done, _ = await asyncio.wait(attempts, timeout=_HEAD_START_S, return_when=asyncio.FIRST_COMPLETED)
             for attempt in done:
-                attempts.remove(attempt)
+                address = attempts.pop(attempt)
                 if attempt.exception() is None:
+                    owner.accepted(address)
                     return attempt.result()
                 reasons.append(str(attempt.exception()))
         raise OSError("; ".join(reasons))
@@ -33,12 +37,19 @@ async def connect_any(host: str, port: int) -> socket.socket:
                 attempt.result().close()
 
 
-async def _look_up(host: str, port: int) -> list[Any]:
-    """Return the addresses, with IPv6 and IPv4 in turns."""
+async def _look_up(host: str, port: int) -> Sequence[Any]:
     try:  # an IP address must not wait for a thread of the application's pool
-        found: Sequence[Any] = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
+        return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
     except socket.gaierror:
-        found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        return await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+
+
+def _address_of(found: Any) -> str:
+    return str(found[4][0])
+
+
+def _alternate(found: Sequence[Any]) -> list[Any]:
+    """Return the addresses, with IPv6 and IPv4 in turns."""
     families: dict[int, list[Any]] = {}
     for each in found:
         families.setdefault(each[0], []).append(each)

@@ -8,11 +8,13 @@ import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from contextvars import copy_context
+from functools import partial
 from typing import Any, Final, Literal, Self
 
 from wampha_client._attachment import Attachment, EventSubscription, Presence, Registration
 from wampha_client._commands import Command, Replies
-from wampha_client._connection import Connection, Lost
+from wampha_client._connection import Lost
+from wampha_client._dialer import Dialer
 from wampha_client._feed import Feed
 from wampha_client._host import LOG, Host, log_error
 from wampha_client._json import encode_payload
@@ -28,6 +30,7 @@ from wampha_client._socket import websocket_url
 from wampha_client._values import (
     CANCELED,
     TIMEOUT,
+    UNAVAILABLE,
     Call,
     Cursor,
     Encoder,
@@ -75,13 +78,14 @@ class BaseClient:
         hooks: Sequence[Hooks] = (),
         encoder: Encoder | None = None,
         movable: bool = True,
+        shuffle: bool = False,
     ) -> None:
         """Create a client, which connects after `start` or in `async with`.
 
         Without any credentials, the client is anonymous.
 
         Args:
-            urls: The nodes, in the order to try. Shuffle them to spread the load.
+            urls: The nodes, in the order to try, unless you pass `shuffle`.
             realm: The realm's name.
             token: A function that returns a current token. Make it `async` if it uses the network.
             ticket: A fixed password, in place of `token`.
@@ -102,6 +106,8 @@ class BaseClient:
                 those for [OpenTelemetry].
             encoder: Converts [your own types]. It gets each value that JSON cannot carry, and returns one that it can.
             movable: With `False`, the client logs in again when its node stops, even if the [session could move].
+            shuffle: With `True`, the client [chooses a node] at random, and passes a dead one after half a second.
+                Use it unless you prefer the first URL.
         """
         if isinstance(urls, str) or not urls:
             raise TypeError("`urls` must be a list with at least one URL.")
@@ -117,11 +123,10 @@ class BaseClient:
         self._listeners: Final[dict[object, Callable[[State], object]]] = {}  # a unique key -> listener
         self._lasting: list[Attachment] = []  # those made while the client was not running; each run has them
         self._lasting_listeners: set[object] = set()  # the keys of such listeners
-        self._urls: Final = [websocket_url(url) for url in urls]
+        urls = [websocket_url(url) for url in urls]
         self._realm: Final = realm
-        self._tls: Final = tls
         self._is_movable: Final = movable
-        self._route: Final = Route(proxy, len(self._urls))
+        self._route: Final = Route(proxy, len(urls))
         self._loop: Final = self._create_loop()
         self._host: Final = Host(
             self._loop,
@@ -132,8 +137,9 @@ class BaseClient:
             encoder,
             request_hooks=[each.around_request for each in hooks if each.around_request],
             handler_hooks=[each.around_handler for each in hooks if each.around_handler],
-            url=self._urls[0],
+            url=urls[0],
         )
+        self._dialer: Final = Dialer(self._host, urls, route=self._route, tls=tls, shuffle=shuffle)
         secrets = {"ticket": ticket, "secret": secret, "password": password, "private_key": private_key}
         self._credentials: Final = Credentials(self._host, authid, authmethods, token=token, **secrets)
         self._has_warned_of_star = False
@@ -143,7 +149,6 @@ class BaseClient:
     def _reset(self) -> None:
         """Create the state of one run."""
         self._refusals: dict[str, WampError] = {}  # URL -> its refusal, since the last session
-        self._failures: dict[str, str] = {}  # URL -> the reason for its latest failure, since the last session
         self._added_since: list[Attachment] = []  # after the end of this run
         self._tries_since_refusal = 0
         self._warn_at = math.inf
@@ -481,22 +486,23 @@ class BaseClient:
 
     async def _run(self) -> None:
         """Connect to one node after the other, until the client is closed."""
-        attempts = failures = 0
+        self._dialer.start()
+        failures = 0
         while not self._scope.error:
             started = time.monotonic()
-            pause_max_s = _ROUND_MAX_S / len(self._urls)
+            pause_max_s = _ROUND_MAX_S / len(self._dialer.urls)
             try:
-                link = await self._open(self._urls[attempts % len(self._urls)])
+                link = await self._open()
             except Exception as error:
                 if self._scope.error:
                     return
                 self._host.problem = error
                 pause_max_s = _TOKEN_RETRY_MAX_S
                 self._host.report(error)
+                self._dialer.continue_after(self._dialer.url)
             else:
                 await self._serve(link)
-                if link.url != self._urls[attempts % len(self._urls)]:  # the session has moved
-                    attempts = self._urls.index(link.url)
+                self._dialer.continue_after(link.url)
                 if (
                     link.reason.uri == EXPIRED
                     or self._outlasts_crash(link)
@@ -507,18 +513,17 @@ class BaseClient:
                     failures = 0
             with suppress(WampError):
                 await self._scope.sleep(min(_RETRY_MIN_S * 2 ** (failures / 2), pause_max_s) * (0.5 + random.random()))
-            attempts = attempts + 1
             failures = min(failures + 1, 20)
 
-    async def _open(self, url: str) -> Link:
+    async def _open(self) -> Link:
         method = await self._credentials.prepare(self._scope)
         if self._scope.error:
             raise self._scope.error
         method.hello["x_former"] = self._former
-        connection = Connection(self._loop, url, self._host.heartbeat_s)
+        # After a refusal, each URL must get its own turn.
+        connection = await self._dialer.dial(self._scope, may_skip=not self._refusals)
         link = self._link = Link(connection, self._realm, method, is_movable=self._is_movable)
         link.joined.when_done(lambda: None if link.error or self._scope.error else self._joined(link))
-        connection.open(self._tls, self._route.next(url))
         return link
 
     async def _serve(self, link: Link) -> None:
@@ -549,13 +554,15 @@ class BaseClient:
     def _note_failure(self, link: Link) -> None:
         """Log an outage once, when each URL has failed. An `on_error` that ends the program must not get it."""
         if link.joined.value:
-            self._failures = {}
             self._warn_at = time.monotonic() + _OUTAGE_S
             return
-        self._failures[link.url] = link.reason.message
-        if time.monotonic() >= self._warn_at and self._failures.keys() >= set(self._urls):
+        self._dialer.note_failure(link.url, link.reason.message)
+        reasons = "; ".join(self._dialer.failures.values())
+        if link.reason.uri == UNAVAILABLE:
+            self._host.problem = failure(UNAVAILABLE, reasons)
+        if time.monotonic() >= self._warn_at and self._dialer.failures.keys() >= set(self._dialer.urls):
             self._warn_at = math.inf
-            LOG.warning("The Wampha client cannot connect, and keeps trying. %s", "; ".join(self._failures.values()))
+            LOG.warning("The Wampha client cannot connect, and keeps trying. %s", reasons)
 
     def _final_refusal(self, link: Link) -> WampError | None:
         """Return the reason to close after this connection, if any. One node may only have an outdated file.
@@ -571,8 +578,8 @@ class BaseClient:
             self._refusals[link.url] = link.reason
         if self._refusals:
             self._tries_since_refusal += 1
-        if self._refusals.keys() >= set(self._urls) or (
-            not self._session and self._tries_since_refusal >= len(self._urls)
+        if self._refusals.keys() >= set(self._dialer.urls) or (
+            not self._session and self._tries_since_refusal >= len(self._dialer.urls)
         ):
             return next(iter(self._refusals.values()))
         if is_news and self._session:
@@ -609,15 +616,11 @@ class BaseClient:
     def _set_session(self, session: Session) -> None:
         self._session = session
         self._host.url = session.url
+        self._dialer.reset()
 
     def _move(self, link: Link, offer_s: float) -> None:
-        def connect(url: str) -> Connection:
-            connection = Connection(self._loop, url, self._host.heartbeat_s)
-            connection.open(self._tls, self._route.next(url))
-            self._route.worked(link.connection.tunnel)  # so the next attempt takes the same way
-            return connection
-
-        run(Move(link, offer_s, connect).run(self._urls)).when_failed(self._host.report)
+        move = Move(link, offer_s, partial(self._dialer.dial_beside, link.connection))
+        run(move.run(self._dialer.urls)).when_failed(self._host.report)
 
     def _feeds(self) -> list[Feed]:
         return [each for each in self._attachments if isinstance(each, Feed)]

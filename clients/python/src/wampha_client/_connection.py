@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Any, Final, Protocol
 
+from wampha_client._rotation import Rotation
 from wampha_client._route import Tunnel
 from wampha_client._scope import Loop, Outcome, Scope
 from wampha_client._socket import Socket
@@ -33,12 +34,13 @@ class Listener(Protocol):
 class Connection(Scope):
     """A WebSocket with a heartbeat. Without a listener, it keeps its messages and its end for the next one."""
 
-    def __init__(self, loop: Loop, url: str, heartbeat_s: float) -> None:
+    def __init__(self, loop: Loop, url: str, heartbeat_s: float, rotation: Rotation) -> None:
         super().__init__(loop)
         self.unread: Final[deque[bytes]] = deque()
         self.url: Final = url
-        self.socket: Final = Socket(url, self)
+        self.socket: Final = Socket(url, self, rotation)
         self.tunnel: Tunnel | None = None
+        self.accepted: Final[Outcome[None]] = Outcome()  # settled only if a machine accepts the TCP connection
         self.opened: Final[Outcome[None]] = self.guard(Outcome())
         self.answered: Final[Outcome[None]] = self.guard(Outcome())  # settled by the first unread message
         self._heartbeat_s: Final = heartbeat_s
@@ -84,6 +86,10 @@ class Connection(Scope):
         self.end(Lost(f"{without_secrets(self.url)}{way}: {reason}"))
         if listener is not None:
             listener.on_lost()
+
+    def on_accept(self) -> None:
+        if not self.error:
+            self.accepted.settle()
 
     def on_open(self) -> None:
         self.opened.settle()

@@ -17,6 +17,8 @@ from wampha_client._connection import Connection, Lost
 from wampha_client._json import decode
 from wampha_client._link import Link
 from wampha_client._message_types import ERROR, GOODBYE, RESULT
+from wampha_client._race import Race
+from wampha_client._scope import run
 from wampha_client._values import WampError
 
 _MOVE: Final = "wampha.session.move"
@@ -27,11 +29,11 @@ _TRIES: Final = 3  # a load balancer may choose another node each time
 class Move:
     """The answer to one offer of a node."""
 
-    def __init__(self, link: Link, offer_s: float, connect: Callable[[str], Connection]) -> None:
+    def __init__(self, link: Link, offer_s: float, dial: Callable[[str], Race]) -> None:
         """The node waits `offer_s` for the request for a token, and then as long for its use."""
         self._link: Final = link
         self._offer_s: Final = offer_s
-        self._connect: Final = connect
+        self._dial: Final = dial
         self._old: Final = link.connection
         self._expired = link.sleep(offer_s)
         self._token = ""
@@ -53,19 +55,19 @@ class Move:
         for attempt in range(max(len(urls), _TRIES)):
             if self._expired.is_done or self._refusals == _TRIES or not link.may_move:
                 return
-            new = self._connect(urls[(first + attempt) % len(urls)])
+            race = self._dial(urls[(first + attempt) % len(urls)])
             try:
-                if await self._try(new):
+                if await self._try(race):
                     return
             finally:
-                if link.connection is not new:
-                    new.drop("The session has not moved.")
+                if link.connection is not race.winner.value:
+                    race.abort("The session has not moved.")
 
-    async def _try(self, new: Connection) -> bool:
+    async def _try(self, race: Race) -> bool:
         """Return True if the session has moved. Raises Lost or WampError if no other connection may be tried."""
         link = self._link
         try:
-            await link.guard(new.opened, self._offer_s / 2, Lost)  # a dead address leaves time for another
+            new = await link.guard(run(_opened(race)), self._offer_s / 2, Lost)  # a hung node leaves time for another
         except Lost:
             return False
         if not link.may_move:
@@ -90,6 +92,12 @@ class Move:
             self._old.listen(_Doubt(link, link.last_request))
         else:
             link.release()
+
+
+async def _opened(race: Race) -> Connection:
+    winner = await race.winner
+    await winner.opened
+    return winner
 
 
 class _Doubt:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from enum import Enum, auto
 from typing import Final, NamedTuple, Protocol
 from urllib.parse import urlsplit
 from weakref import WeakKeyDictionary
@@ -16,6 +17,8 @@ from websockets.protocol import State
 from websockets.typing import Subprotocol
 from websockets.uri import parse_uri
 
+from wampha_client._rotation import Rotation
+from wampha_client._scope import T
 from wampha_client._values import without_secrets
 
 _PING_BYTES: Final = 8192  # sent between two pings, whose answers show that a slow upload proceeds
@@ -33,6 +36,14 @@ def websocket_url(text: str) -> str:
     raise ValueError(f"{without_secrets(text)!r} is no WebSocket URL. Write it like ws://127.0.0.1:8080/ws.")
 
 
+class Stage(Enum):
+    """A socket's progress before its TLS and WebSocket handshakes."""
+
+    RESOLVING = auto()
+    CONNECTING = auto()
+    ACCEPTED = auto()
+
+
 class Transport(NamedTuple):
     """The methods of a framework's connection."""
 
@@ -45,6 +56,7 @@ class Transport(NamedTuple):
 class Owner(Protocol):
     """The `Connection` methods that a socket calls."""
 
+    def on_accept(self) -> None: ...
     def on_open(self) -> None: ...
     def on_bytes(self) -> None: ...
     def on_message(self, data: bytes) -> None: ...
@@ -52,10 +64,15 @@ class Owner(Protocol):
 
 
 class Socket:
-    """A client's end of a WebSocket. The framework calls the three methods of an `asyncio.Protocol`."""
+    """A client's end of a WebSocket.
 
-    def __init__(self, url: str, owner: Owner) -> None:
+    The framework calls `resolved`, `accepted`, and then the three methods of an `asyncio.Protocol`.
+    """
+
+    def __init__(self, url: str, owner: Owner, rotation: Rotation) -> None:
         self.uri: Final = parse_uri(url)
+        self.stage = Stage.RESOLVING
+        self._rotation: Final = rotation
         self._owner: Final = owner
         self._websocket: Final = ClientProtocol(
             self.uri, subprotocols=[Subprotocol("wamp.2.json")], max_size=None, logger=_SILENT
@@ -73,6 +90,16 @@ class Socket:
     def close_code(self) -> int | None:
         close = self._websocket.close_rcvd
         return None if close is None else close.code
+
+    def resolved(self, found: Sequence[T], address_of: Callable[[T], str]) -> list[T]:
+        """Return the result of the name's lookup in the order to try."""
+        self.stage = Stage.CONNECTING
+        return self._rotation.arrange(found, address_of)
+
+    def accepted(self, address: str) -> None:
+        self.stage = Stage.ACCEPTED
+        self._rotation.note_used(address)
+        self._owner.on_accept()
 
     def connection_made(self, transport: Transport) -> None:
         self._transport = transport

@@ -98,7 +98,7 @@ class _Loop(Loop):
         uri = socket.uri
         loop = self._loop
         secure: dict[str, Any] = {"ssl": tls or True, "server_hostname": uri.host} if uri.secure else {}
-        connection = await connect_any((tunnel or uri).host, (tunnel or uri).port)
+        connection = await connect_any((tunnel or uri).host, (tunnel or uri).port, socket)
         try:
             if tunnel:
                 await loop.sock_sendall(connection, tunnel.request)

@@ -9,7 +9,9 @@ from typing import Any, Final
 
 from twisted.internet.defer import CancelledError, Deferred
 from twisted.internet.endpoints import HostnameEndpoint, wrapClientTLS
+from twisted.internet.interfaces import IReactorPluggableNameResolver
 from twisted.internet.protocol import Factory, Protocol
+from zope.interface import directlyProvides
 
 from wampha_client._client import BaseClient
 from wampha_client._route import Tunnel
@@ -22,6 +24,10 @@ __all__ = ["Client"]
 class _Protocol(Protocol):
     def __init__(self, socket: Socket) -> None:
         self._socket: Final = socket
+
+    def makeConnection(self, transport: Any) -> None:
+        self._socket.accepted(transport.getPeer().host)
+        super().makeConnection(transport)  # type: ignore[no-untyped-call]  # Twisted lacks its types
 
     def connectionMade(self) -> None:
         transport: Any = self.transport
@@ -65,6 +71,38 @@ class _ProxiedProtocol(_Protocol):
                 self.transport.startTLS(self._tls_options)
             super().connectionMade()
             self.opened.callback(None)
+
+
+class _ArrangingReactor:
+    """The reactor for one `HostnameEndpoint`. Its resolver lets the socket choose the order of the addresses."""
+
+    def __init__(self, reactor: Any, socket: Socket) -> None:
+        self._reactor: Final = reactor
+        self._socket: Final = socket
+        self.nameResolver: Final = self
+        directlyProvides(self, IReactorPluggableNameResolver)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._reactor, name)
+
+    def resolveHostName(self, receiver: Any, *args: Any, **options: Any) -> Any:
+        return self._reactor.nameResolver.resolveHostName(_ArrangingReceiver(receiver, self._socket), *args, **options)
+
+
+class _ArrangingReceiver:
+    """An `IResolutionReceiver` that passes the addresses on when it has them all."""
+
+    def __init__(self, receiver: Any, socket: Socket) -> None:
+        self._found: Final[list[Any]] = []
+        self._receiver: Final = receiver
+        self._socket: Final = socket
+        self.resolutionBegan: Final = receiver.resolutionBegan
+        self.addressResolved: Final = self._found.append
+
+    def resolutionComplete(self) -> None:
+        for address in self._socket.resolved(self._found, lambda each: each.host):
+            self._receiver.addressResolved(address)
+        self._receiver.resolutionComplete()
 
 
 class _Loop(Loop):
@@ -122,7 +160,9 @@ class _Loop(Loop):
     def connect(self, socket: Socket, tls: Any, tunnel: Tunnel | None) -> Awaitable[object]:
         uri = socket.uri
         options = None
-        endpoint: Any = HostnameEndpoint(self._reactor, (tunnel or uri).host, (tunnel or uri).port)
+        endpoint: Any = HostnameEndpoint(
+            _ArrangingReactor(self._reactor, socket), (tunnel or uri).host, (tunnel or uri).port
+        )
         if uri.secure:
             from twisted.internet.ssl import optionsForClientTLS  # noqa: PLC0415 - needs pyOpenSSL
 

@@ -1,0 +1,37 @@
+// The order in which Node.js tries the addresses of a name.
+import dns from "node:dns";
+
+/** One client's used addresses. They come last, because the machine of a hung node still accepts connections. */
+export class Rotation {
+  #used = new Map(); // URL -> addresses, oldest first
+  #shuffle;
+
+  constructor(shuffle) {
+    this.#shuffle = shuffle;
+  }
+
+  noteUsed(url, address) {
+    const others = (this.#used.get(url) ?? []).filter((each) => each !== address);
+    this.#used.set(url, [...others, address]);
+  }
+
+  /** Return a replacement for `dns.lookup`. */
+  lookupFor(url) {
+    return (name, options, done) =>
+      dns.lookup(name, options, (error, found, family) => done(error, Array.isArray(found) ? this.#arrange(url, found) : found, family));
+  }
+
+  /** Sort the result of a lookup. The system's preference for IPv6 or IPv4 stays. */
+  #arrange(url, found) {
+    const used = (this.#used.get(url) ?? []).filter((each) => found.some(({ address }) => address === each));
+    this.#used.set(url, used);
+    const ranked = found.map((entry) => ({
+      entry,
+      family: entry.family === found[0].family ? 0 : 1,
+      lastUse: used.indexOf(entry.address),
+      lot: this.#shuffle ? Math.random() : 0,
+    }));
+    ranked.sort((a, b) => a.family - b.family || a.lastUse - b.lastUse || a.lot - b.lot);
+    return ranked.map(({ entry }) => entry);
+  }
+}

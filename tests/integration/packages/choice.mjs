@@ -1,0 +1,166 @@
+// The checks of test_choice.py for JavaScript.
+import assert from "node:assert/strict";
+
+import { Client } from "../../../clients/js/dist/readable.js";
+
+const timers = new Set();
+let nowMs = 0;
+
+function addTimer(action, delayMs, repeats) {
+  const timer = { action, delayMs, repeats, dueMs: nowMs + delayMs };
+  timers.add(timer);
+  return timer;
+}
+
+globalThis.setTimeout = (action, delayMs) => addTimer(action, delayMs, false);
+globalThis.setInterval = (action, delayMs) => addTimer(action, delayMs, true);
+globalThis.clearTimeout = globalThis.clearInterval = (timer) => timers.delete(timer);
+
+async function wait(seconds) {
+  await new Promise(setImmediate);
+  for (let step = 0; step < seconds * 10; step++) {
+    nowMs += 100;
+    for (const timer of timers) {
+      if (timer.dueMs > nowMs) continue;
+      timer.dueMs += timer.delayMs;
+      if (!timer.repeats) timers.delete(timer);
+      timer.action();
+    }
+    await new Promise(setImmediate);
+  }
+}
+
+class FakeSocket extends EventTarget {
+  readyState = 0;
+  onaccept = null;
+  sent = [];
+  isClosed = false;
+
+  send(text) {
+    this.sent.push(text);
+  }
+
+  close() {
+    this.isClosed = true;
+  }
+
+  receive(...message) {
+    this.dispatchEvent(new MessageEvent("message", { data: JSON.stringify(message) }));
+  }
+
+  async admit() {
+    this.readyState = 1;
+    this.dispatchEvent(new Event("open"));
+    await wait(0);
+    this.receive(2, 1, {});
+    await wait(0);
+  }
+}
+
+/** Start a client whose connections get no answer until the check gives one. A browser's have no `stage`. */
+async function start(nodes, { stage = "connecting", ...options } = {}) {
+  const sockets = [];
+  class WebSocket extends FakeSocket {
+    constructor(url) {
+      super();
+      sockets.push(Object.assign(this, { url, stage }));
+    }
+  }
+  const client = new Client({ urls: [...nodes].map((node) => `ws://${node}/`), realm: "realm1", shuffle: true, WebSocket, ...options });
+  const live = () => sockets.filter((each) => !each.isClosed);
+  const failOver = async () => {
+    live()[0].dispatchEvent(new Event("error"));
+    while (!live().length) await wait(0.1);
+  };
+  await wait(0);
+  return { client, sockets, live, failOver, tried: () => sockets.map(({ url }) => new URL(url).host).join("") };
+}
+
+const checks = {
+  async "clients spread"() {
+    const scenes = await Promise.all(Array.from({ length: 60 }, () => start("abc")));
+    assert.equal(new Set(scenes.map((each) => each.tried())).size, 3);
+  },
+
+  async "a failover follows the list or takes any other node"() {
+    for (const shuffle of [false, true]) {
+      const { live, failOver, tried } = await start("abac", { shuffle });
+      for (let count = 1; count < 400; count++) await live()[0].admit().then(failOver);
+      const pairs = [...new Set(tried().match(/../g))].sort();
+      assert.equal(pairs.join(" "), shuffle ? "ab ac ba bc ca cb" : "ab ac");
+    }
+  },
+
+  async "a far first URL is still preferred"() {
+    const { tried } = await start("abc", { shuffle: false });
+    await wait(5);
+    assert.equal(tried(), "a".repeat(8));
+  },
+
+  async "two answers at once give one session for one token"() {
+    const tokens = ["first", "second"];
+    const { client, sockets, live } = await start("abc", { token: () => tokens.pop() });
+    await wait(1);
+    await Promise.all([sockets[1].admit(), sockets[2].admit()]);
+    assert.deepEqual(sockets.map(({ sent }) => sent.length), [0, 1, 0]);
+    assert.deepEqual([live().length, tokens.length, client.session.url], [1, 1, sockets[1].url]);
+  },
+
+  async "handshakes and lookups start no race"() {
+    const scenes = [await start("abc"), await start("abc", { stage: "preparing" })];
+    scenes[0].sockets[0].onaccept();
+    await wait(5);
+    assert.deepEqual(scenes.map(({ sockets }) => sockets.length), [1, 1]);
+  },
+
+  async "a near node without sessions does not always beat a far one"() {
+    const { sockets, live, failOver } = await start("ab");
+    await wait(0.8);
+    sockets[1].onaccept();
+    await failOver();
+    await wait(0.8);
+    assert.deepEqual(live().map(({ url }) => url), [sockets[0].url]);
+  },
+
+  async "a browser races each URL once, and only at its start"() {
+    const { sockets, failOver } = await start("abc", { stage: null });
+    await wait(5);
+    assert.equal(sockets.length, 3);
+    await sockets[2].admit().then(failOver);
+    await wait(5);
+    assert.equal(sockets.length, 4);
+  },
+
+  async "errors name all dead URLs, and a close ends the race"() {
+    const { client, live } = await start("abca", { timeoutS: 2 });
+    const timedOut = client.ready().catch((error) => error);
+    await wait(8);
+    for (const { message } of [await timedOut, client.error]) assert.deepEqual(message.match(/ws:\S+\//g).sort(), ["ws://a/", "ws://b/", "ws://c/"]);
+    assert(live().length > 1);
+    await client.close();
+    assert.deepEqual([live().length, timers.size], [0, 0]);
+  },
+
+  async "a close at the moment of the answer leaves nothing"() {
+    const { client, sockets, live } = await start("a");
+    await Promise.all([sockets[0].admit(), Promise.resolve().then(() => client.close())]);
+    assert.deepEqual([live().length, timers.size, sockets[0].sent.length], [0, 0, 0]);
+  },
+
+  async "a move races the other nodes until the session ends"() {
+    const { sockets, live, tried } = await start("abc");
+    await sockets[0].admit();
+    sockets[0].receive(50, 0, { x_handover: 10 });
+    await wait(2);
+    assert.deepEqual(new Set(tried().slice(1)), new Set("abc".replace(tried()[0], "")));
+    sockets[0].dispatchEvent(new Event("error"));
+    await wait(0);
+    assert.equal(live().length, 0);
+  },
+};
+
+for (const [name, check] of Object.entries(checks)) {
+  console.log(name);
+  timers.clear();
+  await check();
+}

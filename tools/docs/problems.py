@@ -17,7 +17,7 @@ MEANINGS: Final[dict[str, str]] = tomllib.loads(Path(__file__).with_suffix(".tom
 # `health.cluster_notes` derives these notes from the nodes' status. No node reports them as problems, so
 # `NOTES` lacks them.
 _DERIVED_NOTES: Final = frozenset(
-    {"call_backlog", "clock_differs", "clock_jumped", "restart_pending", "settings_differ"}
+    {"call_backlog", "clients_uneven", "clock_differs", "clock_jumped", "restart_pending", "settings_differ"}
     | {"history_removed", "memory_only", "node_slow", "store_over_limit"}
 )
 _KIND: Final = re.compile(r"[a-z]+(_[a-z]+)+")

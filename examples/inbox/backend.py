@@ -15,7 +15,7 @@ from wampha_client.asyncio import Client
 URLS, TICKET = os.environ["WAMPHA_URLS"].split(","), os.environ["BACKEND_TICKET"]
 API_KEY = os.environ["API_KEY"]
 
-client = Client(URLS, realm="inbox", authid="backend", ticket=TICKET)
+client = Client(URLS, realm="inbox", shuffle=True, authid="backend", ticket=TICKET)
 app = FastAPI(lifespan=client.lifespan)
 
 

@@ -123,7 +123,8 @@ def test_the_python_and_javascript_clients_of_the_guide_fail_over(fresh_cluster,
         (directory / "node_modules/@wampha").mkdir(parents=True)
         (directory / "node_modules/@wampha/client").symlink_to(ROOT / "clients/js")
         (directory / "wampha_client").symlink_to(ROOT / "clients/python/src/wampha_client")
-        (directory / name).write_text(with_real_ports(files_of(document)[name]))
+        code = re.sub(r", shuffle(=True|: true)", "", files_of(document)[name])  # so the kill hits each program
+        (directory / name).write_text(with_real_ports(code))
         return stack.enter_context(running([sys.executable if name.endswith(".py") else "node", name], directory))
 
     def numbers(output: Path, word: str) -> list[int]:

@@ -33,6 +33,7 @@ _PRELUDE: Final = """
 WebSocket = class extends WebSocket {
   constructor(url, protocols) { super(%s[url] ?? url, protocols); }
 };
+Math.random = () => 0.5; // keeps the order of the URLs
 window.shown = { states: [], users: [], rows: [], problems: [] };
 window.describe = (row) => [row.className, row.querySelector("bdi").textContent, row.lastChild.textContent];
 {

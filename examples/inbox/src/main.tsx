@@ -14,6 +14,6 @@ const root = createRoot(document.getElementById("root")!);
 if (!user || user instanceof Error) {
   root.render(<StrictMode><Welcome problem={user?.message} /></StrictMode>);
 } else {
-  const client = new Client({ urls: import.meta.env.VITE_URLS.split(","), realm: "inbox", token, onError });
+  const client = new Client({ urls: import.meta.env.VITE_URLS.split(","), realm: "inbox", shuffle: true, token, onError });
   root.render(<StrictMode><Inbox client={client} /></StrictMode>);
 }

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import signal
 import socket
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
+from itertools import cycle
 from pathlib import Path
 from typing import Final
 
@@ -30,6 +32,7 @@ from tests.helm.kubernetes.release import (
     realm,
 )
 from tests.support.wampclient import EVENT, Session
+from wampha_client.asyncio import Client
 
 pytestmark = pytest.mark.long("make test-kubernetes")
 
@@ -129,7 +132,6 @@ def test_a_wrong_configuration_reaches_no_pod(release: Release) -> None:
 def test_drains_and_a_power_failure_leave_the_voters_apart(release: Release) -> None:
     values = {**traffic.values(durable_sessions=True), **APART}
     values["config"]["node"] = {"drain": {"move_sessions": True}}
-    values["config"]["limits"] = {"call_wait_s": 60}  # the Service can lead the backend to the dead machine again
     release.apply(values)
     release.settle("installed")
     machines = release.machines()
@@ -174,6 +176,38 @@ def idle_subscriber(release: Release, pod: str) -> Session:
         return session
 
     return release.until(attempt, f"a subscriber is at {pod}")
+
+
+async def call_through_a_power_failure(release: Release, url: str, pod: str, machine: str) -> None:
+    """Call 60 backends right after the pod's machine has lost power. The Service still leads to that pod."""
+    backends = {f"orders.at{number}": Client([url], realm="realm1") for number in range(60)}
+    async with AsyncExitStack() as stack:
+        for procedure, backend in backends.items():
+            await stack.enter_async_context(backend)
+            await backend.register(procedure, lambda _: "done").ready()
+        survivors = [each for each in backends.values() if (await each.ready()).node != pod]
+        assert 0 < len(survivors) < len(backends)
+        with ExitStack() as outage:
+            await asyncio.to_thread(outage.enter_context, powered_off(machine))
+            release.report(f"{machine} is off, with {len(backends) - len(survivors)} backends")
+            calls = [caller.call(procedure) for caller, procedure in zip(cycle(survivors), backends)]
+            answers = await asyncio.gather(*calls, return_exceptions=True)
+            release.report(f"{answers.count('done')} of {len(backends)} calls succeeded")
+    assert answers == ["done"] * len(backends)
+
+
+@own_cluster_only
+def test_a_power_failure_fails_no_repeatable_call(release: Release) -> None:
+    shop = realm("*", session_details="crossbar", procedures=[{"uri": "orders.*", "repeatable": True}])
+    release.apply({**APART, "config": {"realms": [shop]}})
+    for role in ("follower", "leader"):
+        release.settle(f"ready for the failure of a {role}")
+        leader = release.status()["leader"]
+        name = leader if role == "leader" else next(each for each in VOTERS if each != leader)
+        pod = release.pods()[name]
+        host, port = next(each for each in release.addresses() if each[0] != pod["status"]["hostIP"])
+        asyncio.run(call_through_a_power_failure(release, f"ws://{host}:{port}/ws", name, pod["spec"]["nodeName"]))
+    release.settle("all machines are back")
 
 
 @own_cluster_only

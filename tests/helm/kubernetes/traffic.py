@@ -93,8 +93,8 @@ class Traffic:
     async def run_python(self) -> None:
         async with AsyncExitStack() as stack:
             options: dict[str, Any] = {"realm": "realm1", "authid": "shop", "ticket": TICKET, "timeout_s": PATIENCE_S}
-            orders = [[*self.urls[turn:], *self.urls[:turn]] for turn in range(3)]
-            self._clients = [await stack.enter_async_context(Client(urls, **options)) for urls in orders]
+            clients = [Client(self.urls, shuffle=True, **options) for _ in range(3)]
+            self._clients = [await stack.enter_async_context(client) for client in clients]
             shop, backend, subscriber = self._clients
             numbers: list[str] = []
             await backend.register(PROCEDURE, lambda call: call.args[0]).ready()

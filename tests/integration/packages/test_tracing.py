@@ -36,7 +36,9 @@ from wampha_client.asyncio import Client
 from wampha_client.opentelemetry import tracing
 
 HERE: Final = Path(__file__).parent
-GUIDE: Final = dict(re.findall(r"(?ms)^```(\w+)\n(.*?)^```$", (ROOT / "docs/build/tracing.md").read_text()))
+# Without `shuffle`, the tests know which clients a kill hits.
+GUIDE_TEXT: Final = re.sub(r", shuffle(=True|: true)", "", (ROOT / "docs/build/tracing.md").read_text())
+GUIDE: Final = dict(re.findall(r"(?ms)^```(\w+)\n(.*?)^```$", GUIDE_TEXT))
 TRACE, PARENT = "0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331"
 TRACEPARENT: Final = f"00-{TRACE}-{PARENT}-01"
 MALFORMED: Final = ["", "00-zz", f"{TRACEPARENT}\n", f"{TRACEPARENT}\r\nX: y", "0" * 10_000, 7, [TRACEPARENT], {"a": 1}]

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 import attrs
 
@@ -47,6 +47,7 @@ _KNOWN_MAX: Final = 10_000  # results cached during one pass; a full cache is cl
 
 _ChangedRoles = Mapping[Realm, Collection[str]]
 _Scan = Iterator[Entitlement | None]  # None stands for a skipped one
+_AnyScan = TypeVar("_AnyScan", bound=_Scan)
 
 
 class _Waiter(NamedTuple):
@@ -54,6 +55,17 @@ class _Waiter(NamedTuple):
 
     undecided: set[Entitlement]
     done: Decision
+
+
+@attrs.frozen(eq=False, repr=False)
+class _MovedScan(Iterator[Entitlement]):
+    """The scan of a session that has made a planned move to this node."""
+
+    authorization: Authorization
+    _entitlements: Iterator[Entitlement]
+
+    def __next__(self) -> Entitlement:
+        return next(self._entitlements)
 
 
 @attrs.define(eq=False, repr=False, kw_only=True)
@@ -70,6 +82,7 @@ class PolicyReload:
     _asked_again: dict[tuple[str, str | None], float] = attrs.Factory(dict)  # realm, authid -> time; oldest first
     _static_scans: FairQueue[_Scan] = attrs.Factory(FairQueue)  # by realm; they check only static permissions
     _asking_scans: FairQueue[_Scan] = attrs.Factory(FairQueue)  # by realm; they ask authorizers too
+    _moved_scans: FairQueue[_MovedScan] = attrs.Factory(FairQueue)  # by realm; they use an authorizer's spare time
     _to_recheck: deque[Entitlement] = attrs.Factory(deque)  # their authorizer has answered
     _undecided: FairQueue[Entitlement] = attrs.Factory(FairQueue)  # by realm; asked, or in `_to_recheck`
     _waiters: list[_Waiter] = attrs.Factory(list)
@@ -158,7 +171,7 @@ class PolicyReload:
             if session.permissions.fixed is not None:
                 self._static_scans.add(realm.entitlements(session), (realm.name,))
             if is_planned and isinstance(session.permissions, Authorization):
-                self._asking_scans.add(realm.entitlements(session), (realm.name,))
+                self._moved_scans.add(_MovedScan(session.permissions, realm.entitlements(session)), (realm.name,))
             self._start()
 
     def ask_again(self, realm: Realm, sessions: Iterable[Session], authid: str | None, uri: str | None) -> None:
@@ -257,12 +270,14 @@ class PolicyReload:
             for _ in range(_STEP_ENTITLEMENTS):
                 self._check_next_static()
                 self._check_next_asking()
+            self._check_moved()
             if self._recalls:
                 yield from in_steps(list(self._recalls), self._recall, _STEP_SESSIONS)
             for waiter in [each for each in self._waiters if each.undecided.isdisjoint(self._undecided)]:
                 self._waiters.remove(waiter)
                 waiter.done.make()
-            if not (self._to_recheck or self._recalls or self._static_scans or self._next_asking_scan()):
+            may_ask = self._next_asking_scan() or self._next_moved_scan()
+            if not (self._to_recheck or self._recalls or self._static_scans or may_ask):
                 self._refusals.clear()
                 return
             yield None
@@ -284,13 +299,34 @@ class PolicyReload:
 
     def _next_asking_scan(self) -> _Scan | None:
         """Return the scan of the first realm in line that may ask a further question."""
+        realm = next(self._with_room(self._asking_scans.owners), None)
+        return None if realm is None else self._asking_scans.first(realm)
+
+    def _check_moved(self) -> None:
+        for _ in range(_STEP_ENTITLEMENTS):
+            scan = self._next_moved_scan()
+            if scan is None:
+                return
+            if entitlement := _advance(self._moved_scans, scan):
+                self._check(entitlement, entitlement.session.permissions)
+
+    def _next_moved_scan(self) -> _MovedScan | None:
+        """Return the scan of the first realm whose authorizer has spare time. A realm may always have one request."""
+        for realm in self._with_room(self._moved_scans.owners):
+            scan = self._moved_scans.first(realm)
+            pending = self._undecided.size_of(realm)
+            if not pending or scan.authorization.has_spare_time(pending):
+                return scan
+        return None
+
+    def _with_room(self, realms: Iterable[str]) -> Iterator[str]:
+        """Yield the realms for which the limit of all realms has room."""
         asked = len(self._undecided)
-        for realm in self._asking_scans.owners:
+        for realm in realms:
             if asked >= _ASKED_MAX + _RESERVE:
                 break
             if asked < _ASKED_MAX or realm not in self._silent_since:
-                return self._asking_scans.first(realm)
-        return None
+                yield realm
 
     def _stop_awaiting(self, entitlement: Entitlement) -> None:
         if entitlement in self._undecided:
@@ -354,7 +390,7 @@ class PolicyReload:
         return weight
 
 
-def _advance(scans: FairQueue[_Scan], scan: _Scan) -> Entitlement | None:
+def _advance(scans: FairQueue[_AnyScan], scan: _AnyScan) -> Entitlement | None:
     """Use a realm's turn for the next entitlement of its scan. Remove the scan at its end."""
     scans.end_turn(scan)
     try:

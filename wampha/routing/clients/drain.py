@@ -107,9 +107,12 @@ class SessionDrain:
         The drain handles at least `RATE_MIN` connections per second, so it may finish sooner. It may also take longer,
         because each session first gets time to finish its calls.
         """
-        if self._closes:
-            self._moves.prepare(self._ending, answer_s=self._answer_s, calls_s=calls_s, is_on=moves)
         self._waiting.extend(connections)
+        if self._closes:
+            spare_s = max(0.0, spread_s - len(self._waiting) / RATE_MIN)
+            self._moves.prepare(
+                self._ending, answer_s=self._answer_s, calls_s=calls_s, spread_s=spread_s, spare_s=spare_s, is_on=moves
+            )
         self._calls_until = self._clock.now() + calls_s
         self._arrivals_until = self._clock.now() + max(calls_s, self._answer_s)
         rate = max(RATE_MIN, len(self._waiting) / max(spread_s, BEAT_S))

@@ -15,6 +15,7 @@ from typing import Final
 import attrs
 
 from wampha.errors import Unavailable
+from wampha.limits import KIB
 from wampha.names.workers import node_of
 from wampha.routing.access.authorizer import Authorization
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
@@ -22,6 +23,7 @@ from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.realms.realm import Realm
 from wampha.routing.replies import notice
 from wampha.routing.resume.resume import ResumeCoordinator
+from wampha.routing.resume.session_outbox import SessionOutbox
 from wampha.routing.rpc import moving_calls
 from wampha.routing.rpc.meta_procedures import MetaCall
 from wampha.routing.runtime.work import Steps, in_steps
@@ -31,8 +33,12 @@ from wampha.routing.sessions.session_registry import SessionRegistry
 from wampha.routing.sessions.session_state import OldSlots
 
 STEP_S: Final = 3.0  # for the client to accept an offer, and again to use its token
-WAIT_S: Final = 5.0  # for an offer; so a drain falls at most this far behind its schedule
+WAIT_S: Final = 5.0  # for an offer; so a drain begins its last session at most this long after `spread_s`
 OFFERS_MAX: Final = 250  # unfinished ones; the other nodes need about half a second for that many migrations
+# Each paused session queues, transfers and replays its own copy of an event, at 20 times the usual cost.
+QUEUED_BYTES_MAX: Final = 1024 * KIB  # for all unfinished offers; small events then take about 0.1 s of CPU time
+_FIRST_GUESS_BYTES: Final = 16 * KIB  # for one offer, until some have finished
+_AVERAGED_OFFERS: Final = 10
 _CHECK_S: Final = 0.05
 _STEP_MOVES: Final = 50
 
@@ -57,6 +63,12 @@ class _Move:
     staying: MetaCall | None = None  # the client's unanswered call of `stay`
     report_slots: Callable[[list[int] | None], None] | None = None  # answers the new node's `OldSlots`
     reported_slots: int = 0
+    outbox: SessionOutbox | None = None  # from PAUSED on
+
+    @property
+    def queued_bytes(self) -> int:
+        """The size of the messages that its pause has queued, including those that have left the queue."""
+        return 0 if self.outbox is None else self.outbox.added_bytes
 
 
 @attrs.define(eq=False, repr=False, kw_only=True)
@@ -69,11 +81,14 @@ class Moves:
     _resumes: ResumeCoordinator
     _session_registry: SessionRegistry
     _moves: dict[int, _Move] = attrs.Factory(dict)  # by session id, in the order of the drain
-    _offers: set[_Move] = attrs.Factory(set)  # those in OFFERED or PAUSED
+    _offers: dict[_Move, None] = attrs.Factory(dict)  # from OFFERED until both nodes have done their work
+    _usual_bytes: float = _FIRST_GUESS_BYTES  # the moving average of the finished offers' `queued_bytes`
     _unanswered: int = 0  # questions `TakesSessions`
     _has_successor: bool = False
     _ending: Ending = STOPPING
     _answer_s: float = 0.0
+    _spare_s: float = 0.0
+    _spreads_until: float = 0.0
     _calls_until: float = 0.0
     _timer: Cancellable | None = None
 
@@ -86,8 +101,16 @@ class Moves:
 
     # ---- called by the drain
 
-    def prepare(self, ending: Ending, *, answer_s: float, calls_s: float, is_on: bool) -> None:
-        """Take the settings of a drain that begins now, and find out if another node could take its sessions."""
+    def prepare(
+        self, ending: Ending, *, answer_s: float, calls_s: float, spread_s: float, spare_s: float, is_on: bool
+    ) -> None:
+        """Take the settings of a drain that begins now, and find out if another node could take its sessions.
+
+        `spare_s` is the part of `spread_s` that the drain does not need, because it has few sessions.
+        """
+        self._spare_s = spare_s
+        self._spreads_until = self._ports.clock.now() + spread_s
+        self._usual_bytes = _FIRST_GUESS_BYTES
         self._ending = ending
         self._answer_s = answer_s
         self._calls_until = self._ports.clock.now() + calls_s
@@ -151,7 +174,7 @@ class Moves:
             self._fail(move, "the session has a job or a request that cannot move")
             raise Unavailable("This session has a job or a request that cannot move. Keep this connection.")
         self._enter(move, Stage.PAUSED)
-        self._resumes.pause(move.connection, session, call.answer)
+        move.outbox = self._resumes.pause(move.connection, session, call.answer)
 
     def decline(self, call: MetaCall) -> None:
         """Handle `wampha.session.stay`: answer once it is certain that the session continues on this connection."""
@@ -174,6 +197,7 @@ class Moves:
 
     def _checking(self) -> Steps:
         try:
+            self._finish_offers()
             yield from in_steps(self._due_moves(), self._check, _STEP_MOVES)
         finally:
             self._timer = None
@@ -191,7 +215,6 @@ class Moves:
         if self._moves.get(session.id) is not move:
             return
         if move.stage is Stage.PAUSED and not session.open and self._resumes.has_migrated(session):
-            self._offers.remove(move)
             self._enter(move, Stage.MOVED)
         waited_s = self._ports.clock.now() - move.since
         if move.stage is Stage.MOVED:
@@ -212,13 +235,25 @@ class Moves:
     def _check_waiting(self, move: _Move, waited_s: float) -> None:
         if not (self._has_successor or self._unanswered):
             self._forget(move)
-        elif self._has_successor and len(self._offers) < OFFERS_MAX:
-            self._offers.add(move)
+        elif self._has_successor and self._has_room():
+            self._offers[move] = None
             self._enter(move, Stage.OFFERED)
             self._ports.counters.add("moves_offered")
             move.session.client.send(notice({"x_handover": STEP_S}))
-        elif waited_s >= WAIT_S:
+        elif waited_s >= self._patience_s(move):
             self._fail(move, "earlier moves have taken too long; raise `node.drain.spread_s`")
+
+    def _patience_s(self, move: _Move) -> float:
+        """Return how long a session may wait for its offer. A drain that is behind its schedule has less to spare."""
+        left_s = max(0.0, self._spreads_until - move.since)
+        return WAIT_S + min(self._spare_s, left_s)
+
+    def _has_room(self) -> bool:
+        """Return True if the nodes can take the work of a further move. Busy nodes make long pauses, and so get few."""
+        if len(self._offers) >= OFFERS_MAX:
+            return False
+        expected_bytes = len(self._offers) * self._usual_bytes
+        return expected_bytes < QUEUED_BYTES_MAX and sum(move.queued_bytes for move in self._offers) < QUEUED_BYTES_MAX
 
     def _check_moved(self, move: _Move, waited_s: float) -> None:
         """Close the old connection when its calls or their time have ended, or the session has (rule 407)."""
@@ -260,7 +295,15 @@ class Moves:
 
     def _forget(self, move: _Move) -> None:
         del self._moves[move.session.id]
-        self._offers.discard(move)
+        if not self._moves:
+            self._offers.clear()
+
+    def _finish_offers(self) -> None:
+        for move in list(self._offers):
+            is_decided = not move.session.open or move.session not in self
+            if is_decided and not self._resumes.is_handing_over(move.session):
+                del self._offers[move]
+                self._usual_bytes += (min(move.queued_bytes, QUEUED_BYTES_MAX) - self._usual_bytes) / _AVERAGED_OFFERS
 
     # ---- the new node's question
 

@@ -179,6 +179,9 @@ class HandOffs:
         services.cluster_queries.answer(RestOfSession, self._rest, answers=WaitingPiece)
         services.cluster_queries.answer(LeaveSession, self._left, answers=bool)
 
+    def __contains__(self, session: int) -> bool:
+        return session in self._hand_offs
+
     @property
     def under_way(self) -> int:
         """The number of unfinished migrations from this node."""

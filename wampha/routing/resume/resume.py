@@ -35,6 +35,7 @@ from wampha.routing.resume.resumption import (
     is_planned_move,
     no_such_session,
 )
+from wampha.routing.resume.session_outbox import SessionOutbox
 from wampha.routing.resume.takeover import Takeover, Takeovers
 from wampha.routing.rpc import moving_calls
 from wampha.routing.rpc.calls import Calls
@@ -260,8 +261,8 @@ class ResumeCoordinator:
 
     # ---- planned moves
 
-    def pause(self, connection: Connection, session: Session, send_token: Callable[[str], None]) -> None:
-        """Issue the token for an ordinary session's move, and queue all messages that follow it (rule 402)."""
+    def pause(self, connection: Connection, session: Session, send_token: Callable[[str], None]) -> SessionOutbox:
+        """Issue the token for an ordinary session's move, and return the queue for all later messages (rule 402)."""
         realm = self._realms[session.realm]
         resumption = self._resumptions.open(connection, self._resumptions.planned_rules, realm.rules.slow_clients)
         send_token(self.opened(session, resumption)["resume_token"])
@@ -269,6 +270,7 @@ class ResumeCoordinator:
         self._set_client(session, resumption.session_outbox, resumable=True)
         connection.restrict(True)
         realm.dealer.callees.mark_away(session)
+        return resumption.session_outbox
 
     def unpause(self, connection: Connection, session: Session) -> None:
         """Undo `pause` for a session that is not migrating, and send it the queued messages."""
@@ -286,6 +288,10 @@ class ResumeCoordinator:
     def has_migrated(self, session: Session) -> bool:
         """Return True if the session has left for a node that is still alive."""
         return self._hand_offs.moved_to(session.id) is not None
+
+    def is_handing_over(self, session: Session) -> bool:
+        """Return True until the session's new node has finished or abandoned its migration."""
+        return session.id in self._hand_offs
 
     def is_settling(self, session: Session) -> bool:
         """Return True if the session still has its old connection or queued messages from a planned move."""

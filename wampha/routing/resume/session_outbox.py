@@ -12,7 +12,7 @@ Other sessions have no such outbox, and send directly to their connection.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, Protocol
 
 import msgspec
@@ -35,7 +35,7 @@ class WaitingMessages:
     and a sequence number restores the order between them.
     """
 
-    __slots__ = ("_count", "_events", "_others", "_policy", "call_bytes", "dropped", "used_bytes")
+    __slots__ = ("_count", "_events", "_others", "_policy", "added_bytes", "call_bytes", "dropped", "used_bytes")
 
     def __init__(self, policy: SlowPolicy) -> None:
         self._policy: Final = policy
@@ -44,6 +44,7 @@ class WaitingMessages:
         self._count = 0
         self.used_bytes = 0
         self.call_bytes = 0  # the part of `used_bytes` that INVOCATIONs take
+        self.added_bytes = 0  # in total
         self.dropped = 0  # events, in total
 
     def __len__(self) -> int:
@@ -59,6 +60,7 @@ class WaitingMessages:
         Return False if the queue is still too large. The message is queued even then. INVOCATIONs need no room.
         """
         size = _size(message)
+        self.added_bytes += size
         if type(message) is Invocation:
             self.call_bytes += size
         room_bytes += self.call_bytes
@@ -122,6 +124,7 @@ def _size(message: Any) -> int:
 
 # ---- the outbox
 
+REPLAYS: Final = "queues that are being replayed"  # a lane of `Work`
 _STEP_MESSAGES: Final = 50  # replayed in one step
 _WRITE_S: Final = 20e-6  # of one message. A client is known to be slow only after the write, so a slice must end early.
 _SLOW_S: Final = 0.05  # delay before replaying more to a slow client
@@ -263,8 +266,19 @@ class SessionOutbox:
         if frames and self._client is not None:
             self.sent += len(frames)
             self._client.send_frames(frames)
+        if messages:
+            self._put_all(messages)
+
+    def _put_all(self, messages: Iterable[Any]) -> None:
+        """Like `_put`, but account only once for the events that join a queue. That is a third of their cost."""
+        waiting = self._waiting_messages
+        room_bytes = self._owner.room_bytes
         for message in messages:
-            self._put(message)
+            if type(message) is not Event or not waiting.used_bytes:
+                self._put(message)
+            elif not waiting.add(message, room_bytes):
+                self._overflow()
+        self._owner.queue_changed()
 
     def recall(self, unwanted: Unwanted) -> int:
         """Remove unwanted EVENTs and INVOCATIONs from this queue and the connection's. Return their number."""
@@ -347,6 +361,11 @@ class SessionOutbox:
         return self._waiting_messages.used_bytes
 
     @property
+    def added_bytes(self) -> int:
+        """The size of all messages that were ever queued."""
+        return self._waiting_messages.added_bytes
+
+    @property
     def queued(self) -> int:
         return len(self._waiting_messages)
 
@@ -406,21 +425,18 @@ class SessionOutbox:
         self._waiting_messages.remove(lambda message: type(message) in _OF_CALLEE)
         self._owner.queue_changed()
 
-    def prepend(self, messages: Iterable[Any]) -> None:
+    def prepend(self, messages: Sequence[Any]) -> None:
         """Put the messages from a migrated session's old node before those queued here.
 
         If both nodes queued the same event, keep only the old node's copy.
         """
         self.flush()
         own = [self._waiting_messages.take() for _ in range(len(self._waiting_messages))]
-        before = set()
-        for message in messages:
-            if type(message) is Event:
-                before.add((message.subscription, message.publication))
-            self._put(message)
-        for message in own:
-            if type(message) is not Event or (message.subscription, message.publication) not in before:
-                self._put(message)
+        before = {(each.subscription, each.publication) for each in messages if type(each) is Event}
+        self._put_all(messages)
+        self._put_all(
+            each for each in own if type(each) is not Event or (each.subscription, each.publication) not in before
+        )
 
     def detach(self) -> None:
         """Stop using the connection, and queue all further messages until `attach`.
@@ -480,7 +496,7 @@ class SessionOutbox:
     def _replay(self) -> None:
         self._timer = None
         if self._client is not None and not self._is_held:
-            self._work.begin(SessionOutbox, self._replaying(self._client), takes_turns=True)
+            self._work.begin(REPLAYS, self._replaying(self._client), takes_turns=True)
 
     def _replaying(self, client: Client) -> Steps:
         while self._client is client and self._waiting_messages and client.group is not None:

@@ -30,6 +30,7 @@ from wampha.routing.realms.realm import Realm
 from wampha.routing.replies import revocation
 from wampha.routing.resume.handing_over import UNKNOWN_S, LinkFlush, Nodes
 from wampha.routing.resume.resumption import ResumeServices, Resumption, is_planned_move, no_such_session
+from wampha.routing.resume.session_outbox import REPLAYS
 from wampha.routing.rules.client_features import ClientFeatures
 from wampha.routing.sessions.session import Connection, Session
 from wampha.routing.sessions.session_registry import Key
@@ -137,6 +138,7 @@ class Takeovers:
         self._cluster_queries: Final = services.cluster_queries
         self._link_flush: Final = LinkFlush(ports.ledger, services.cluster_queries, ports.clock)
         self._clock: Final = ports.clock
+        self._work: Final = ports.work
         self._counters: Final = ports.counters
         self._resumptions: Final = services.resumptions
         self._decide_timeout_s: Final = ports.limits.decide_timeout_s
@@ -394,7 +396,10 @@ class Takeovers:
             return
         takeover.resumption.session.unfinished = dict.fromkeys(piece.unfinished)
         self._forget(takeover)
-        self._ask_no_more(takeover)
+        if takeover.is_planned:  # the old node then makes its next offer (rule 451)
+            self._work.after(REPLAYS, partial(self._ask_no_more, takeover))
+        else:
+            self._ask_no_more(takeover)
         self._coordinator.on_migrated(takeover, used._replace(dropped=-piece.dropped))
 
     # ---- finishing

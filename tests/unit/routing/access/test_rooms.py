@@ -529,19 +529,44 @@ def test_a_member_is_removed_while_it_moves_to_another_node() -> None:
     assert kinds(back) == [Event]
 
 
-def test_a_restart_applies_a_stricter_authorizer_to_a_session_that_moves() -> None:
-    rooms = Rooms(is_resumable=True)
+def moved_member(rooms: Rooms, *topics: str) -> tuple[Peer, list[int]]:
+    """Let a package enter rooms and move to node c. Return its new connection and its subscriptions."""
     cluster = rooms.cluster
     package = {**REVOCABLE, "caller": ("x_handover",)}
     old = rooms.member = cluster["b"].join(role="member", features=package)
-    _, kept = rooms.enter("room.1", "room.2")
-    rooms.denied.add("room.1")
+    subscriptions = rooms.enter(*topics)
     cluster["b"].router.drain(spread_s=0, answer_s=1, moves=True, done=lambda: None)
     run(cluster, 0.1)
     old.call(SESSION_MOVE)
     token = old.take()[-1].payload.args()[0]
     new = cluster["c"].join(role="member", features=package, resume_session=old.session, resume_token=token)
     run(cluster)
+    return new, subscriptions
+
+
+def test_the_checks_after_a_move_keep_the_pace_of_a_slow_authorizer() -> None:
+    rooms = Rooms(is_resumable=True)
+    new, _ = moved_member(rooms, *(f"room.{number}" for number in range(30)))
+    rooms.asked.clear()
+    while questions := rooms.questions():
+        rooms.run(0.4)
+        rooms.answer(questions[0])
+    assert (kinds(new), len(rooms.asked)) == ([Welcome], 30)
+
+
+def test_a_purge_passes_the_checks_after_a_move() -> None:
+    rooms = Rooms(is_resumable=True)
+    moved_member(rooms, *(f"room.{number}" for number in range(10)))
+    before = len(rooms.questions())
+    rooms.remove("room.9", "room.9")
+    assert before < 9
+    assert "room.9" in [each.payload.args()[1] for each in rooms.questions()]
+
+
+def test_a_restart_applies_a_stricter_authorizer_to_a_session_that_moves() -> None:
+    rooms = Rooms(is_resumable=True)
+    new, (_, kept) = moved_member(rooms, "room.1", "room.2")
+    rooms.denied.add("room.1")
     rooms.backend.publish("room.2")
     rooms.run()
     assert kinds(new) == [Welcome, Event], "the session does not wait for the authorizer"

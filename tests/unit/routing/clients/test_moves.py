@@ -13,9 +13,11 @@ from tests.unit.routing.resuming import RULES, arrived, at_rest, back, joined, r
 from tests.unit.routing.steps import kinds, number, numbers, registered, run, subscribed
 from wampha.limits import Limits
 from wampha.messages.model import Abort, Event, Interrupt, Result, Revoked, Welcome
+from wampha.messages.payload import Payload
 from wampha.names.uri import SESSION_FLUSH, SESSION_MOVE, SESSION_STAY
 from wampha.routing.clients import moves
 from wampha.routing.replies import notice
+from wampha.routing.resume.session_outbox import REPLAYS
 from wampha.routing.rules.realm_rules import RealmRules
 from wampha.state.apply_registrations import FORCED
 
@@ -306,6 +308,47 @@ def test_offers_wait_for_earlier_moves_but_not_forever(cluster: Cluster, monkeyp
     run(cluster, 2 * moves.STEP_S + 0.3)
     assert [each.take()[:-1] for each in others] == [[OFFER, CLOSE_NOTICE], [OFFER, CLOSE_NOTICE], [CLOSE_NOTICE]]
     assert (ended, cluster["a"].counters["moves_failed"]) == ([True], 3)
+
+
+def test_a_small_crowd_may_wait_for_the_rest_of_the_drain_period(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(moves, "OFFERS_MAX", 1)
+    monkeypatch.setattr(moves, "WAIT_S", 0.1)
+    for _ in range(2):
+        cluster["a"].join(features=PACKAGE)
+    cluster["a"].router.drain(spread_s=0.5, answer_s=1, moves=True, done=lambda: None)
+    for failed in (0, 1):
+        run(cluster, 0.4)
+        assert cluster["a"].counters["moves_failed"] == failed
+
+
+@pytest.mark.limit("QUEUED_BYTES_MAX")
+@pytest.mark.parametrize(("event_bytes", "offers"), [(10, [3, 5]), (40_000, [2, 4])])
+def test_offers_follow_the_queues_of_present_and_earlier_moves(
+    cluster: Cluster, old: Peer, monkeypatch: pytest.MonkeyPatch, event_bytes: int, offers: list[int]
+) -> None:
+    monkeypatch.setattr(moves, "QUEUED_BYTES_MAX", 28_000)
+    second, *_ = (cluster["a"].join(features=PACKAGE) for _ in range(6))
+    stop(cluster)
+    token = accept(old)
+    cluster["c"].join().publish("t", Payload.of(["x" * event_bytes]))
+    resume(cluster, second, accept(second))
+    while_paused = cluster["a"].counters["moves_offered"]
+    resume(cluster, old, token)
+    assert [while_paused, cluster["a"].counters["moves_offered"]] == offers
+
+
+def test_offers_wait_while_the_new_node_replays_queues(
+    cluster: Cluster, old: Peer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(moves, "OFFERS_MAX", 1)
+    cluster["a"].join(features=PACKAGE)
+    cluster["b"].work.begin(REPLAYS, iter([1.0] * 50))  # each step uses up a slice
+    assert move(cluster, old).session == old.session
+    assert cluster["a"].counters["moves_offered"] == 1
+    run(cluster, 2)
+    assert cluster["a"].counters["moves_offered"] == 2
 
 
 @pytest.mark.limit("_PLANNED_ARRIVALS_MAX")

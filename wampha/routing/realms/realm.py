@@ -8,7 +8,15 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from wampha.auth.principals import ROUTER_AUTHID
-from wampha.errors import AwaitingAuthorization, NodeBehind, NotAuthorized, ProtocolViolation, RetryLater, WampError
+from wampha.errors import (
+    AwaitingAuthorization,
+    NodeBehind,
+    NotAuthorized,
+    ProtocolViolation,
+    RetryLater,
+    Untaken,
+    WampError,
+)
 from wampha.limits import SessionLimits
 from wampha.messages.model import (
     Call,
@@ -495,8 +503,10 @@ class Realm:
         self.registrations.leave(session, self.dealer.failovers.announce_component if is_hosted else None)
 
     def refuse(self, session: Session, message: Any, error: WampError) -> None:
-        """Answer a request with ERROR, unless it is a PUBLISH without `acknowledge`."""
+        """Answer a request with ERROR, unless it is `Untaken` or a PUBLISH without `acknowledge`."""
         error.without_frames()  # a handler may have raised it from a variable
+        if isinstance(error, Untaken):
+            return
         if isinstance(error, NotAuthorized):
             self._audit.record(
                 "denied", {**audit_fields(session), "request": type(message).__name__.upper(), "why": str(error)}

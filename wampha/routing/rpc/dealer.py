@@ -23,6 +23,7 @@ from wampha.messages.options import BINARY
 from wampha.messages.relayed import PROGRESS, RESULT, CallEnd, Reply
 from wampha.names.uri import is_reserved
 from wampha.routing.ports import Ports
+from wampha.routing.rpc import call_limit
 from wampha.routing.rpc.call_history import NotTaken
 from wampha.routing.rpc.call_router import CallRouter
 from wampha.routing.rpc.call_states import PIN, PendingCall
@@ -128,12 +129,13 @@ class Dealer:
                     call, caller, verdict, (procedure, "call", options), call.payload
                 )
                 call = Call(call.request, options, procedure, payload)
-        if len(caller.calls) >= caller.bounds.calls:
+        if len(caller.calls) >= caller.bounds.calls and not call_limit.has_room(caller, procedure):
             self._counters.add("session_bounds_reached")
             raise Unavailable(
                 f"Too many pending calls: this session is limited to {caller.bounds.calls}. Try again later."
             )
         if caller.departure is not None and _is_too_late(caller, caller.departure, procedure):
+            caller.departure.has_refused_call = True
             raise Unavailable(
                 "This node is being stopped or drained; the call was not delivered. Repeat it after reconnecting."
             )

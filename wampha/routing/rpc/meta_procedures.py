@@ -20,6 +20,7 @@ from wampha.names.workers import nodes_in
 from wampha.routing.cluster_queries import QueryResult
 from wampha.routing.order.kinds import QUERY, TRAFFIC
 from wampha.routing.ports import Ports
+from wampha.routing.rpc import call_limit
 from wampha.routing.rpc.call_history import not_registered
 from wampha.routing.rpc.call_states import InRouter, PendingCall
 from wampha.routing.rpc.calls import Calls
@@ -267,6 +268,7 @@ class Procedures:
         state = pending.enter_router(partial(self._pipelines.hold, pending.caller, procedure.kind))
         self._answer(procedure, pending, state)
         if not pending.ended:
+            call_limit.note_pending(pending.caller, pending.call.request)
             state.ensure_step()
 
     def _answer(self, procedure: _Procedure, pending: PendingCall, state: InRouter) -> None:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.support.core import Cluster, Node, Reconnect
 from tests.unit.routing.drains import ANSWER_S, drain
-from tests.unit.routing.steps import run
-from wampha.messages.model import Error
+from tests.unit.routing.steps import kinds, number, numbers, registered, run
+from wampha.messages.model import Error, Published
 from wampha.routing.replies import notice
 from wampha.state.commands import ExtendedHistorySpec
 
@@ -28,6 +30,29 @@ def test_the_notice_follows_the_last_answer_and_nothing_later_takes_effect() -> 
     caller.publish("t")
     run(cluster, 0.1)
     assert callee.take() == []
+
+
+@pytest.mark.parametrize("retain", [False, True])
+@pytest.mark.parametrize("is_package", [False, True])
+def test_a_package_publishes_nothing_behind_a_refused_call(is_package: bool, retain: bool) -> None:
+    cluster = Cluster("a", "b")
+    subscriber = cluster.subscribed("b", "t")
+    registered(cluster, cluster["b"].join(), "p")
+    user = cluster["a"].join(features=PACKAGE if is_package else {})
+    user.call("p")
+    drain(cluster["a"])
+    user.call("p")  # the second step waits for this one
+    run(cluster, ANSWER_S + 0.2)
+    user.publish("t", number(1), acknowledge=True, retain=retain)
+    user.call("p")
+    user.publish("t", number(2), acknowledge=True, retain=retain)
+    run(cluster, 0.1)
+    if is_package:
+        assert (kinds(user), numbers(subscriber.take())) == ([Published, Error], [1])
+        run(cluster, ANSWER_S)
+        assert user.take()[-2] == notice({"x_taken": []})
+    else:
+        assert numbers(subscriber.take()) == [1, 2]
 
 
 def test_the_notice_lists_the_publications_that_the_log_has_not_decided() -> None:

@@ -18,6 +18,7 @@ from wampha.names.uri import SESSION_FLUSH, SESSION_MOVE, SESSION_STAY
 from wampha.routing.clients import moves
 from wampha.routing.replies import notice
 from wampha.routing.resume.session_outbox import REPLAYS
+from wampha.routing.rpc.call_limit import UPKEEP_CALLS_MAX
 from wampha.routing.rules.realm_rules import RealmRules
 from wampha.state.apply_registrations import FORCED
 
@@ -377,6 +378,20 @@ def test_planned_arrivals_leave_room_for_a_resumable_session(is_made_up: bool) -
         assert cluster["b"].router.session_manager.resumes.is_arriving(peer.session)
     new = back(cluster["b"], resumable)
     assert arrived(cluster, new).session == resumable.session
+
+
+@pytest.mark.limit("UPKEEP_CALLS_MAX")
+def test_the_calls_of_a_move_have_their_own_limit() -> None:
+    cluster = Cluster("a", "b", "c", reports_sessions=True, limits=Limits(session_calls_max=1))
+    registered(cluster, cluster["b"].join(), "p")
+    old = cluster["a"].join(features=PACKAGE)
+    old.call("p")
+    new = move(cluster, old)
+    cluster.hold("c")
+    new.call(SESSION_FLUSH)
+    calls = [new.call("p") for _ in range(2)]
+    flushes = [new.call(SESSION_FLUSH) for _ in range(UPKEEP_CALLS_MAX)]
+    assert [error.request for error in new.take()] == [calls[-1], flushes[-1]]
 
 
 # ---- no move

@@ -38,7 +38,7 @@ export interface Task {
   readonly call: IncomingCall;
   /** Absent if the caller takes no progressive results. */
   readonly sendPart?: (payload: string) => void;
-  /** Wait until the node has all earlier parts, or the connection ends. */
+  /** Wait until the stream may produce further parts, or the connection ends. */
   flush(): Promise<unknown>;
   finish(payload: string, error?: string): void;
 }
@@ -569,6 +569,7 @@ export class Link extends Scope implements Listener {
     const { procedure = registered, caller_authid: caller, caller_authrole: callerRole, receive_progress } = details;
     const sendPart = receive_progress ? (payload: string) => send([YIELD, request, { progress: true }], payload) : undefined;
     const call = { procedure, args, kwargs, caller, callerRole, meta: metaOf(details), signal: controller.signal };
-    handler({ call, link: this, job: details.x_job, sendPart, flush: () => this.#flush(connection), finish });
+    const flush = () => (this.tail?.connection === connection ? this.tail.pace(request) : this.#flush(connection));
+    handler({ call, link: this, job: details.x_job, sendPart, flush, finish });
   }
 }

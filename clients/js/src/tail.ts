@@ -1,10 +1,17 @@
 import type { Connection, Listener } from "./connection.js";
 import { Flag, ignore } from "./scope.js";
+import { WampError } from "./values.js";
 
 export const FLUSH = "wampha.session.flush";
+const RETRY_S = 0.1; // after a refused flush
+const WINDOWS_AHEAD = 4; // of one stream, which wait for a flush; that takes up to two round trips, plus the nodes'
+const CALL_ERROR = /^\[8, ?48, ?(\d+),/; // finds the request id without decoding each message twice
 
 /** The `Link` methods that a tail calls. */
 export interface MovedLink {
+  readonly lastRequest: number;
+  guard(promise?: Promise<void>): Promise<void>;
+  sleep(seconds: number): Promise<void>;
   onMessage(text: string, source: Connection): void;
   callNow(procedure: string, how?: { connection: Connection }): Promise<unknown>;
   endCallsOn(old: Connection): void;
@@ -19,6 +26,8 @@ export class Tail implements Listener {
   readonly connection: Connection;
   readonly isFinished = new Flag();
   readonly #steps: (() => void)[] = []; // each sends or handles a message; oldest first
+  readonly #windows = new Map<number, Promise<void>[]>(); // INVOCATION id -> the sending of its last windows
+  readonly #pings = new Set<number>(); // the unanswered requests of `pace`
   readonly #link: MovedLink;
   #isFlushing = false;
 
@@ -28,7 +37,10 @@ export class Tail implements Listener {
   }
 
   onMessage(text: string): void {
-    this.add(() => this.#link.onMessage(text, this.connection));
+    const handle = () => this.#link.onMessage(text, this.connection);
+    const error = CALL_ERROR.exec(text);
+    if (error && this.#pings.delete(Number(error[1]))) handle();
+    else this.add(handle);
   }
 
   onBeat(): void {
@@ -47,6 +59,17 @@ export class Tail implements Listener {
     if (!this.#isFlushing) this.#flush();
   }
 
+  /** Wait until a stream may produce its next window. That takes one round trip, as it did before the move. Never rejects. */
+  async pace(invocation: number): Promise<void> {
+    const windows = this.#windows.get(invocation) ?? [];
+    this.#windows.set(invocation, windows);
+    windows.push(new Promise((resolve) => this.add(resolve)));
+    const ping = this.#link.callNow(FLUSH, { connection: this.connection });
+    this.#pings.add(this.#link.lastRequest);
+    await ping.catch(ignore); // the old node refuses each call
+    if (windows.length >= WINDOWS_AHEAD) await this.#link.guard(windows.shift()).catch(ignore);
+  }
+
   /** Close the connection at the session's end. Discard its results, since earlier parts of them may be lost. */
   abort(): void {
     this.connection.pause();
@@ -58,7 +81,11 @@ export class Tail implements Listener {
     this.#isFlushing = true;
     while (this.#steps.length) {
       const count = this.#steps.length;
-      await this.#link.callNow(FLUSH).catch(ignore);
+      const answer = await this.#link.callNow(FLUSH).catch((error) => error);
+      if (answer instanceof WampError) {
+        await this.#link.sleep(RETRY_S).catch(ignore); // a refused flush has ordered nothing
+        continue;
+      }
       for (const step of this.#steps.splice(0, count)) step();
     }
     this.#isFlushing = false;

@@ -35,7 +35,11 @@ function start({ name, urls }) {
     client.subscribe(topic, onEvent, { match, onMissed, cursor, rewind }).ready().then(() => record("live"), () => {});
   }
   if (plan.presence) client.presence(plan.presence, (users, { joined, left }) => record("users", users, joined, left));
+  async function* download() {
+    for (;;) yield "x".repeat(300_000);
+  }
   async function answer({ args, signal }) {
+    if (args[0] === "download") return download();
     if (args[0] === "hang") await once(signal, "abort").then(() => record("interrupted"));
     return name;
   }

@@ -9,7 +9,7 @@ import socket
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 from importlib import import_module
 from itertools import count, islice
 from pathlib import Path
@@ -50,7 +50,13 @@ class Follower:
         if PLAN.get("registers"):
             client.register(f"test.{name}", self._answer, cancelable=True)
 
-    async def _answer(self, call: Any) -> str:
+    async def _download(self) -> AsyncIterator[str]:
+        while True:
+            yield "x" * 300_000
+
+    async def _answer(self, call: Any) -> str | AsyncIterator[str]:
+        if call.args == ["download"]:
+            return self._download()
         if call.args == ["hang"]:
             try:
                 await txaio.create_future()

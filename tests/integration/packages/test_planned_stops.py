@@ -204,6 +204,30 @@ def test_running_calls_finish_on_the_old_connection_behind_the_new_one(scene: Sc
     assert scene.errors() == scene.records("state") == []
 
 
+def test_a_stream_runs_a_few_windows_ahead_of_a_flush_which_must_succeed(scene: Scene) -> None:
+    def refuse_flush(peer: Peer) -> None:
+        peer.send(ERROR, CALL, expect(peer, FLUSH), {}, "wamp.error.unavailable")
+
+    old = scene.start()
+    asked = offer(old)
+    old.send(INVOCATION, 1, REGISTRATION, {"receive_progress": True}, ["download"])
+    new = scene.give_token(old, asked)
+    scene.session()  # so the first window is among the held messages
+    resume(new)
+    refuse_flush(new)
+    expect_nothing(old)
+    answer(new, FLUSH)
+    assert old.next(START_S)[:2] == [YIELD, 1]
+    refuse_flush(old)
+    answer(new, FLUSH)
+
+    for _ in range(4):
+        refuse_flush(old)
+    expect_nothing(old)
+    answer(new, FLUSH)
+    assert old.next(START_S)[:2] == [YIELD, 1]
+
+
 def test_the_end_of_the_old_connection_fails_only_its_calls_and_precedes_the_next_move(scene: Scene) -> None:
     old = scene.start()
     scene.call("once")

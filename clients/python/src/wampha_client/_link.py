@@ -130,9 +130,13 @@ class Invocation:
         return self.link.is_open
 
     def flush(self) -> Outcome[None]:
-        """Wait until the node has all earlier parts, or the connection ends."""
+        """Wait until the stream may produce further parts, or the connection ends."""
         flushed = Outcome[None]()
-        self.link.flush(self.connection).when_done(flushed.settle)
+        tail = self.link.tail
+        if tail is not None and tail.connection is self.connection:
+            tail.pace(self.id).when_done(flushed.settle)
+        else:
+            self.link.flush(self.connection).when_done(flushed.settle)
         return flushed
 
     def send_part(self, payload: str) -> None:

@@ -2,20 +2,30 @@
 
 from __future__ import annotations
 
+import re
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Protocol
 
 from wampha_client._connection import Connection
-from wampha_client._scope import Outcome
+from wampha_client._scope import Outcome, run
+from wampha_client._values import WampError
 
 FLUSH: Final = "wampha.session.flush"
+_RETRY_S: Final = 0.1  # after a refused flush
+_WINDOWS_AHEAD: Final = 4  # of one stream, which wait for a flush; that takes up to two round trips, plus the nodes'
+_CALL_ERROR: Final = re.compile(rb"\[8, ?48, ?(\d+),")  # finds the request id without decoding each message twice
 
 
 class MovedLink(Protocol):
     """The `Link` methods that a tail calls."""
 
+    last_request: int
+
+    def guard(self, awaited: Outcome[None]) -> Outcome[None]: ...
+    def sleep(self, seconds: float) -> Outcome[None]: ...
     def handle(self, data: bytes, source: Connection) -> None: ...
     def call_now(self, procedure: str, connection: Connection | None = None) -> Outcome[Any]: ...
 
@@ -29,13 +39,20 @@ class Tail:
 
     def __init__(self, link: MovedLink, connection: Connection) -> None:
         self._steps: Final[deque[Callable[[], object]]] = deque()  # each sends or handles a message; oldest first
+        self._windows: Final[dict[int, deque[Outcome[None]]]] = {}  # INVOCATION id -> the sending of its last windows
+        self._pings: Final[set[int]] = set()  # the unanswered requests of `pace`
         self.connection: Final = connection
         self.finished: Final[Outcome[None]] = Outcome()
         self._link: Final = link
         self._is_flushing = False
 
     def on_message(self, data: bytes) -> None:
-        self.add(partial(self._link.handle, data, self.connection))
+        error = _CALL_ERROR.match(data)
+        if error and int(error[1]) in self._pings:
+            self._pings.remove(int(error[1]))
+            self._link.handle(data, self.connection)
+        else:
+            self.add(partial(self._link.handle, data, self.connection))
 
     def on_beat(self) -> None:
         self._link.call_now(FLUSH, self.connection)
@@ -45,7 +62,23 @@ class Tail:
 
     def add(self, step: Callable[[], object]) -> None:
         self._steps.append(step)
-        self._flush()
+        if not self._is_flushing:
+            self._flush()
+
+    def pace(self, invocation: int) -> Outcome[None]:
+        """Wait until a stream may produce its next window. That takes one round trip, as it did before the move."""
+        return run(self._pace(self._windows.setdefault(invocation, deque())))
+
+    async def _pace(self, windows: deque[Outcome[None]]) -> None:
+        sent = Outcome[None]()
+        windows.append(sent)
+        self.add(sent.settle)
+        ping = self._link.call_now(FLUSH, self.connection)
+        self._pings.add(self._link.last_request)
+        with suppress(WampError):  # the old node refuses each call
+            await ping
+        if len(windows) >= _WINDOWS_AHEAD:
+            await self._link.guard(windows.popleft())
 
     def abort(self) -> None:
         """Close the connection at the session's end. Discard its results, since earlier parts of them may be lost."""
@@ -54,13 +87,16 @@ class Tail:
         self._steps.clear()
 
     def _flush(self) -> None:
-        if self._steps and not self._is_flushing:
-            self._is_flushing = True
-            self._link.call_now(FLUSH).when_done(partial(self._take_steps, len(self._steps)))
+        self._is_flushing = bool(self._steps)
+        if self._steps:
+            answer = self._link.call_now(FLUSH)
+            answer.when_done(partial(self._take_steps, answer, len(self._steps)))
 
-    def _take_steps(self, count: int) -> None:
+    def _take_steps(self, answer: Outcome[Any], count: int) -> None:
+        if isinstance(answer.error, WampError):  # a refused flush has ordered nothing
+            self._link.sleep(_RETRY_S).when_done(self._flush)
+            return
         for _ in range(count):
             if self._steps:  # unless the session has ended
                 self._steps.popleft()()
-        self._is_flushing = False
         self._flush()

@@ -30,7 +30,7 @@ unexport PYTHONDONTWRITEBYTECODE
 unexport PYTHONUNBUFFERED
 
 .DEFAULT_GOAL := help
-.PHONY: help run cluster inbox test test-all quick lint reference docs format faults bench release-check release clean tools
+.PHONY: help run cluster inbox orders test test-all quick lint reference docs format faults bench release-check release clean tools
 
 help:
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' Makefile | while IFS='|' read -r name what; do \
@@ -48,6 +48,9 @@ cluster: $(ROUTER) ## start three nodes for the example chat and your clients on
 
 inbox: new-node $(ROUTER) $(INBOX_PACKAGES) ## start the example with React, FastAPI and token login on three nodes (needs Node.js); Ctrl-C stops it
 	@$(INBOX)/dev/run.sh
+
+orders: $(ROUTER) .venv-frameworks/.ready ## start the example with Django, an outbox and a job worker on three nodes; Ctrl-C stops it
+	@examples/orders/run.sh
 
 test: linux forget-skips lint-python ## run lint, type checks, unit tests, short simulations and a few real clusters (needs only Python)
 	@$(RUN_FIRST_TIER) $(ARGS)

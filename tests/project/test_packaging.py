@@ -151,9 +151,11 @@ def test_locked_packages_support_the_python_of_debian_12() -> None:
 
 @pytest.mark.parametrize("example", EXAMPLES, ids=lambda path: path.stem)
 def test_examples_need_nothing_but_what_the_router_needs(example: Path) -> None:
-    """`make run` and `make cluster` install nothing else. The inbox's backend has its own lock file."""
+    """`make run` and `make cluster` install nothing else. The inbox and the orders have other lock files."""
     packages = {{"yaml": "pyyaml", "jwt": "pyjwt"}.get(name, name) for name in imported(example)}
     if example.parent.name == "mqtt":  # no target runs it, and its README installs this
         packages.discard("paho")
     lock = INBOX_LOCK if example == ROOT / "examples/inbox/backend.py" else LOCKS[0]
+    if example.is_relative_to(ROOT / "examples/orders"):
+        lock = "packaging/requirements/requirements-frameworks.lock"
     assert packages - {"examples", "wampha", "wampha_client"} <= locked(lock).keys()

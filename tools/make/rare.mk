@@ -94,8 +94,8 @@ test-node-red: $(READY) $(NODE_RED)/node_modules/.package-lock.json # run Node-R
 	$(BIN)/python -m pytest $(NODE_RED)/test_flows.py
 
 .PHONY: test-frameworks
-test-frameworks: $(READY) .venv-frameworks/.ready # run Django, Flask and Celery with the blocking client through ten kills (a few minutes)
-	$(BIN)/python -m pytest -s -k full tests/integration/frameworks/test_kills.py
+test-frameworks: $(READY) has-browser .venv-frameworks/.ready # run Django, Flask and Celery with the blocking client through ten kills, and the Django example through an outage (a few minutes)
+	$(BIN)/python -m pytest -s -k "not small" tests/integration/frameworks/test_kills.py tests/integration/frameworks/test_orders.py
 
 .PHONY: test-pages test-slow-link
 test-pages: $(READY) js has-browser $(PAGES)/node_modules/.package-lock.json # run the JavaScript client in Vue, React and Svelte, in a browser

@@ -63,7 +63,7 @@ def port_range(count: int) -> int:
     "name",
     [
         *("config/single.yaml", "config/mqtt.yaml", "config/permissions.yaml", "examples/cluster.yaml"),
-        *("examples/chat/config.yaml", "examples/inbox/config.yaml"),
+        *("examples/chat/config.yaml", "examples/inbox/config.yaml", "examples/orders/config.yaml"),
     ],
 )
 def test_the_nodes_of_each_example_keep_its_rules(derive: Derive, name: str) -> None:

@@ -212,6 +212,13 @@ class AuthCalls(Part):
         self._read_declared(window, (realm, uri))
         return window.has_spare_time(user, self._processes(), is_parallel=is_parallel)
 
+    def has_idle_time(self, realm: str, uri: str, pending: int) -> bool:
+        """Return True if an authorizer can check a moved session, beside `pending` other checks (rule 403)."""
+        window = self._windows.get((realm, uri))
+        if window is not None and not window.has_idle_time:
+            return False
+        return self.has_spare_time(realm, uri, "", pending, is_parallel=False)
+
     def retry(self, serving: bool = False) -> None:
         """Retry the queued calls of procedures that have a new callee. Called when the replicated log advances.
 

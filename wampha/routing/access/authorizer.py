@@ -117,14 +117,15 @@ class Authorization:
         self.fixed.require_pattern(*key)
         return REST in self.fixed.judge(*key, mostly=True)[1]
 
-    def has_spare_time(self, pending: int) -> bool:
-        """Return True if the authorizer can take a request that is not urgent, beside `pending` others (rule 88)."""
-        return self._auth_calls.has_spare_time(
-            self._realm, self.procedure, self._grant.authid, pending, is_parallel=self.is_parallel
-        )
+    def has_idle_time(self, pending: int) -> bool:
+        return self._auth_calls.has_idle_time(self._realm, self.procedure, pending)
 
     def ask_ahead(self, action: str, match: str, uri: str, options: Options, *, is_settled: bool) -> bool:
-        if self._was_unavailable or not self.has_spare_time(len(self._awaited)):
+        if self._was_unavailable:
+            return False
+        if not self._auth_calls.has_spare_time(
+            self._realm, self.procedure, self._grant.authid, len(self._awaited), is_parallel=self.is_parallel
+        ):
             return False
         key = _Key(action, match, uri)
         is_open = uri in OPEN_PROCEDURES and action == "call"

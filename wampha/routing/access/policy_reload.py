@@ -82,7 +82,7 @@ class PolicyReload:
     _asked_again: dict[tuple[str, str | None], float] = attrs.Factory(dict)  # realm, authid -> time; oldest first
     _static_scans: FairQueue[_Scan] = attrs.Factory(FairQueue)  # by realm; they check only static permissions
     _asking_scans: FairQueue[_Scan] = attrs.Factory(FairQueue)  # by realm; they ask authorizers too
-    _moved_scans: FairQueue[_MovedScan] = attrs.Factory(FairQueue)  # by realm; they use an authorizer's spare time
+    _moved_scans: FairQueue[_MovedScan] = attrs.Factory(FairQueue)  # by realm; they use an authorizer's idle time
     _to_recheck: deque[Entitlement] = attrs.Factory(deque)  # their authorizer has answered
     _undecided: FairQueue[Entitlement] = attrs.Factory(FairQueue)  # by realm; asked, or in `_to_recheck`
     _waiters: list[_Waiter] = attrs.Factory(list)
@@ -311,11 +311,11 @@ class PolicyReload:
                 self._check(entitlement, entitlement.session.permissions)
 
     def _next_moved_scan(self) -> _MovedScan | None:
-        """Return the scan of the first realm whose authorizer has spare time. A realm may always have one request."""
+        """Return the scan of the first realm whose authorizer has idle time. A realm may always have one request."""
         for realm in self._with_room(self._moved_scans.owners):
             scan = self._moved_scans.first(realm)
             pending = self._undecided.size_of(realm)
-            if not pending or scan.authorization.has_spare_time(pending):
+            if not pending or scan.authorization.has_idle_time(pending):
                 return scan
         return None
 

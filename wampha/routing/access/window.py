@@ -92,6 +92,15 @@ class Window(Generic[_Call]):
             limit = max(limit, min(few, self._timely_calls), self.declared / processes)
         return self.has_room and not self.waiting and self._running + 1 <= limit
 
+    @property
+    def has_idle_time(self) -> bool:
+        """True if a call for which no client waits may start.
+
+        Such calls come in thousands, and on several nodes at once. So they leave half of the usual room unused.
+        """
+        limit = min(self._early_limit, self._timely_calls / 2)
+        return self.has_room and not self.waiting and self._running < limit
+
     def is_unused(self, now: float) -> bool:
         return not self._running and not self.waiting and now >= self._used_at + MEMORY_S
 

@@ -554,6 +554,16 @@ def test_the_checks_after_a_move_keep_the_pace_of_a_slow_authorizer() -> None:
     assert (kinds(new), len(rooms.asked)) == ([Welcome], 30)
 
 
+def test_the_checks_after_a_move_leave_room_for_those_of_other_nodes() -> None:
+    rooms = Rooms(is_resumable=True, is_parallel=True)
+    new, _ = moved_member(rooms, *(f"room.{number}" for number in range(30)))
+    rooms.asked.clear()
+    while questions := rooms.questions():
+        rooms.run(0.2 if len(rooms.asked) < 15 else 0.6)  # two further nodes begin to ask
+        rooms.answer(questions[0])
+    assert kinds(new) == [Welcome]
+
+
 def test_a_purge_passes_the_checks_after_a_move() -> None:
     rooms = Rooms(is_resumable=True)
     moved_member(rooms, *(f"room.{number}" for number in range(10)))

@@ -4,7 +4,12 @@ Three nodes run on loopback, with the default times of `node.drain`. All clients
 follower, and have a shared and a private subscription. They send no heartbeats, and are anonymous, which makes
 reconnecting cheap. The CPU time is that of all three nodes, from the signal until all clients are back.
 
-The exit status is 1 if a session does not move, or if a goal is missed. Raise `--clients` to find the most that move.
+That is the case `idle`. In the others, the clients are 50 ms away, get events and make calls. `quota` gives each node
+0.2 cores, `authorizer` has one that answers 20 requests per second, and `download` streams 26 MB. In each, moves must
+lose no more events or calls than reconnects, and no lease.
+
+The exit status is 1 if an idle session does not move, or if a goal is missed.
+Raise `--clients` to find the most that move.
 """
 
 from __future__ import annotations
@@ -22,6 +27,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from bench.rig.command import SHORT, Report, new_parser, run_benchmark
 from bench.rig.process import cpu_s
 from bench.rig.routers import REPOSITORY
+from bench.scale.busy_stop import CASES, Case, busy_stop
 from tests.support.nodes import ALL_RIGHTS, REALM, Cluster, NodeProcess
 from wampha.config.node import Drain
 
@@ -101,24 +107,45 @@ def _trial(count: int, *, moves: bool) -> Stop:
                 node.kill()
 
 
-def main(argv: Sequence[str], report: Report) -> int:
-    parser = new_parser(__doc__)
-    parser.add_argument("--clients", type=int, default=5000, help="on the node that stops")
-    parser.add_argument("--rounds", type=int, default=3, help="each has a stop with moves, and one without")
-    parser.add_argument("--short", action="store_true", help=SHORT)
-    options = parser.parse_args(argv)
-    sys.path.insert(0, str(REPOSITORY / "clients/python/src"))
+def _compare_idle(report: Report, clients: int, rounds: int) -> None:
     moved = []
     plain = []
-    for _ in range(options.rounds):
-        moved.append(_trial(options.clients, moves=True))
-        plain.append(_trial(options.clients, moves=False))
+    for _ in range(rounds):
+        moved.append(_trial(clients, moves=True))
+        plain.append(_trial(clients, moves=False))
     ratios = [one.cpu_s / other.cpu_s for one, other in zip(moved, plain, strict=True)]
-    report.add(f"sessions of {options.clients:,} that have not moved", [each.reconnected for each in moved], goal=0)
+    report.add(f"sessions of {clients:,} that have not moved", [each.reconnected for each in moved], goal=0)
     report.add("the stop with moves, s", [each.seconds for each in moved], goal=Drain().deadline_s)
     report.add("the stop with reconnects, s", [each.seconds for each in plain])
     report.add("CPU time of the moves, s", [each.cpu_s for each in moved])
     report.add("the same, relative to reconnects", ratios, goal=CPU_GOAL)
+
+
+def _compare_busy(report: Report, case: Case, *, is_short: bool) -> None:
+    moved = busy_stop(case, moves=True)
+    plain = busy_stop(case, moves=False)
+    report.add("lost events with moves", [moved.events], case=case.name, goal=plain.events)
+    report.add("lost events with reconnects", [plain.events], case=case.name)
+    report.add("failed calls with moves", [moved.calls], case=case.name, goal=plain.calls)
+    report.add("failed calls with reconnects", [plain.calls], case=case.name)
+    lease_goal = None if is_short else 0  # a busy test machine costs leases too
+    report.add("lost leases of other nodes with moves", [moved.leases], case=case.name, goal=lease_goal)
+
+
+def main(argv: Sequence[str], report: Report) -> int:
+    parser = new_parser(__doc__)
+    parser.add_argument("--clients", type=int, default=5000, help="idle ones on the node that stops")
+    parser.add_argument("--rounds", type=int, default=3, help="of `idle`; each has a stop with moves, and one without")
+    names = ["idle", *(case.name for case in CASES)]
+    parser.add_argument("--cases", nargs="+", choices=names, default=names, help="the cases to run")
+    parser.add_argument("--short", action="store_true", help=SHORT)
+    options = parser.parse_args(argv)
+    sys.path.insert(0, str(REPOSITORY / "clients/python/src"))
+    if "idle" in options.cases:
+        _compare_idle(report, options.clients, options.rounds)
+    for case in CASES:
+        if case.name in options.cases:
+            _compare_busy(report, case.shortened() if options.short else case, is_short=options.short)
     return report.status(short=options.short)
 
 

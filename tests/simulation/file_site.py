@@ -69,6 +69,7 @@ class FileSite(Site):
                 "advertise": f"{name}:8071",
                 "secret": "a secret of the simulation",
                 "voters": [{"name": voter, "address": f"{voter}:8071"} for voter in self.voters],
+                **self._sections.get("cluster", {}),
             }
         path = Path(self._folder.name, f"{name}.yaml")
         path.write_text(yaml.safe_dump(given))

@@ -120,12 +120,15 @@ def haproxy() -> str:
 
 
 @pytest.fixture(scope="module")
-def nodes(image: str, network: Network) -> Iterator[dict[str, Container]]:
-    """The three nodes as the file describes them."""
+def nodes(image: str, network: Network, tmp_path_factory: Any) -> Iterator[dict[str, Container]]:
+    """The three nodes as the file describes them, but with lifelines."""
+    file = tmp_path_factory.mktemp("compose") / "node.yaml"
+    file.write_text((FOLDER / "node.yaml").read_text().replace("\ncluster:\n", "\ncluster:\n  lifelines: true\n"))
+    file.chmod(0o644)
     running = {}
     for name, service in NODES.items():
         variables = [part for pair in environment(name).items() for part in ("--env", "=".join(pair))]
-        mount = service["volumes"][0].replace("./", f"{ROOT}/", 1)
+        mount = service["volumes"][0].replace("./packaging/compose", str(file.parent), 1)
         running[name] = network.run(
             # Docker mounts no tmpfs of its own on a read-only file system; podman does, over /run.
             *(name, image, "--read-only", "--read-only-tmpfs=false"),
@@ -186,19 +189,25 @@ def test_the_load_balancer_sends_clients_only_to_serving_nodes(way: Balancer, no
 
     def at_its_new_address() -> bool:
         joined(way).leave()
-        return _sessions_opened(nodes["node-1"]) > 0
+        return _metric(nodes["node-1"], "wampha_sessions_opened_total") > 0
 
     eventually(at_its_new_address, START_S, "the balancer finds the node at its new address")
 
 
-def _sessions_opened(node: Container) -> float:
-    """How many sessions a node has opened since its start, by its metrics."""
+def test_the_crash_of_a_container_is_noticed_at_once(nodes: dict[str, Container]) -> None:
+    victim, *others = nodes.values()
+    eventually(lambda: all(_metric(node, "wampha_link_lifeline") == 2 for node in nodes.values()), START_S, "lifelines")
+    eventually(lambda: all(_metric(node, "wampha_ready") for node in others), START_S, "a majority that may vote")
+    victim.kill()
+    eventually(lambda: any(_metric(node, "wampha_early_deaths_total") for node in others), START_S, "an early death")
+
+
+def _metric(node: Container, name: str) -> float:
+    """Return the sum of a metric's samples."""
     try:
         with node.reach(node.address(), 9180, START_S) as connection:
             connection.sendall(b"GET /metrics HTTP/1.0\r\n\r\n")
             told = b"".join(iter(lambda: connection.recv(1 << 16), b"")).decode()
     except OSError:  # it does not listen yet
         return 0
-    return sum(
-        float(value) for value in re.findall(r"^wampha_sessions_opened_total(?:\{.*\})? (\S+)$", told, re.MULTILINE)
-    )
+    return sum(float(value) for value in re.findall(rf"^{name}(?:\{{.*\}})? (\S+)$", told, re.MULTILINE))

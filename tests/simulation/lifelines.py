@@ -14,7 +14,7 @@ class LifelineChoice:
     def __init__(self, seed: int) -> None:
         self._draw: Final = random.Random(f"lifelines {seed}")
         self.share = 0.0
-        # Most runs have a watcher of `on_leave` on each node, so rule 464 would prevent all their early deaths.
+        # Most runs have a watcher of testaments on each node, so rule 464 would prevent all their early deaths.
         self.ignores_watchers = False
         if seed >= FIRST_SEED:
             self.share = self._draw.choice([0.0, 0.8, 1.0, 1.0])

@@ -9,7 +9,9 @@ from typing import Any
 
 import pytest
 
+from tests.simulation import lifelines
 from tests.simulation.file_site import ALLOW_ALL, LISTENER, FileSite, realm
+from tests.simulation.nodes.run import Setting, run
 from tests.simulation.nodes.sockets import Socket
 from tests.support.wampclient import EVENT, INVOCATION, PUBLISH, ConnectionEndedError
 from wampha.cluster.lifelines import Lifeline
@@ -125,7 +127,7 @@ def test_the_death_waits_for_unhandled_input(site: Site, owner: type, method: st
     assert site.run(0.2, lambda: bool(site.watch.buried))
 
 
-@pytest.mark.parametrize("topic", ["last.words", "wamp.session.on_leave", "wampha.cluster.on_node_down"])
+@pytest.mark.parametrize("topic", ["last.words", "wampha.cluster.on_node_down"])
 def test_a_subscriber_on_the_crashed_node_still_gets_the_events_of_its_death(site: Site, topic: str) -> None:
     site.join(site.x).call("wamp.session.add_testament", ["last.words", [], {}])
     site.join(site.x).subscribe(topic)
@@ -143,6 +145,12 @@ def test_a_subscriber_on_another_node_gets_a_testament_at_once(site: Site) -> No
     subscriber.subscribe("last.words")
     assert site.crash(site.x) < AT_ONCE_S
     assert subscriber.next(EVENT)
+
+
+@pytest.mark.parametrize("seed", [53, 171, 415])
+def test_a_crash_during_a_move_fails_no_call(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(lifelines.LifelineChoice, "draw", lambda _: True)
+    run(seed, Setting(moves=True))
 
 
 # ---- no false proof
@@ -233,12 +241,6 @@ def group_queue(site: Site, victim: str) -> Condition:
     return lambda: not any(table.inboxes for table in tables.kept.inboxes.values())
 
 
-def presence(site: Site, victim: str) -> Condition:
-    site.join(victim).subscribe("room")
-    watcher = site.join(site.y)
-    return lambda: watcher.call("wampha.presence.list", ["room"])[0][0]["count"] == 0
-
-
 def singleton(site: Site, victim: str) -> Condition:
     winners: list[str] = []
     for name in (victim, site.y):
@@ -274,7 +276,7 @@ def authorization(site: Site, victim: str) -> Condition:
 @pytest.mark.parametrize(
     ("start", "role", "hang_s"),
     [
-        *((start, "x", 0) for start in (group_queue, presence, singleton, running_job, authorization)),
+        *((start, "x", 0) for start in (group_queue, singleton, running_job, authorization)),
         *((start, "z", 0) for start in (group_queue, running_job)),
         (group_queue, "x", 0.8),  # rule 26 then waits for D
     ],
@@ -296,7 +298,17 @@ def test_a_grace_period_ends_as_without_lifelines(
             return death_s + site.time_until(has_expired)
 
     usual_s = expiry_s(("v0", "v1", "v2"))
-    assert usual_s - 0.15 < expiry_s(()) < usual_s + 0.5  # the two runs differ in their elections and ticks
+    assert (
+        usual_s - 0.15 < expiry_s(()) < usual_s + 2
+    )  # the runs differ in their elections, and an idle node ticks slowly
+
+
+def test_a_user_stays_present_for_the_usual_time(site: Site) -> None:
+    site.join(site.x).subscribe("room")
+    watcher = site.join(site.y)
+    site.run(0.3)
+    assert site.crash(site.x) < AT_ONCE_S
+    assert site.time_until(lambda: watcher.call("wampha.presence.list", ["room"])[0][0]["count"] == 0) > USUAL_S + 1
 
 
 def test_a_resumable_session_has_its_usual_time(site: Site) -> None:

@@ -23,6 +23,7 @@ LANES: Final = (
     # Each of these files takes a minute or more.
     ("tests/released/test_stored.py",),
     ("tests/clients/test_day.py",),
+    ("tests/chaos/test_lifelines.py",),
     ("tests/integration/test_examples.py",),
     ("tests/websocket/test_cases.py",),
     ("tests/integration/test_authentication_of_libraries.py",),

@@ -69,7 +69,7 @@ class Exits:
                 self.proven.remove(peer)
                 _log.info(
                     "{name} is declared dead only after the usual wait, so that its subscribers can fail over and "
-                    "get its testaments and meta events",
+                    "get its testaments or on_node_down",
                     name=peer.name,
                 )
             else:

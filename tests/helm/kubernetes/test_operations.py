@@ -291,13 +291,29 @@ def process_of(release: Release, pod: str) -> int:
 
 @own_cluster_only
 def test_a_leader_that_hangs_is_restarted(release: Release) -> None:
-    release.apply(traffic.values(durable_sessions=True))
+    values = traffic.values(durable_sessions=True)
+    values["config"]["cluster"] = {"lifelines": True}
+    release.apply(values)
     release.settle("installed")
     leader = release.status()["leader"]
     with traffic.running(release) as clients, clients.repeating_calls():
         os.kill(process_of(release, leader), signal.SIGSTOP)
         release.until(lambda: release.pods()[leader]["status"]["containerStatuses"][0]["restartCount"], "restarted")
         release.settle("all is well")
+    check_that_a_crash_is_noticed_at_once(release)
+
+
+def check_that_a_crash_is_noticed_at_once(release: Release) -> None:
+    def lifelines() -> int:
+        return sum(link["lifeline"] for node in release.status().get("nodes", ()) for link in node["links"].values())
+
+    def early_deaths() -> int:
+        return sum(node["counters"].get("early_deaths", 0) for node in release.status().get("nodes", ()))
+
+    release.until(lambda: lifelines() == 6, "all voters have their lifelines")
+    os.kill(process_of(release, VOTERS[-1]), signal.SIGKILL)
+    release.until(early_deaths, "the crash was noticed at once")
+    release.settle("the crashed voter is back")
 
 
 def test_the_values_of_the_last_release_pass_the_api_server_and_the_check(release: Release) -> None:

@@ -3,23 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from typing import Final
 
-from wampha.routing.meta import registrations, subscriptions
 from wampha.routing.meta.cluster import ON_NODE_DOWN
-from wampha.routing.meta.sessions import ON_LEAVE
-from wampha.routing.pubsub.subscription_events import ON_UNSUBSCRIBE
 from wampha.state.commands import Incarnation
 from wampha.state.tables import Tables
-
-_META_TOPICS: Final = (
-    ON_NODE_DOWN,
-    ON_LEAVE,
-    ON_UNSUBSCRIBE,
-    subscriptions.ON_DELETE,
-    registrations.ON_UNREGISTER,
-    registrations.ON_DELETE,
-)
 
 
 def would_be_missed(tables: Tables, dead: Incarnation, absent: Collection[Incarnation]) -> bool:
@@ -32,10 +19,9 @@ def would_be_missed(tables: Tables, dead: Incarnation, absent: Collection[Incarn
 
 
 def _topics(tables: Tables, dead: Incarnation) -> Iterator[tuple[str, str]]:
-    """Yield the realm and topic of each meta event and testament."""
+    """Yield the realm and topic of each event that a subscriber can get after its failover."""
     for realm in tables.routes:
-        for topic in _META_TOPICS:
-            yield realm, topic
+        yield realm, ON_NODE_DOWN
     sessions = tables.session_table
     for session in sessions.owned(dead).values():
         for testament in sessions.testaments(session.id).all():

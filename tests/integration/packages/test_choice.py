@@ -16,7 +16,7 @@ from twisted.internet.task import Clock
 
 from tests.support.nodes import START_S
 from tests.support.wampclient import RESULT, WELCOME
-from wampha_client import twisted
+from wampha_client import Session, twisted
 from wampha_client._rotation import Rotation
 
 
@@ -150,6 +150,15 @@ def test_a_move_races_the_other_nodes_until_the_session_ends(monkeypatch: pytest
     assert set(scene.tried[1:]) == set("abc") - {scene.tried[0]}
     old.drop("Lost.")
     assert not scene.live
+
+
+def test_ready_names_the_new_node_after_a_move() -> None:
+    scene = Scene("ab")
+    scene.admit(scene.live[0])
+    scene.client._link.on_moved(Session(1, "ann", "user", "ws://b/", None))
+    ready = scene.client.ready()
+    scene.wait(0.1)
+    assert ready.result.url == "ws://b/"
 
 
 def test_a_used_address_comes_last_within_its_family() -> None:

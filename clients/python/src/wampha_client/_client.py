@@ -617,6 +617,8 @@ class BaseClient:
         self._session = session
         self._host.url = session.url
         self._dialer.reset()
+        if self._connected.is_done:  # the session has moved
+            self._connected.value = session
 
     def _move(self, link: Link, offer_s: float) -> None:
         move = Move(link, offer_s, partial(self._dialer.dial_beside, link.connection))

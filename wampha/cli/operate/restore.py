@@ -69,7 +69,7 @@ def restore_command(
     """
     try:
         target = _read_target(config)
-        _check_link(config, target)
+        _warn_of_link(config, target)
         stored = _read_backup(file, allow_incomplete)
         _check_source(stored, target, name_of(file), allow_other_cluster)
         description, queued = "\n".join(describe(stored)), queued_events(stored.data.tables)
@@ -121,8 +121,8 @@ def _read_target(config: Path) -> _Target:
     return _Target(name, cluster, addresses, config.parent.absolute() / directories[0], is_protected)
 
 
-def _check_link(config: Path, target: _Target) -> None:
-    """Refuse a link to the configuration if the node has only used the file's own path. Warn if that is unclear.
+def _warn_of_link(config: Path, target: _Target) -> None:
+    """Warn if `config` is a link, and the node may use the directory beside the file itself.
 
     A default or relative `node.data_dir` lies beside the path with which the node was started.
     """
@@ -131,17 +131,15 @@ def _check_link(config: Path, target: _Target) -> None:
     file = config.resolve()
     try:
         other = _read_target(file).directory
-        if target.cluster:
-            read_voter(DataDirectory(other), VoterRecord(target.cluster, target.name))
-    except (_RefusedError, StartError, OSError):  # this node could not start with that path
+    except _RefusedError:  # this node could not start with that path
         return
     if os.path.realpath(other) == os.path.realpath(target.directory):
         return
-    doubt = f"{config} is a link, and a node that starts with {file} uses {other}"
-    if os.path.exists(other / "lock") and not os.path.exists(target.directory):
-        raise _RefusedError(f"{doubt}; name that file, or create {target.directory} if the node starts with the link")
     if os.path.exists(other) or not os.path.exists(target.directory):
-        print_note(f"warning: {doubt}; only a node that starts with the link gets this data")
+        print_note(
+            f"warning: {config} is a link, and only a node that starts with the link gets this data; "
+            f"if yours starts with {file}, it uses {other}, so repeat this command with that file"
+        )
 
 
 def _read_backup(file: str, allow_incomplete: bool) -> StoredFile:

@@ -92,15 +92,14 @@ def test_a_restore_keeps_the_previous_journal_and_needs_no_secret(site: Site) ->
     assert {path.stat().st_mode & 0o777 for path in site.data.iterdir()} == {0o600}
 
 
-def test_a_link_to_the_configuration_does_not_restore_into_an_unused_directory(site: Site, tmp_path: Path) -> None:
+def test_a_link_to_the_configuration_gets_a_warning_about_the_other_directory(site: Site, tmp_path: Path) -> None:
     link = tmp_path / "elsewhere/a.yaml"
     link.parent.mkdir()
     link.symlink_to(site.config)
     site.config = link
-    assert f"uses {site.data}" in site.refusal()
-    link.with_name("data").mkdir()
     result = site.restore()
-    assert result.exit_code == 0 and "is a link" in result.stderr
+    assert result.exit_code == 0 and f"uses {site.data}" in result.stderr
+    assert (link.parent / "data/journal").exists()
     site.configure(data_dir=str(site.data))
     assert "is a link" not in site.restore().stderr and site.topics() == ["com.h.saved"]
 

@@ -231,6 +231,7 @@ def test_only_a_sole_voter_waits_for_its_other_workers(voters: list[str], waits:
     world = World()
     world.voters = voters
     world.members.append("worker-2.node")
+    world.other_workers_have_clients = True
     world.finish("transfer leadership", "drain sessions", "confirm")
     world.clock.advance(10)
     assert ("leave" not in world.calls) == waits

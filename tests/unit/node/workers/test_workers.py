@@ -148,8 +148,11 @@ def test_a_restarted_worker_takes_only_live_settings_from_the_file(
 def test_a_worker_starts_under_a_parent_whose_release_has_other_keys(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_file_valid: bool
 ) -> None:
-    current = read(tmp_path)
+    auth = {"ticket": {"principals": {"joe": {"ticket": "secret", "role": "guest"}}}}
+    current = read(tmp_path, listeners=[{"endpoint": "tcp:8080", "auth": auth}])
     former = current.model_copy(deep=True)
+    assert former.listeners[0].auth.ticket is not None
+    del vars(former.listeners[0].auth.ticket.principals["joe"])["realm"]
     del vars(former)["defaults"], vars(former.node.drain)["move_sessions"], vars(former.realms[0])["call_queue_max"]
     vars(former.node)["unknown"] = True
     if not is_file_valid:

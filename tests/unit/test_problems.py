@@ -47,8 +47,9 @@ def test_a_reported_problem_reaches_the_status_command_and_the_metrics() -> None
 
 
 def test_the_kinds_that_release_0_11_lacks_raise_an_alert_only_with_the_recommended_defaults() -> None:
-    assert separate_kinds(has_defaults=False) == {"authorizations_behind", "realms_full", "stored_data_dropped"}
-    assert separate_kinds(has_defaults=True) == {"authorizations_behind"}
+    always = {"authorizations_behind", "journal_displaced"}
+    assert separate_kinds(has_defaults=False) == {*always, "realms_full", "stored_data_dropped"}
+    assert separate_kinds(has_defaults=True) == always
 
 
 def test_a_dead_node_is_one_problem_that_keeps_an_unusual_dial_error() -> None:

@@ -558,12 +558,14 @@ class Journal:
 
     def problems(self) -> Iterator[Problem]:
         """Yield the problems for `wampha status`: a failing or nearly full disk, and unused or damaged journals."""
-        if failure := self.failure or self._writer.displacement:
+        if failure := self.failure:
             yield Problem("journal_unwritable", _message_for(failure).format(path=self.path, failure=failure))
         elif self._rewrite_error == _TOO_SLOW:
             yield Problem("journal_unwritable", _OUTPACED.format(path=self.path))
         elif self._rewrite_error:
             yield Problem("journal_unwritable", _NOT_REWRITTEN.format(path=self.path, cause=self._rewrite_error))
+        elif cause := self._writer.displacement:  # only a note, because it may be intended (protocol rule 445)
+            yield Problem("journal_displaced", _message_for(cause).format(path=self.path, failure=cause))
         for problem in self._writer.survey.problems(self.path.parent):
             if self.damage and self.damage.endswith(f"/{problem.subject}"):
                 yield problem._replace(message=f"{self.damage}. Delete that file to clear this report")

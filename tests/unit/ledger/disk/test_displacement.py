@@ -36,8 +36,8 @@ class IdleNode(Process):
         super().__init__(data, is_protected=is_protected)
         self._times = count(step=RETRY_S)
 
-    def problem(self) -> str:
-        return "".join(each.message for each in self.journal.problems() if each.kind == "journal_unwritable")
+    def problem(self, kind: str = "journal_unwritable") -> str:
+        return "".join(each.message for each in self.journal.problems() if each.kind == kind)
 
     def retry(self) -> None:
         """Wait until the journal has failed, and run one attempt to rewrite it."""
@@ -85,7 +85,9 @@ def test_an_idle_node_writes_its_data_again(tmp_path: Path, harm: str) -> None:
     with pytest.raises(BlockingIOError):
         rival.lock()
     rival.unlock()
-    node.end()
+    with (data / "journal").open("rb") as rescued:
+        node.end()
+        assert rival.is_unchanged("journal", rescued, None), "the stop needs no second rescue"
 
 
 @pytest.mark.parametrize("is_protected", [True, False])
@@ -102,12 +104,13 @@ def test_only_a_protected_node_writes_its_data_again_as_it_stops(
 
 
 @pytest.mark.parametrize("harm", HARMS)
-def test_an_unprotected_node_only_reports_it(tmp_path: Path, harm: str) -> None:
+def test_an_unprotected_node_only_adds_a_note(tmp_path: Path, harm: str) -> None:
     data = tmp_path / "app/data"
     node = IdleNode(data, is_protected=False)
     inflict(harm, data)
-    soon(lambda: "wampha backup" in node.problem())
+    soon(lambda: "wampha backup" in node.problem("journal_displaced"))
     node.journal.ticked(0.0)
+    assert not node.problem()
     node.end()
     assert 1 not in stored(data)
 
@@ -137,6 +140,18 @@ def test_a_directory_that_another_node_has_taken_is_left_alone(tmp_path: Path) -
     node.end()
     assert {file: file.read_bytes() for file in data.iterdir()} == before
     other.end()
+
+
+def test_a_rewrite_does_not_end_in_a_directory_that_was_replaced_meanwhile(tmp_path: Path) -> None:
+    directory = DataDirectory(tmp_path / "data")
+    directory.protect()
+    directory.lock()
+    inflict("replace directory", directory.path)
+    (directory.path / "journal.new").write_bytes(b"half of another node's rewrite")
+    with pytest.raises(OSError, match=DELETED):
+        directory.rename("journal.new", "journal")
+    directory.unlock()
+    assert stored(directory.path) == [9]
 
 
 def test_only_a_new_directory_is_hidden_from_git(tmp_path: Path) -> None:
@@ -182,7 +197,7 @@ def unmount(directory: Path, name: str, *, is_protected: bool) -> None:
     node.keep(retained(2, "com.h.b"))
     node.journal.sync(node.index)
     node.retry()
-    assert UNMOUNTED in node.problem()
+    assert UNMOUNTED in node.problem("journal_unwritable" if is_protected else "journal_displaced")
     if is_protected:
         assert not node.journal.sync(node.index) and not list(point.iterdir())
         subprocess.run(["mount", "--bind", volume, point], check=True)

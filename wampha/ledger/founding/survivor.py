@@ -45,6 +45,15 @@ class Survivor:
             return f"{', '.join(sorted(unsynced))} did not report both node.data_dir and limits.acknowledge_on_disk"
         if recent := self.missing - self.absent:
             return f"this node has not served without {', '.join(sorted(recent))}"
+        if doubt := self._doubt_about_journals(member, own):
+            return doubt
+        if not context.limits.trust_survivors:
+            return "a missing voter may have returned unseen; limits.trust_survivors accepts that risk"
+        return None
+
+    def _doubt_about_journals(self, member: RaftMember, own: State) -> str | None:
+        """Return the reason why the linked voters' journals do not confirm this voter's log, or None."""
+        context = self._context
         log_end = Version(own.lineage or Lineage(), generation_of(member.cluster), member.engine.log_end[1])
         voting = self._reports.voting_in(member.cluster)
         intact = [context.name, *voting]
@@ -59,8 +68,6 @@ class Survivor:
                 intact.append(voter)
         if not is_majority(intact, context.voters):
             return "the disk of a running voter is new, damaged, or was full"
-        if not context.limits.trust_survivors:
-            return "a missing voter may have returned unseen; limits.trust_survivors accepts that risk"
         return None
 
 

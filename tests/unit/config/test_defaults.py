@@ -153,6 +153,13 @@ def test_check_names_the_largest_message_of_a_durable_session(file: Path, is_dur
     assert ("misses messages above 65536 bytes" in result.stderr) is is_durable
 
 
+def test_check_names_the_lower_limit_of_a_cluster_with_one_worker(file: Path) -> None:
+    voters = [{"name": "a", "address": "127.0.0.1:8071"}]
+    cluster = {"name": "c", "listen": "tcp:8071:interface=127.0.0.1", "advertise": "127.0.0.1:8071", "voters": voters}
+    result = CliRunner().invoke(check, [str(written(file, defaults=NEWEST, node={"name": "a"}, cluster=cluster))])
+    assert "misses messages above 65536 bytes" in result.stderr
+
+
 def test_the_examples_have_the_key_but_no_file_that_an_upgrade_replaces() -> None:
     examples = [*ROOT.glob("config/*.yaml"), *ROOT.glob("examples/*.yaml"), *ROOT.glob("examples/*/config.yaml")]
     assert {yaml.safe_load(each.read_text())["defaults"] for each in examples} == {NEWEST}

@@ -27,8 +27,10 @@ def realm_with(*queues: Mapping[str, Any], **more: Any) -> dict[str, Any]:
 class World(presence.World):
     """A cluster in which the first node gets the lock."""
 
-    def __init__(self, *names: str, realm: Mapping[str, Any] | None = None, **queue: Any) -> None:
-        super().__init__(*names, realm=realm or realm_with(QUEUE | queue))
+    def __init__(
+        self, *names: str, realm: Mapping[str, Any] | None = None, node: Mapping[str, Any] | None = None, **queue: Any
+    ) -> None:
+        super().__init__(*names, realm=realm or realm_with(QUEUE | queue), **(node or {}))
 
     def reload(self, name: str, realm: Mapping[str, Any], **more: Any) -> None:
         settings, node = presence.settings_of(realm, **more), self[name]

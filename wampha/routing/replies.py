@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 from wampha.errors import Unavailable, WampError
-from wampha.messages.model import NO_OPTIONS, Error, Options, Result
+from wampha.messages.model import NO_OPTIONS, Error, Options, Published, Result
 from wampha.messages.payload import NOTHING, Payload
 
 # WAMP codes of the requests that ERROR can answer (basic profile, "Message Codes and Direction").
@@ -36,6 +36,18 @@ def refusal(code: int, request: int, error: WampError) -> Error:
     return Error(
         code, request, {"x_undelivered": True} if is_undelivered else NO_OPTIONS, error.uri, error_payload(error)
     )
+
+
+def partly_delivered(request: int, uri: str, message: str) -> Error:
+    """Return the ERROR for an event that was published, but that some receiver misses."""
+    return Error(PUBLISH, request, NO_OPTIONS, uri, Payload.of([message], {"outcome": "published"}))
+
+
+def was_published(answer: object) -> bool:
+    """Return True if the answer to a PUBLISH shows that a repeat would duplicate the event."""
+    if isinstance(answer, Error):
+        return answer.payload.kwargs().get("outcome") == "published"
+    return isinstance(answer, Published)
 
 
 def notice(details: Options) -> Result:

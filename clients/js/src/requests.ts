@@ -289,7 +289,7 @@ export class Requests {
     const isUnavailable = error.uri === UNAVAILABLE;
     // The router's own procedures, and its store, are also unavailable when they cannot learn the outcome.
     const declined = request.publishOptions
-      ? !isUnavailable
+      ? !isUnavailable && error.kwargs.outcome !== "published"
       : DECLINED.includes(error.uri) || (isUnavailable && !/^wamp(ha)?\./.test(request.uri));
     request.sentOn = undefined;
     request.mayHaveRun ||= error.mayHaveRun && !declined;

@@ -14,6 +14,7 @@ import msgspec
 import pytest
 
 from tests.integration.packages.device import device
+from tests.support import mqtt
 from tests.support.nodes import REALM, START_S, NodeProcess
 from tests.support.ports import free_ports
 from tests.support.releases import ROOT
@@ -37,10 +38,15 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
     roles, history = [{"name": "user", "permissions": PERMISSIONS}], [{"uri": "kept.*", "ordered": True}]
     listener = {"endpoint": f"tcp:{port}:interface=127.0.0.1", "auth": auth, "protocols": ["websocket", "mqtt"]}
     settings = {"listeners": [listener], "realms": [{"name": REALM, "roles": roles, "history": history}]}
+    listener["mqtt"] = {"durable_sessions": True}
+    settings["limits"] = {"report_unqueued_events": True, "standalone_event_bytes_max": 0}
     with (
         NodeProcess(tmp_path_factory.mktemp("node"), "node", port, settings).serving() as node,
         device(port, "device/aa:b.c d/command", "kept/command"),
     ):
+        sleeper = mqtt.connect(port, "sleeper", clean=False, session_expiry=600)
+        sleeper.subscribe("asleep", options=1)
+        sleeper.disconnect()
         yield node
 
 

@@ -10,9 +10,11 @@ from pydantic import ValidationError
 from tests.support.job_routes import request
 from tests.support.jobs import QUEUE, World, attempt_of, calls, fill, finish, realm_with
 from tests.support.presence import settings_of
+from tests.unit.routing.inboxes.holders import leave_inbox
 from wampha.jobs import backlog, failed_jobs, view
 from wampha.jobs.job import QueueId
 from wampha.jobs.view import JobState
+from wampha.limits import Limits
 from wampha.messages.model import Event, Published
 from wampha.messages.payload import Payload
 from wampha.state.commands import FAILED_JOBS, JOBS, MoveJobs, Outcome
@@ -273,6 +275,16 @@ def test_the_event_of_a_large_failed_job_lacks_its_arguments_so_the_job_stays():
     world.run(0.3)
     ((about,),) = events(watcher)
     assert (about["truncated"], world.counts()) == (True, {"mail": (0, 1), "dead": (1, 0)})
+
+
+def test_a_failed_job_has_one_event_although_an_offline_device_misses_it():
+    limits = Limits(report_unqueued_events=True, standalone_event_bytes_max=0)
+    world = World("a", node={"limits": limits, "reports_sessions": True})
+    leave_inbox(world["a"], world.client("a", "lamp"), "dead.mail", world.run)
+    watcher = world.subscriber("a", "bob", "dead.mail")
+    answer_first(world, "wampha.job.never", job="x" * 65_150)
+    world.run(0.3)
+    assert len(events(watcher)) == world["a"].counters["inbox_events_dropped"] == 1
 
 
 @pytest.mark.limit("_PUBLISHED_MAX")

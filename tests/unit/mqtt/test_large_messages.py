@@ -71,7 +71,8 @@ def test_a_wamp_publisher_learns_that_an_offline_session_misses_it(limit, report
     assert type(answer_to(large)) is Published
     subscriber(node).disconnect()
     if reports:
-        assert answer_to(large).error == "wamp.error.payload_size_exceeded"
+        answer = answer_to(large)
+        assert (answer.error, answer.payload.kwargs()) == ("wamp.error.payload_size_exceeded", {"outcome": "published"})
     else:
         assert type(answer_to(large)) is Published
     assert type(answer_to("small")) is Published

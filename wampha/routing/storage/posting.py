@@ -155,7 +155,7 @@ class Posting(Part):
 
 
 def _unqueued(request: int, _publication: int) -> Error:
-    return replies.refusal(replies.PUBLISH, request, PayloadSizeExceeded(_UNQUEUED))
+    return replies.partly_delivered(request, PayloadSizeExceeded.uri, _UNQUEUED)
 
 
 def _withheld(targets: dict[str, Inbox], forbidden: set[str]) -> tuple[tuple[str, ...], bool]:

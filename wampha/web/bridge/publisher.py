@@ -17,7 +17,7 @@ from wampha.web.bridge.bridge import Bridge, error_document
 from wampha.web.bridge.json_post import send_json
 
 # Crossbar answers 200 to a refused event, and its clients then fail on the missing id. These statuses show them that
-# nothing was published.
+# the request has failed.
 _STATUS: Final[Mapping[str, HTTPStatus]] = {
     NotAuthorized.uri: HTTPStatus.FORBIDDEN,
     AuthorizationFailed.uri: HTTPStatus.SERVICE_UNAVAILABLE,

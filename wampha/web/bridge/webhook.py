@@ -10,7 +10,8 @@ from typing import Any, Final
 import msgspec
 
 from wampha.config.paths import WebhookPath
-from wampha.messages.model import Call, InvalidPayload, Publish, Published
+from wampha.messages.model import Call, InvalidPayload, Publish
+from wampha.routing.replies import was_published
 from wampha.transport.http.local_client import Reply
 from wampha.web.bridge.json_post import is_from_browser
 from wampha.web.bridge.publisher import Publisher
@@ -45,9 +46,9 @@ class Webhook(Publisher):
         return self.compose(request_id, self.settings.topic, options, args)
 
     def send_reply(self, request: Any, reply: Reply) -> None:
-        """Respond with 202 and `success_response` for PUBLISHED, or with 500 and `error_response` for an ERROR."""
+        """Respond with 202 and `success_response` if the event was published, or else with 500 and `error_response`."""
         settings = self.settings
-        published = isinstance(reply, Published)
+        published = was_published(reply)
         body = (settings.success_response if published else settings.error_response).encode()
         request.setResponseCode(int(HTTPStatus.ACCEPTED if published else HTTPStatus.INTERNAL_SERVER_ERROR))
         request.send(body, "text/plain; charset=utf-8")

@@ -399,7 +399,7 @@ class Requests:
         is_unavailable = error.uri == UNAVAILABLE
         # The router's own procedures, and its store, are also unavailable when they cannot learn the outcome.
         if request.publish_options:
-            declined = not is_unavailable
+            declined = not is_unavailable and error.kwargs.get("outcome") != "published"
         else:
             declined = error.uri in _DECLINED or (is_unavailable and not request.uri.startswith(("wamp.", "wampha.")))
         request.sent_on = None

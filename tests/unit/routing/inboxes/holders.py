@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
-from tests.support.core import Peer
+from tests.support.core import Node, Peer
 from tests.unit.routing.meta.keyed import Devices, says, session_of
 from wampha.auth.fixed import FixedLogin
 from wampha.auth.steps import Grant
@@ -78,6 +79,24 @@ class Fleet(Devices):
 
     def problems(self) -> set[str]:
         return {each.kind for node in self.nodes.values() for each in node.counters.problems.current()}
+
+
+def leave_inbox(node: Node, peer: Peer, topic: str, run: Callable[[float], object]) -> None:
+    """Leave an offline inbox for the topic. `run` lets some seconds pass."""
+    session = session_of(peer)
+    opened: list[Any] = []
+    node.router.session_keys.take(session, "lamp", lambda _: None)
+    run(0.2)
+    node.router.inboxes.open(
+        session, "lamp", clean=False, expiry_s=60, limits=LIMITS, on_change=lambda: None, done=opened.append
+    )
+    run(0.2)
+    (inbox,) = opened
+    inbox.listen([Filter(topic)], (), lambda: None, seat_size=2)
+    run(0.2)
+    inbox.close(None)
+    peer.client_leaves()
+    run(0.2)
 
 
 def text_of(event: KeptEvent) -> Any:

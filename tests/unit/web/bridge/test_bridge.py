@@ -17,7 +17,8 @@ from twisted.logger import capturedLogs, formatEvent
 from tests.support.core import Node, Peer, RecorderOutbox
 from tests.support.transports import Bench
 from tests.support.website import Connection, HttpAnswer, Website
-from wampha.limits import RoleLimits
+from tests.unit.routing.inboxes.holders import leave_inbox
+from wampha.limits import Limits, RoleLimits
 from wampha.messages.payload import Payload
 from wampha.routing.rules.permissions import Authorizer, Permission, Permissions
 from wampha.routing.sessions.end_reasons import Ending, EndReason
@@ -490,8 +491,8 @@ def test_a_signature_is_valid_only_for_its_body() -> None:
 # ---- webhooks
 
 
-def hook(**settings: Any) -> tuple[Web, Peer]:
-    web = Web()
+def hook(node: Mapping[str, Any] | None = None, **settings: Any) -> tuple[Web, Peer]:
+    web = Web(node=node)
     section = {"path": "hook", "type": "webhook", "realm": "realm1", "role": "user", "topic": "com.hook", **settings}
     web.website = Website(section, bench=web.website.bench)
     subscriber = web.node.join()
@@ -505,6 +506,24 @@ def test_a_webhook_publishes_any_content_type() -> None:
     assert (answer.status, answer.body) == (202, b"thanks")
     (event,) = subscriber.one().payload.args()
     assert (event["body"], event["headers"]["X-Kind"]) == ("a=1&b=2", ["push"])
+
+
+REPORTING = {"limits": Limits(report_unqueued_events=True, kept_event_bytes_max=2000), "reports_sessions": True}
+
+
+def test_an_event_that_an_offline_device_misses_gets_413_with_its_outcome() -> None:
+    web = Web(node=REPORTING)
+    leave_inbox(web.node, web.node.join(), "cmd", web.clock.advance)
+    answer = web.ask("/publish", {"topic": "cmd", "args": ["x" * 2000]})
+    assert (answer.status, document_of(answer)["kwargs"]) == (413, {"outcome": "published"})
+
+
+def test_a_webhook_accepts_an_event_that_an_offline_device_misses() -> None:
+    """Its sender would repeat the event after a 500."""
+    web, subscriber = hook(REPORTING)
+    leave_inbox(web.node, web.node.join(), "com.hook", web.clock.advance)
+    assert web.ask("/hook", "x" * 2000).status == 202
+    assert subscriber.one() and web.node.counters["inbox_events_dropped"] == 1
 
 
 PARENT = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"

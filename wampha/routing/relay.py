@@ -27,7 +27,8 @@ from wampha.routing.order.link_order import asks_for_arrival, marked_position
 from wampha.routing.order.parts import OrderParts
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.realms.realms import Realms
-from wampha.routing.rpc.call_states import Running
+from wampha.routing.rpc.call_history import NotTaken
+from wampha.routing.rpc.call_states import PIN, Running
 from wampha.routing.rpc.parts import CallParts
 from wampha.routing.rpc.waiting.for_lease import not_delivered
 from wampha.routing.runtime.parts import Part
@@ -121,8 +122,12 @@ class Relay(Part):
         """
         if self._ledger.tables.is_dead(peer) or self._node.has_restarted(peer):
             self._pinned.node_died(peer)
+        is_early = self._ledger.grace_delay_s() > 0
         for pending, reason in self._calls.node_lost(peer):
-            self._realms[pending.caller.realm].dealer.declined(pending, reason)
+            if is_early and reason is NotTaken.LOST and PIN in pending.details:
+                self._pinned.link_broke(pending)  # without the proof, `_bypass` comes first (rule 463)
+            else:
+                self._realms[pending.caller.realm].dealer.declined(pending, reason)
         self._cluster_queries.node_lost(peer)
 
     def link_broke(self, peer: Incarnation) -> None:

@@ -25,9 +25,9 @@ def test_a_seed_with_each_fault(seed: int) -> None:
 @pytest.mark.parametrize(
     ("owner", "name", "replacement", "seed", "symptom"),
     [
-        (Flushes, "flush", lambda _, call: call.answer(), 5, "overtaken its event"),
+        (Flushes, "flush", lambda _, call: call.answer(), 16, "overtaken its event"),
         (takeover, "_take_old_slots", lambda *_: None, 1, "calls at once"),
-        (Takeovers, "_retire", lambda self, failed, _: self._drop(failed), 50, "no_such_procedure"),
+        (Takeovers, "_retire", lambda self, failed, _: self._drop(failed), 48, "no_such_procedure"),
     ],
     ids=["405", "406", "409"],
 )

@@ -297,9 +297,7 @@ def test_a_grace_period_ends_as_without_lifelines(
             return death_s + site.time_until(has_expired)
 
     usual_s = expiry_s(("v0", "v1", "v2"))
-    assert (
-        usual_s - 0.15 < expiry_s(()) < usual_s + 2
-    )  # the runs differ in their elections, and an idle node ticks slowly
+    assert usual_s - 0.15 < expiry_s(()) < usual_s + 0.5  # the runs differ in their elections and ticks
 
 
 def test_a_job_loses_no_attempt_with_its_workers_node(site: Site) -> None:

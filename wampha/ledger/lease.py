@@ -254,12 +254,14 @@ class LeaseBook:
     def mark_silent(self, tables: Tables, now: float, limits: Mapping[Incarnation, float]) -> None:
         """Add the members to `dying` that have been silent for their own limit, in seconds (protocol rule 470).
 
-        Each limit exceeds the longest lease, so they hold none.
+        A member's lease is awaited, whichever limit it has reported.
         """
         if self.start is None or now - self.since <= self._timing.stretched_lease_s:
             return
         for node, limit_s in limits.items():
-            if node in tables.up and self._silent_s(node, tables, now) >= limit_s:
+            if node not in tables.up or self._may_hold(node, tables, now):
+                continue
+            if self._silent_s(node, tables, now) >= limit_s:
                 self.dying.add(node)
 
     def _silent_s(self, member: Incarnation, tables: Tables, now: float) -> float:

@@ -324,3 +324,22 @@ def test_only_silent_nodes_that_are_no_members_are_forgotten() -> None:
     book.forget_departed(tables(ME, B), D + 0.1)
     assert set(book.records) == book.dying == {B}
     assert [book.echo(name) for name in "bcw"] == [0.0, 0.0, -math.inf]
+
+
+def test_rule_470_the_own_limit_of_a_new_member_counts_from_its_joining() -> None:
+    book, up = a_book(0.0), tables(ME)
+    up.up[B] = START + 1
+    for now, dead in [(60.0, []), (61.9, []), (62.1, [B])]:
+        book.mark_silent(up, now, {B: 2})
+        assert book.mark_dying(ME, up, now, {}) == dead
+
+
+def test_rule_470_no_reported_limit_ends_the_wait_for_a_lease() -> None:
+    book, up = an_old_book(5.0), tables(ME, B)
+    book.record_echo("b", 5.0, 5.0)
+    book.record_ping(B, START, 5.0)
+    assert book.grant(B, START, up, 5.0, 5.0) == G
+    book.mark_silent(up, 5.0 + G, {B: 0})
+    assert not book.dying
+    book.mark_silent(up, 5.0 + K * G + 0.001, {B: 0})
+    assert book.dying == {B}

@@ -163,6 +163,7 @@ def test_a_full_queue_disconnects_an_mqtt_client_only_after_its_earlier_receipts
         for number in (1, 2, 3):
             device.send(mqtt.publish_packet(4, mqtt.Message("jobs/a", b"x" * 50_000, 1, id=number)))
         site.run(0.3)
+        assert not device.socket.unread, "the refusal releases no receipt before its sync"
         hang(site, False)
         assert [each.id for each in device.until_closed()] == [1, 2]
 
@@ -215,3 +216,89 @@ def test_a_durable_subscription_is_synced_at_once(site: DiskSite) -> None:
     site.serve()
     site.publish("v0", b"kept")
     assert site.device("v0", "asleep", **KEPT).message().payload == b"kept"
+
+
+@pytest.mark.slow
+def test_steady_events_do_not_prolong_a_callees_drain(monkeypatch: pytest.MonkeyPatch) -> None:
+    with DiskSite(only_answers=True) as site:
+        site.serve()
+        site.run(2)
+        monkeypatch.setattr(site, "call_later", lambda _delay_s, call: site.timeline.after(0.05, call))  # slow syncs
+        line, got = site.session("v0", resumable=False)
+        node = site.hosts["v0"].node
+        line.send([REGISTER, 1, {}, "post"])
+        for request in range(2, 50):
+            if not line.closed:
+                line.send([PUBLISH, request, STORED, "a"])
+            site.run(0.02)
+            if request == 6:
+                node.router.session_manager.drain_clients(spread_s=0, answer_s=5)
+        assert line.closed, "the calls of a backend wait until it has reconnected"
+        assert kinds(got).count(PUBLISHED) == node.counters["events_kept"] >= 5
+
+
+def test_a_drain_waits_for_a_long_sync(site: DiskSite) -> None:
+    line, got = site.session("v0", resumable=False)
+    hang(site)
+    line.send([PUBLISH, 1, STORED, "a"])
+    site.run(0.1)
+    site.hosts["v0"].node.router.session_manager.drain_clients(spread_s=0, answer_s=5)
+    site.run(4)
+    hang(site, False)
+    assert site.run(2, lambda: line.closed) and PUBLISHED in kinds(got)
+
+
+def test_turning_the_setting_on_starts_no_early_event_behind_a_wait_for_the_disk() -> None:
+    with DiskSite(voters=1) as site:
+        site.serve()
+        line, got = site.session("v0")
+        other, seen = site.session("v0")
+        other.send([SUBSCRIBE, 1, {}, "b"])
+        hang(site)
+        line.send([PUBLISH, 1, STORED, "a"])
+        site.run(0.1)
+        limits = site.hosts["v0"].node.router._ports.limits
+        limits.replace(limits.model_copy(update={"only_acknowledgements_wait": True}))
+        line.send([PUBLISH, 2, {}, "plain"])
+        line.send([PUBLISH, 3, STORED, "a"])
+        site.run(0.1)
+        other.send([PUBLISH, 2, {"retain": True, "exclude_me": False}, "b"])
+        assert site.run(0.5, lambda: EVENT in kinds(seen))
+        hang(site, False)
+        assert site.run(2, lambda: answered(got) == [1, 3])
+
+
+@pytest.mark.slow
+def test_a_pending_answer_does_not_stop_all_publishers_after_a_change_of_histories() -> None:
+    with DiskSite(voters=1, only_answers=True) as site:
+        site.operated = True
+        site.serve()
+        line, got = site.session("v0")
+        hang(site)
+        site.device("v0").send(mqtt.publish_packet(5, mqtt.Message("m", b"1", 1, True, id=1)))
+        site.run(0.1)
+        site.realm["history"].append({"uri": "chat", "limit": 10, "ordered": True})
+        host = site.hosts["v0"]
+        host.process.enter(host.node.reload)
+        site.run(1)
+        line.send([PUBLISH, 1, {"acknowledge": True}, "chat"])
+        assert site.run(1, lambda: host.node.counters["events_kept"] == 2)
+        assert host.node.ledger.tables.kept.ordering.since and not answered(got)
+
+
+@pytest.mark.slow
+def test_a_node_that_was_declared_dead_forgets_its_pending_answers() -> None:
+    with DiskSite(only_answers=True) as site:
+        site.serve()
+        line, _ = site.session("v0")
+        site.run(2)
+        router = site.hosts["v0"].node.router
+        broker = router.session_manager.realm_of(router.open_sessions()[-1]).broker
+        hang(site)
+        line.send([PUBLISH, 1, STORED, "a"])
+        site.run(0.1)
+        assert not broker.idle
+        site.pause("v0")
+        site.run(8)
+        site.wake("v0")
+        assert site.run(1, lambda: line.closed and broker.idle)

@@ -65,7 +65,7 @@ class HistoryUpkeep(Part):
         self._work.begin(self, in_steps(realms, Realm.adapt_histories, _STEP_REALMS))
 
     def is_storing(self) -> bool:
-        return not all(realm.broker.idle for realm in self._realms.values())
+        return any(realm.broker.is_storing for realm in self._realms.values())
 
     def order_ended(self, continued: frozenset[bytes]) -> None:
         """Disconnect the sessions that have resumed in an ended history, since live events may now lack a position."""

@@ -122,15 +122,21 @@ class LatePublications:
 
     def _may_exceed(self, publisher: Session, queue: PublisherQueue) -> bool:
         """Return True if a full queue may take another publication, because the log has room (protocol rule 266)."""
-        if self._retention.standalone or self._disk_waits.delays_sessions:
+        if self._retention.standalone or self._may_await_disks(queue):
             return False
         return not publisher.sent_to and queue.is_storing() and self._event_store_writer.takes_more(queue.bytes)
 
     def may_start_early(self, publisher: Session) -> bool:
         """Return True if the session's next stored event may enter the log before its turn (protocol rule 109)."""
         queue = self.queues.get(publisher)
-        must_wait = self._disk_waits.delays_sessions or (queue is not None and queue.unstarted)  # rule 258
+        must_wait = self._may_await_disks(queue) or (queue is not None and queue.unstarted)  # rule 258
         return not must_wait and self._link_order.all_links_work()
+
+    def _may_await_disks(self, queue: PublisherQueue | None) -> bool:
+        """Return True if a publisher's events can wait for the disks in its queue, if only from before a reload."""
+        if queue is not None and queue.started and queue.started[0].awaits_disks:
+            return True
+        return self._disk_waits.delays_sessions
 
     def _frees_room(self, publication: Publication, specs: tuple[HistorySpec, ...]) -> bool:
         is_deletion = publication.retained and publication.publish.options.get(CLEAR) is True
@@ -209,6 +215,7 @@ class LatePublications:
                 publication.sync_index = index
                 self._on_stored(publication, kept, waited=True)
                 return
+            publication.awaits_disks = True
             done = partial(self._on_stored, publication, kept, True)
             self._disk_waits.add(publication.publisher, index, done, times_out=publication.may_time_out)
         else:
@@ -262,7 +269,7 @@ class LatePublications:
         elif queue.is_confirming:
             return False
         elif queue.started and (queue.blockers or publisher.sent_to):
-            if self._disk_waits.delays_sessions or not self._link_order.all_links_work():
+            if self._may_await_disks(queue) or not self._link_order.all_links_work():
                 return False
             publication.is_early = not publication.blocks
             publication.blocks = publication.blocks or bool(publisher.sent_to) or not queue.started[-1].is_early

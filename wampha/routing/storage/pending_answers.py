@@ -52,11 +52,7 @@ class PendingAnswers:
     def check_room(self, publisher: Session) -> None:
         """Raise NodeBehind if the session's next acknowledged stored event must wait for earlier answers."""
         backlog = self.backlogs.get(publisher)
-        if backlog is None or not backlog.is_full:
-            return
-        pipeline = publisher.pipeline
-        precedes_early_events = pipeline is not None and pipeline.early is None and pipeline.has_early_events()
-        if not precedes_early_events:  # all nodes' deliveries wait for those
+        if backlog is not None and backlog.is_full:
             raise NodeBehind(self._ports.ledger.incarnation)
 
     def add(self, publication: Publication, send: Send) -> None:

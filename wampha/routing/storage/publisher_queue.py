@@ -39,6 +39,7 @@ class Publication(msgspec.Struct):
     size: int = 0  # in bytes, while it is queued
     answer: Callable[[int, int], Published | Error] = Published  # gets the ids of the request and the publication
     sync_index: int = 0  # only its answer waits until the disks have this log index (protocol rule 440)
+    awaits_disks: bool = False  # it stays queued until the disks have it (protocol rule 255)
 
     @property
     def may_time_out(self) -> bool:

@@ -147,7 +147,8 @@ def test_calls_of_the_routers_procedures_do_not_hide_the_applications_failures()
     assert [each.key.subject for each in node.router.failures.of(CALLS)] == ["wampha.history.resume"]
 
 
-def test_a_heartbeat_beyond_the_limit_of_pending_calls_is_no_failure() -> None:
+def test_a_heartbeat_beyond_the_limit_of_pending_calls_is_no_failure(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("wampha.routing.rpc.call_limit.UPKEEP_CALLS_MAX", 0)
     node = Node(limits=Limits(session_calls_max=1))
     caller, callee = node.join(), node.join()
     callee.register("shop.buy")

@@ -198,6 +198,9 @@ class SessionDrain:
     def _begin(self, session: Session) -> None:
         earlier = session.departure
         session.departure = Departure(session, self._clock.now() + self._answer_s, self._ending)
+        if earlier is not None and earlier.has_refused_call and session.features.caller_takes_close_notice:
+            session.departure.refuses_calls = True  # later requests would overtake those that the client repeats
+            session.departure.has_refused_call = True
         if session.invocations or not self._closes:
             realm = self._realms[session.realm]
             deadline = max(session.departure.deadline, self._calls_until)

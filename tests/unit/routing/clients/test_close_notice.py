@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.core import Cluster, Node, Reconnect
+from tests.support.core import Cluster, Node, Peer, Reconnect
 from tests.unit.routing.drains import ANSWER_S, drain
 from tests.unit.routing.steps import kinds, number, numbers, registered, run
 from wampha.messages.model import Error, Published
@@ -53,6 +53,47 @@ def test_a_package_publishes_nothing_behind_a_refused_call(is_package: bool, ret
         assert user.take()[-2] == notice({"x_taken": []})
     else:
         assert numbers(subscriber.take()) == [1, 2]
+
+
+def refused_package(cluster: Cluster) -> Peer:
+    """Return a package in the second step of its drain, which has just refused a call."""
+    registered(cluster, cluster["b"].join(), "p")
+    user = cluster["a"].join(features=PACKAGE)
+    user.call("p")
+    drain(cluster["a"])
+    user.call("p")
+    run(cluster, ANSWER_S + 0.2)
+    user.call("p")
+    assert kinds(user) == [Error]
+    return user
+
+
+def test_a_stop_during_a_drain_lets_nothing_overtake_a_refused_call() -> None:
+    cluster = Cluster("a", "b")
+    user = refused_package(cluster)
+    drain(cluster["a"])
+    user.publish("t", acknowledge=True)
+    user.call("p")
+    run(cluster, 0.1)
+    assert kinds(user) == [Error]
+
+
+@pytest.mark.parametrize(
+    ("is_package", "is_serving", "is_early"), [(False, False, True), (True, True, True), (True, False, False)]
+)
+def test_a_drain_slows_only_the_events_that_it_may_leave_untaken(
+    is_package: bool, is_serving: bool, is_early: bool
+) -> None:
+    cluster = Cluster("a", "b", histories=(ExtendedHistorySpec("exact", "t", 100, 10**6, ordered=True),))
+    publisher = cluster["a"].join(features=PACKAGE if is_package else {})
+    if is_serving:
+        registered(cluster, publisher, "post")
+        cluster["a"].join().call("post")
+    publisher.publish("t", acknowledge=True)
+    drain(cluster["a"])
+    publisher.call("p")
+    publisher.publish("t", acknowledge=True)
+    assert publisher.client_handler.session.pipeline.has_early_events() == is_early
 
 
 def test_the_notice_lists_the_publications_that_the_log_has_not_decided() -> None:

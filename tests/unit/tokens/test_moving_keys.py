@@ -10,6 +10,7 @@ from tests.support.core import Cluster
 from tests.unit.routing.resuming import RULES
 from tests.unit.routing.steps import run
 from tests.unit.tokens.site import ISSUER, USERS, Identity, Site, User
+from wampha.limits import Limits
 from wampha.tokens.keys import secret_keys
 
 OLD = "o" * 32
@@ -59,12 +60,15 @@ def test_the_token_that_expires_last_decides(
     assert migrate(cluster, user, b).outcome == outcome
 
 
-def test_a_session_of_an_older_release_arrives_and_then_needs_all_keys(cluster: Cluster, provider: Identity) -> None:
-    a, b, c = with_secrets(cluster, provider, a=[OLD], b=[OLD, NEW], c=[NEW])
-    user = a.log_in(signed(a, OLD), resumable=True)
+@pytest.mark.parametrize(("secrets", "outcome"), [([OLD], GONE), ([NEW, OLD], "ann")])
+def test_a_session_without_a_fingerprint_arrives_and_then_needs_one_of_the_keys(
+    cluster: Cluster, provider: Identity, secrets: list[str], outcome: str
+) -> None:
+    a, b, c = with_secrets(cluster, provider, a=secrets, b=secrets, c=[NEW])
+    user = a.log_in(signed(a, secrets[0]), resumable=True)
     session = user.handler.session
     session.grant = msgspec.structs.replace(session.grant, signing_keys=())
-    assert migrate(cluster, migrate(cluster, user, b), c).outcome == GONE
+    assert migrate(cluster, migrate(cluster, user, b), c).outcome == outcome
 
 
 @pytest.mark.parametrize(("is_withdrawn", "outcome"), [(False, "ann"), (True, GONE)])
@@ -80,6 +84,21 @@ def test_a_node_first_looks_for_a_missing_key(
         provider.rotate(keep_old=False)
         b.log_in(b.token())
     assert migrate(cluster, user, b).outcome == outcome
+
+
+def test_a_search_that_outlasts_the_migration_has_no_effect(provider: Identity) -> None:
+    cluster = Cluster("a", "b", reports_sessions=True, resumption=RULES, limits=Limits(decide_timeout_s=1))
+    a = Site(cluster["a"], provider)
+    user = a.log_in(a.token(), resumable=True)
+    run(cluster)
+    provider.rotate(keep_old=False)
+    b = Site(cluster["b"], provider)
+    again = user.resume_at(b)
+    run(cluster, 2)
+    assert again.outcome == "retry"
+    provider.answer()
+    run(cluster)
+    assert cluster["b"].counters["resumptions_refused"] == 0
 
 
 def test_a_fingerprint_is_the_same_in_all_releases() -> None:

@@ -116,15 +116,15 @@ def readmit(
 
 
 def _require_keys(signing_keys: tuple[bytes, ...], digest: bytes, listener_auth: ListenerAuth) -> tuple[bytes, ...]:
-    """Check that the listener has the keys of an arriving session, and return those for its next move (rule 450)."""
+    """Check that the listener has a key of an arriving session, and return those for its next move (rule 450)."""
     signed = listener_auth.signed_tickets
     if signed is None:  # the digest has matched, so it is not that of a token
         return ()
     present = signed.fingerprints(digest)
     if not signing_keys:
         return present
-    if set(signing_keys).issubset(present):
-        return signing_keys
+    if remaining := tuple(each for each in signing_keys if each in present):
+        return remaining
     if signed.refresh_keys(digest):
         raise AwaitingKeys
     raise SessionRefused(NO_SUCH_PRINCIPAL, _NO_KEY)

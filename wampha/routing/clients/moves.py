@@ -37,6 +37,7 @@ WAIT_S: Final = 5.0  # for an offer; so a drain begins its last session at most 
 OFFERS_MAX: Final = 250  # unfinished ones; the other nodes need about half a second for that many migrations
 # Each paused session queues, transfers and replays its own copy of an event, at 20 times the usual cost.
 QUEUED_BYTES_MAX: Final = 1024 * KIB  # for all unfinished offers; small events then take about 0.1 s of CPU time
+_COUNTED_BYTES: Final = QUEUED_BYTES_MAX // 4  # of one offer, so that a single stuck move does not stop all others
 _FIRST_GUESS_BYTES: Final = 16 * KIB  # for one offer, until some have finished
 _AVERAGED_OFFERS: Final = 10
 _CHECK_S: Final = 0.05
@@ -67,8 +68,8 @@ class _Move:
 
     @property
     def queued_bytes(self) -> int:
-        """The size of the messages that its pause has queued, including those that have left the queue."""
-        return 0 if self.outbox is None else self.outbox.added_bytes
+        """The counted size of the messages that its pause has queued, including those that have left the queue."""
+        return 0 if self.outbox is None else min(self.outbox.added_bytes, _COUNTED_BYTES)
 
 
 @attrs.define(eq=False, repr=False, kw_only=True)
@@ -303,7 +304,7 @@ class Moves:
             is_decided = not move.session.open or move.session not in self
             if is_decided and not self._resumes.is_handing_over(move.session):
                 del self._offers[move]
-                self._usual_bytes += (min(move.queued_bytes, QUEUED_BYTES_MAX) - self._usual_bytes) / _AVERAGED_OFFERS
+                self._usual_bytes += (move.queued_bytes - self._usual_bytes) / _AVERAGED_OFFERS
 
     # ---- the new node's question
 

@@ -564,6 +564,14 @@ def test_the_checks_after_a_move_leave_room_for_those_of_other_nodes() -> None:
     assert kinds(new) == [Welcome]
 
 
+def test_the_checks_after_a_move_need_few_round_trips_to_a_distant_authorizer() -> None:
+    rooms = Rooms(is_resumable=True)
+    moved_member(rooms, *(f"room.{number}" for number in range(100)))
+    rounds = rooms.answer_all()
+    assert sum(rounds) == 100
+    assert len(rounds) <= 6
+
+
 def test_a_purge_passes_the_checks_after_a_move() -> None:
     rooms = Rooms(is_resumable=True)
     moved_member(rooms, *(f"room.{number}" for number in range(10)))

@@ -340,6 +340,18 @@ def test_offers_follow_the_queues_of_present_and_earlier_moves(
     assert [while_paused, cluster["a"].counters["moves_offered"]] == offers
 
 
+def test_one_large_queue_does_not_stop_the_other_moves(
+    cluster: Cluster, old: Peer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(moves, "OFFERS_MAX", 2)
+    second, third = (cluster["a"].join(features=PACKAGE) for _ in range(2))
+    stop(cluster)
+    accept(old)
+    cluster["c"].join().publish("t", Payload.of(["x" * moves.QUEUED_BYTES_MAX]))
+    resume(cluster, second, accept(second))
+    assert third.take() == [OFFER]
+
+
 def test_offers_wait_while_the_new_node_replays_queues(
     cluster: Cluster, old: Peer, monkeypatch: pytest.MonkeyPatch
 ) -> None:

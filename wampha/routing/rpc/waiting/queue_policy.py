@@ -109,7 +109,9 @@ class QueuePolicy:
         queue = self._rpc.queues.by_registration.get(row.id)
         if queue is not None and len(queue.calls) > 0:
             return False
-        return any(not callee.concurrency or not self.is_full(row, callee) for callee in row.callees)
+        away = self._rpc.away_callees
+        usable = self._rpc.failovers.reachable(away.responsive(row, away.present(row)))
+        return any(not callee.concurrency or not self.is_full(row, callee) for callee in usable)
 
     def has_no_place(self, row: Registration) -> bool:
         """Return True if the calls that this node knows of fill all slots and queues of a registration."""

@@ -162,12 +162,15 @@ def test_a_full_node_slows_only_its_largest_user_and_names_it() -> None:
     assert [fields["largest_user"] for kind, fields in node.audit if kind == "caller_slowed"] == [greedy.authid]
 
 
-def batch_at_budget() -> tuple[Cluster, Peer]:
+def batch_at_budget(**options: Any) -> tuple[Cluster, Peer]:
     """Return a cluster whose node `a` has reached its budget of 4 MiB, and the session that has filled it."""
-    cluster = Cluster("a", "b", limits=Limits(calls_bytes_max=4 * MIB, client_queue_bytes_max=MIB), call_queue_max=100)
+    limits = Limits(calls_bytes_max=4 * MIB, client_queue_bytes_max=MIB)
+    cluster = Cluster("a", "b", limits=limits, call_queue_max=100, **options)
     serve(cluster, "a", "archive", concurrency=1)
     batch = cluster["a"].join()
     assert accepted(batch, 50, "archive") == 8
+    run(cluster)
+    assert accepted(batch, 50, "archive") == 1, "the node has freed the payload of the running call"
     return cluster, batch
 
 
@@ -188,6 +191,31 @@ def test_a_light_session_passes_the_batch_of_its_user(home: str, options: dict[s
 def test_a_light_session_does_not_pass_to_a_full_connection(home: str) -> None:
     cluster, batch = batch_at_budget()
     fill(cluster, serve(cluster, home), MIB)
+    assert accepted(same_user(cluster["a"], batch), 50, payload=LIGHT) == 1
+
+
+@PLACES
+@pytest.mark.parametrize("one_queue", [True, False])
+def test_the_slots_of_a_disconnected_callee_let_no_light_session_pass(home: str, one_queue: bool) -> None:
+    cluster, batch = batch_at_budget(resumption=RULES)
+    batch.client_handler._realm.dealer.waits.adapt(
+        [ProcedureRule("exact", "work", wait_s=None, repeatable=False, one_queue=one_queue)]
+    )
+    serve(cluster, home, concurrency=3, invoke="roundrobin")
+    away = joined(cluster[home])
+    away.register("work", concurrency=3, invoke="roundrobin")
+    cluster.settle()
+    away.client_handler.lost()
+    run(cluster)
+    assert accepted(same_user(cluster["a"], batch), 50, payload=LIGHT) == 3
+
+
+def test_a_light_session_does_not_pass_while_calls_wait_for_a_slot() -> None:
+    cluster, batch = batch_at_budget()
+    serve(cluster, "b", concurrency=3, invoke="roundrobin")
+    for name in ("b", "a"):
+        accepted(cluster[name].join(), 3, payload=SMALL)
+        run(cluster)
     assert accepted(same_user(cluster["a"], batch), 50, payload=LIGHT) == 1
 
 

@@ -419,7 +419,7 @@ export class Client<A extends types.Api = types.Untyped> {
       return;
     }
     this.#dialer.noteFailure(link.url, reason.message);
-    const reasons = [...this.#dialer.failures.values()].join("; ");
+    const { reasons } = this.#dialer;
     if (reason.uri === UNAVAILABLE) this.#error = failure(UNAVAILABLE, reasons);
     if (Date.now() < this.#warnAt || !this.#urls.every((url) => this.#dialer.failures.has(url))) return;
     this.#warnAt = Infinity;

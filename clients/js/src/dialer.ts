@@ -6,6 +6,12 @@ import { withoutSecrets } from "./urls.js";
 const HEAD_START_S = 0.5; // of a connection before the next one in its race
 const BROWSER_HEAD_START_S = 1; // it includes the handshakes
 
+/** The additions of node.js to its WebSocket class. */
+interface NodeAdditions {
+  Rival?: ConnectionOptions["WebSocket"];
+  rotation?: { reset(): void; tried(url: string): string[] };
+}
+
 function shuffled(urls: string[]): string[] {
   const drawn = [...new Set(urls)].map((url) => ({ url, lot: Math.random() }));
   return drawn.sort((a, b) => a.lot - b.lot).map(({ url }) => url);
@@ -36,9 +42,23 @@ export class Dialer {
     return this.urls[this.#turn];
   }
 
-  /** The URLs of an unfinished login attempt, without secrets. */
+  /** All `failures`, for a message. */
+  get reasons(): string {
+    return [...this.failures].map(([url, reason]) => this.#withTried(url, reason)).join("; ");
+  }
+
+  /** The URLs of an unfinished login attempt, for a message. */
   get trying(): string[] {
-    return [...new Set(this.#race?.runners.map(({ url }) => withoutSecrets(url)))];
+    return [...new Set(this.#race?.runners.map(({ url }) => this.#withTried(url, withoutSecrets(url))))];
+  }
+
+  get #additions(): NodeAdditions {
+    return (this.#options.WebSocket ?? {}) as NodeAdditions;
+  }
+
+  #withTried(url: string, text: string): string {
+    const tried = this.#additions.rotation?.tried(url) ?? [];
+    return tried.length ? `${text} (tried ${tried.join(", ")})` : text;
   }
 
   start(urls: string[]): void {
@@ -51,6 +71,7 @@ export class Dialer {
     this.failures.clear();
     this.#race = undefined;
     this.#headStartS = HEAD_START_S;
+    this.#additions.rotation?.reset();
     if (this.#shuffle) this.urls = shuffled(this.urls);
   }
 
@@ -106,8 +127,7 @@ export class Dialer {
   }
 
   *#connectEach(urls: string[]): Generator<Connection, void> {
-    const { WebSocket } = this.#options;
-    const Rival = (WebSocket as { Rival?: typeof WebSocket }).Rival ?? WebSocket; // see node.js
+    const Rival = this.#additions.Rival ?? this.#options.WebSocket;
     for (const url of urls) yield new Connection(url, { ...this.#options, WebSocket: Rival });
   }
 

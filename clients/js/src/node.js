@@ -32,6 +32,7 @@ class Socket extends WebSocket {
     const request = proxy ? undefined : this._req; // Bun has none
     request?.once("socket", (tcp) => {
       if (isIP(request.host)) this.stage = "connecting";
+      else tcp.on("connectionAttempt", (ip) => rotation.noteTried(address, ip));
       tcp.once("lookup", () => (this.stage = "connecting"));
       tcp.once("connect", () => {
         this.stage = "accepted";
@@ -71,6 +72,7 @@ export class Client extends BrowserClient {
     const rotation = new Rotation(options?.shuffle);
     const OwnSocket = Socket.bind(null, { route, rotation, isRival: false });
     OwnSocket.Rival = Socket.bind(null, { route, rotation, isRival: true });
+    OwnSocket.rotation = rotation;
     // The base class warns of a `proxy` that has no effect.
     super(options?.WebSocket ? options : { ...options, proxy: undefined, WebSocket: OwnSocket });
   }

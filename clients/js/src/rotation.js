@@ -4,10 +4,25 @@ import dns from "node:dns";
 /** One client's used addresses. They come last, because the machine of a hung node still accepts connections. */
 export class Rotation {
   #used = new Map(); // URL -> addresses, oldest first
+  #tried = new Map(); // URL -> addresses, since the last session
   #shuffle;
 
   constructor(shuffle) {
     this.#shuffle = shuffle;
+  }
+
+  /** Called when a session has begun. Without `shuffle`, the first address may be the preferred one. */
+  reset() {
+    this.#tried.clear();
+    if (!this.#shuffle) this.#used.clear();
+  }
+
+  tried(url) {
+    return this.#tried.get(url) ?? [];
+  }
+
+  noteTried(url, address) {
+    this.#tried.set(url, [...new Set([...this.tried(url), address])].sort());
   }
 
   noteUsed(url, address) {
@@ -23,7 +38,9 @@ export class Rotation {
 
   /** Sort the result of a lookup. The system's preference for IPv6 or IPv4 stays. */
   #arrange(url, found) {
-    const used = (this.#used.get(url) ?? []).filter((each) => found.some(({ address }) => address === each));
+    const isCurrent = (each) => found.some(({ address }) => address === each);
+    this.#tried.set(url, this.tried(url).filter(isCurrent));
+    const used = (this.#used.get(url) ?? []).filter(isCurrent);
     this.#used.set(url, used);
     const ranked = found.map((entry) => ({
       entry,

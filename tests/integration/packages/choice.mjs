@@ -122,6 +122,16 @@ const checks = {
     assert.deepEqual(live().map(({ url }) => url), [sockets[0].url]);
   },
 
+  async "after a refusal, a far node gets its own turn"() {
+    const { sockets, live } = await start("ab", { ticket: "new" });
+    sockets[0].onaccept();
+    await wait(0);
+    sockets[0].receive(3, {}, "wamp.error.not_authorized");
+    sockets[0].dispatchEvent(new Event("close"));
+    await wait(2);
+    assert(live().length && live().every(({ url }) => url !== sockets[0].url));
+  },
+
   async "a browser races each URL once, and only at its start"() {
     const { sockets, failOver } = await start("abc", { stage: null });
     await wait(5);

@@ -10,7 +10,13 @@ assert(process.env.WS_NO_BUFFER_UTIL);
 const plan = JSON.parse(process.argv[3]);
 const errors = [], warnings = [], clients = [];
 const at = (host) => `ws://${host}:${plan.port}/ws`, url = at("127.0.0.1");
-const names = { "two.test": ["127.0.0.2", "127.0.0.1"], "hung.test": ["127.0.0.3", "127.0.0.1"], "dead.test": ["127.0.0.2"] };
+const names = {
+  "two.test": ["127.0.0.2", "127.0.0.1"],
+  "hung.test": ["127.0.0.3", "127.0.0.1"],
+  "standby.test": ["127.0.0.1", "127.0.0.3"],
+  "down.test": ["127.0.0.2", "127.0.0.3"],
+  "dead.test": ["127.0.0.2"],
+};
 const addressesOf = (name) => names[name]?.map((address) => ({ address, family: 4 }));
 dns.lookup = (name, _, done) => setImmediate(done, name in names ? null : new Error("unknown name"), addressesOf(name));
 console.warn = (message) => warnings.push(message);
@@ -46,6 +52,19 @@ const checks = {
     assert(!inHandshake.session);
   },
 
+  async "it returns to the preferred address"() {
+    const client = create(at("standby.test"), { heartbeatS: 60, timeoutS: 10 });
+    await client.ready();
+    const first = client.session.id;
+    await assert.rejects(client.publish("news", ["x".repeat(70_000)]), { uri: "wamp.error.payload_size_exceeded" });
+    await client.ready();
+    assert.notEqual(client.session.id, first);
+  },
+
+  async "an error names the addresses"() {
+    assert.match(await problemOf(create(at("down.test"), { heartbeatS: 0.3, proxy: false })), /\(tried 127.0.0.2, 127.0.0.3\)$/);
+  },
+
   async "it uses a proxy"() {
     const { proxy } = plan;
     await create(`wss://far.test:${plan.tls_port}/ws`, { proxy }).publish("news");
@@ -60,8 +79,9 @@ const checks = {
     await plain.close();
     process.env.NODE_USE_ENV_PROXY = "1";
     const direct = [create(at("node.exempt.test")), create(at("far.test"), { proxy: false })];
+    direct.push(create(at("dead.test"), { heartbeatS: 60 })); // its whole race is direct
     await create(at("far.test")).publish("news");
-    await sleep(200);
+    await sleep(700);
     assert(!direct.some((client) => client.session));
   },
 

@@ -22,7 +22,12 @@ from wampha_client import WampError, _backlog, _client
 
 NAME, PLAN = sys.argv[1], json.loads(sys.argv[2])
 URL, PROXY = f"ws://127.0.0.1:{PLAN['port']}/ws", PLAN["proxy"]
-NAMES = {"two.test": ["127.0.0.2", "127.0.0.1"], "hung.test": ["127.0.0.3", "127.0.0.1"]}
+NAMES = {
+    "two.test": ["127.0.0.2", "127.0.0.1"],
+    "hung.test": ["127.0.0.3", "127.0.0.1"],
+    "standby.test": ["127.0.0.1", "127.0.0.3"],
+    "down.test": ["127.0.0.2", "127.0.0.3"],
+}
 errors: list[Any] = []
 warnings: list[str] = []
 
@@ -101,6 +106,19 @@ async def it_passes_a_dead_url_and_a_hung_address() -> None:
             await named.ready()
             assert not in_handshake.session
     await until(lambda: count_sockets() <= before)
+
+
+async def it_returns_to_the_preferred_address() -> None:
+    async with create(at("standby.test"), heartbeat_s=60, timeout_s=10) as client:
+        first = await client.ready()
+        with TestCase().assertRaisesRegex(WampError, "payload_size_exceeded"):
+            await client.publish("news", "x" * 70_000)
+        assert (await client.ready()).id != first.id
+
+
+async def an_error_names_the_addresses() -> None:
+    problem = await problem_of(create(at("down.test"), heartbeat_s=0.3, proxy=False))
+    assert problem.endswith("(tried 127.0.0.2, 127.0.0.3)"), problem
 
 
 async def it_uses_a_proxy() -> None:
@@ -344,6 +362,8 @@ CHECKS = (
     a_client_runs_again,
     a_silent_address_and_an_unusable_proxy_variable_do_no_harm,
     it_passes_a_dead_url_and_a_hung_address,
+    it_returns_to_the_preferred_address,
+    an_error_names_the_addresses,
     it_uses_a_proxy,
     token_never_runs_twice_at_once,
     a_large_result_fails_no_other_request,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import random
 import subprocess
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Iterator
 from itertools import pairwise, permutations
 from pathlib import Path
 from typing import Any, Final
@@ -15,8 +15,8 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 
 from tests.support.nodes import START_S
-from tests.support.wampclient import RESULT, WELCOME
-from wampha_client import Session, twisted
+from tests.support.wampclient import ABORT, RESULT, WELCOME
+from wampha_client import Session, _race, twisted
 from wampha_client._rotation import Rotation
 
 
@@ -64,6 +64,12 @@ class Scene:
         self.live[0].drop("Lost.")
         while not self.live:
             self.wait(0.1)
+
+
+@pytest.fixture(autouse=True)
+def forget_unfinished_races() -> Iterator[None]:
+    yield
+    _race._RIVALS.clear()
 
 
 def test_clients_spread_even_with_one_seed() -> None:
@@ -124,6 +130,36 @@ def test_a_near_node_without_sessions_does_not_always_beat_a_far_one() -> None:
     scene.fail_over()
     scene.wait(0.8)
     assert [each.url for each in scene.live] == [far.url]
+
+
+def test_after_a_refusal_a_far_node_gets_its_own_turn() -> None:
+    scene = Scene("ab", shuffle=True, ticket="new")
+    (outdated,) = scene.live
+    outdated.socket.accepted("address")
+    outdated.on_message(json.dumps([ABORT, {}, "wamp.error.not_authorized"]).encode())
+    scene.fail_over()
+    scene.wait(2)
+    assert scene.live and outdated.url not in {each.url for each in scene.live}
+
+
+def test_many_clients_do_not_use_up_the_descriptors_of_their_process() -> None:
+    scenes = [Scene("a") for _ in range(20)]
+    for scene in scenes:
+        scene.wait(5)
+    assert sum(len(scene.live) for scene in scenes) == 20 + 64
+
+    scenes[0].admit(scenes[0].live[-1])  # the winner frees its place too
+    late = Scene("a")
+    late.wait(5)
+    assert len(late.live) == 8
+
+
+@pytest.mark.parametrize(("shuffle", "first"), [(False, "::1"), (True, "::2")])
+def test_only_shuffle_avoids_the_address_of_the_last_session(shuffle: bool, first: str) -> None:
+    rotation = Rotation(shuffle=shuffle)
+    rotation.note_used("::1")
+    rotation.reset()
+    assert {rotation.arrange(["::1", "::2"], str)[0] for _ in range(20)} == {first}
 
 
 def test_errors_name_all_dead_urls_and_a_close_ends_the_race() -> None:

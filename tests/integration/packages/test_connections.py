@@ -100,7 +100,7 @@ def with_small_backlog(folder: Path) -> Path:
 
 @pytest.mark.parametrize("library", ["javascript", "asyncio", "uvloop", "twisted"])
 def test_a_package_connects_as_other_clients_do(plan: dict[str, Any], library: str, tmp_path: Path) -> None:
-    """Each program names its checks. Its mock of DNS knows two names, and only the proxy knows `far.test`."""
+    """Each program names its checks. Its mock of DNS knows a few names, and only the proxy knows `far.test`."""
     command = [sys.executable, "-W", "error::ResourceWarning", HERE / "connections.py", library]
     if library == "javascript":
         command = ["node", HERE / "connections.mjs", with_small_backlog(tmp_path)]

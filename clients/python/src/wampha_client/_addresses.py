@@ -22,6 +22,7 @@ async def connect_any(host: str, port: int, owner: Socket) -> socket.socket:
         while addresses or attempts:
             if addresses:
                 found = addresses.pop(0)
+                owner.trying(_address_of(found))
                 attempts[asyncio.create_task(_connect(found))] = _address_of(found)
             done, _ = await asyncio.wait(attempts, timeout=_HEAD_START_S, return_when=asyncio.FIRST_COMPLETED)
             for attempt in done:

@@ -140,6 +140,7 @@ class BaseClient:
             url=urls[0],
         )
         self._dialer: Final = Dialer(self._host, urls, route=self._route, tls=tls, shuffle=shuffle)
+        self._host.trying = self._dialer.trying
         secrets = {"ticket": ticket, "secret": secret, "password": password, "private_key": private_key}
         self._credentials: Final = Credentials(self._host, authid, authmethods, token=token, **secrets)
         self._has_warned_of_star = False
@@ -557,7 +558,7 @@ class BaseClient:
             self._warn_at = time.monotonic() + _OUTAGE_S
             return
         self._dialer.note_failure(link.url, link.reason.message)
-        reasons = "; ".join(self._dialer.failures.values())
+        reasons = self._dialer.reasons
         if link.reason.uri == UNAVAILABLE:
             self._host.problem = failure(UNAVAILABLE, reasons)
         if time.monotonic() >= self._warn_at and self._dialer.failures.keys() >= set(self._dialer.urls):

@@ -26,6 +26,7 @@ class Dialer:
     def __init__(self, host: Host, urls: Sequence[str], *, route: Route, tls: Any, shuffle: bool) -> None:
         self.failures: Final[dict[str, str]] = {}  # URL -> the reason for its latest failure, since the last session
         self._rotations: dict[str, Rotation] = {}  # by URL
+        self._trying: Final[set[str]] = set()  # the URLs of an unfinished login attempt
         self.urls = list(dict.fromkeys(urls) if shuffle else urls)
         self._host: Final = host
         self._route: Final = route
@@ -39,6 +40,15 @@ class Dialer:
         """The URL at which the next attempt begins."""
         return self.urls[self._turn]
 
+    @property
+    def reasons(self) -> str:
+        """All `failures`, for a message."""
+        return "; ".join(self._rotations[url].with_tried(reason) for url, reason in self.failures.items())
+
+    def trying(self) -> list[str]:
+        """Describe the URLs of an unfinished login attempt."""
+        return [self._rotations[url].with_tried(without_secrets(url)) for url in sorted(self._trying)]
+
     def start(self) -> None:
         """Begin a run. This follows any `fork`, so each process gets its own order."""
         self._rotations = {url: Rotation(shuffle=self._shuffle) for url in self.urls}
@@ -48,8 +58,10 @@ class Dialer:
     def reset(self) -> None:
         """Forget the failures, and shuffle again. Called when a session has begun or moved."""
         self.failures.clear()
-        self._host.trying.clear()
+        self._trying.clear()
         self._head_start_s = _HEAD_START_S
+        for rotation in self._rotations.values():
+            rotation.reset()
         if self._shuffle:
             self.urls = shuffled(self.urls)
 
@@ -61,7 +73,7 @@ class Dialer:
     def note_failure(self, url: str, reason: str) -> None:
         shown = without_secrets(url)
         self.failures[url] = reason if reason.startswith(shown) else f"{shown}: {reason}"
-        self._host.trying.clear()
+        self._trying.clear()
 
     async def dial(self, scope: Scope, *, may_skip: bool) -> Connection:
         """Return a connection that a machine has accepted, or else a failed one. Raises the error of `scope`.
@@ -71,7 +83,7 @@ class Dialer:
         rivals = cycle(self._rival_urls(self.url) if may_skip else [self.url])
 
         def connect(url: str, tunnel: Tunnel | None = None) -> Connection:
-            self._host.trying.add(without_secrets(url))
+            self._trying.add(url)
             return self._connect(url, tunnel)
 
         race = Race(connect(self.url, self._route.next(self.url)), self._head_start_s, lambda: connect(next(rivals)))
@@ -100,6 +112,7 @@ class Dialer:
         return self.urls[after:] + self.urls[:after]
 
     def _connect(self, url: str, tunnel: Tunnel | None) -> Connection:
-        connection = Connection(self._host.loop, url, self._host.heartbeat_s, self._rotations[url])
+        rotation = Rotation(shuffle=False) if tunnel else self._rotations[url]  # a proxy's addresses are not the URL's
+        connection = Connection(self._host.loop, url, self._host.heartbeat_s, rotation)
         connection.open(self._tls, tunnel)
         return connection

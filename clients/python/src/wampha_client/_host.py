@@ -59,7 +59,7 @@ class Host:
     handler_hooks: Sequence[Hook[Call | Event]]
     context: Context = field(default_factory=copy_context)  # that of `start`; each handler gets a copy
     url: str = ""  # of the latest connection
-    trying: set[str] = field(default_factory=set)  # the URLs of an unfinished login attempt, without secrets
+    trying: Callable[[], list[str]] = list  # describes the URLs of an unfinished login attempt
     is_started: bool = False
     problem: BaseException | None = None  # the reason why the client is not connected
     running: set[Outcome[Any]] = field(default_factory=set)  # the handlers of calls, also from earlier sessions
@@ -110,8 +110,8 @@ class Host:
     def timed_out(self, what: str) -> WampError:
         """Build the error for something that took too long. It names the connection's problem, if there is one."""
         cause = f" The client is not connected: {self.problem}" if self.problem else ""
-        if self.trying:
-            cause += f" The client is trying {', '.join(sorted(self.trying))}."
+        if trying := self.trying():
+            cause += f" The client is trying {', '.join(trying)}."
         if not self.is_started:
             cause = " The client was not started. Use `async with client`, or `with TestClient(app)` for its lifespan."
         return failure(TIMEOUT, f"{what} took too long.{cause}")

@@ -6,15 +6,22 @@ an overloaded node gets no further work.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from typing import Final
+from weakref import WeakSet
 
 from wampha_client._connection import Connection
 from wampha_client._scope import Outcome
 from wampha_client._socket import Stage
 
 _RUNNERS_MAX: Final = 8  # at a time
+_RIVALS_MAX: Final = 64  # in the process, which may have hundreds of clients and only 1,024 file descriptors
 _STEPS: Final = 5  # timers in one head start, so that a busy program does not blame the node
+
+_RIVALS: Final[WeakSet[Connection]] = WeakSet()  # the further connections that still wait, of all races
+if hasattr(os, "register_at_fork"):  # Windows has no fork
+    os.register_at_fork(after_in_child=_RIVALS.clear)
 
 
 class Race:
@@ -58,13 +65,15 @@ class Race:
         if Stage.RESOLVING in stages or self._first.tunnel or len(stages) == _RUNNERS_MAX:
             return
         self._steps += 1
-        if self._steps % _STEPS:
+        if self._steps % _STEPS or len(_RIVALS) >= _RIVALS_MAX:
             return
         try:
             rival = self._start_rival()
         except Exception as error:  # as from the application's `tls` function
             self.winner.settle(error=error)
         else:
+            _RIVALS.add(rival)
+            rival.guard(rival.accepted).when_done(lambda: _RIVALS.discard(rival))
             self._enter(rival)
 
     def _finish(self) -> None:

@@ -19,7 +19,21 @@ class Rotation:
 
     def __init__(self, *, shuffle: bool) -> None:
         self._used: list[str] = []  # oldest first
+        self._tried: set[str] = set()  # since the last session
         self._shuffle: Final = shuffle
+
+    def reset(self) -> None:
+        """Called when a session has begun. Without `shuffle`, the first address may be the preferred one."""
+        self._tried.clear()
+        if not self._shuffle:
+            self._used.clear()
+
+    def with_tried(self, text: str) -> str:
+        """Add the tried addresses to a message about this URL."""
+        return f"{text} (tried {', '.join(sorted(self._tried))})" if self._tried else text
+
+    def note_tried(self, address: str) -> None:
+        self._tried.add(address)
 
     def note_used(self, address: str) -> None:
         self._used = [each for each in self._used if each != address] + [address]
@@ -28,6 +42,7 @@ class Rotation:
         """Sort the result of a lookup. The system's preference for IPv6 or IPv4 stays."""
         addresses = [address_of(each) for each in found]
         self._used = [each for each in self._used if each in addresses]
+        self._tried.intersection_update(addresses)
 
         def rank(entry: T) -> tuple[bool, int]:
             address = address_of(entry)

@@ -66,7 +66,7 @@ class Owner(Protocol):
 class Socket:
     """A client's end of a WebSocket.
 
-    The framework calls `resolved`, `accepted`, and then the three methods of an `asyncio.Protocol`.
+    The framework calls `resolved`, `trying`, `accepted`, and then the three methods of an `asyncio.Protocol`.
     """
 
     def __init__(self, url: str, owner: Owner, rotation: Rotation) -> None:
@@ -95,6 +95,10 @@ class Socket:
         """Return the result of the name's lookup in the order to try."""
         self.stage = Stage.CONNECTING
         return self._rotation.arrange(found, address_of)
+
+    def trying(self, address: str) -> None:
+        if address != self.uri.host:
+            self._rotation.note_tried(address)
 
     def accepted(self, address: str) -> None:
         self.stage = Stage.ACCEPTED

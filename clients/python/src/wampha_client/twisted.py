@@ -85,6 +85,10 @@ class _ArrangingReactor:
     def __getattr__(self, name: str) -> Any:
         return getattr(self._reactor, name)
 
+    def connectTCP(self, host: str, *args: Any, **options: Any) -> Any:
+        self._socket.trying(host)
+        return self._reactor.connectTCP(host, *args, **options)
+
     def resolveHostName(self, receiver: Any, *args: Any, **options: Any) -> Any:
         return self._reactor.nameResolver.resolveHostName(_ArrangingReceiver(receiver, self._socket), *args, **options)
 

@@ -16,7 +16,7 @@ import pytest
 
 from tests.simulation.nodes.run import FoundViolationsError, Setting, run
 from tests.simulation.nodes.world import World
-from tests.simulation.soak import CONFIGURATIONS, FIRST, main, next_seed
+from tests.simulation.soak import CONFIGURATIONS, FIRST_SEED, main, next_seed
 
 pytestmark = pytest.mark.slow
 
@@ -68,8 +68,8 @@ def test_a_violation_is_reported_with_the_command_that_repeats_it(monkeypatch: p
 def test_a_soak_continues_where_its_log_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     log = tmp_path / "soak.log"
     name = CONFIGURATIONS[0].name
-    assert next_seed(log, name) == FIRST
-    log.write_text(f"2026-12-18T10:00:00Z 0d2ede2 {name}: seeds {FIRST}-{FIRST}, no violations\n")
+    assert next_seed(log, name) == FIRST_SEED
+    log.write_text(f"2026-12-18T10:00:00Z 0d2ede2 {name}: seeds {FIRST_SEED}-{FIRST_SEED}, no violations\n")
     assert main(["--seeds", "2", "--only", name, "--log", str(log)]) == 0
-    assert next_seed(log, name) == FIRST + 3
-    assert log.read_text().endswith(f" {name}: seeds {FIRST + 1}-{FIRST + 2}, no violations\n")
+    assert next_seed(log, name) == FIRST_SEED + 3
+    assert log.read_text().endswith(f" {name}: seeds {FIRST_SEED + 1}-{FIRST_SEED + 2}, no violations\n")

@@ -9,7 +9,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache, partial
-from typing import Annotated, Any, TypedDict, TypeVar, cast, get_type_hints
+from typing import Annotated, Any, Final, TypedDict, TypeVar, cast, get_type_hints
+
+LIFELINES_OFF: Final = "cluster.lifelines is off"  # a value of `LinkStatus.no_lifeline`
 
 _Type = TypeVar("_Type")
 _Fields = TypeVar("_Fields", bound=Mapping[str, object])

@@ -44,7 +44,7 @@ from wampha.errors import LinkRefused
 from wampha.limits import Limits
 from wampha.metrics import Counters, Distribution
 from wampha.state.commands import Incarnation
-from wampha.status import LinkStatus
+from wampha.status import LIFELINES_OFF, LinkStatus
 from wampha.system.clock import PostponedTimer, ReactorClock
 from wampha.system.logger import Logger
 from wampha.system.twisted_internals import read_first
@@ -342,7 +342,7 @@ class Links:
 
     def _lifeline_status(self, name: str) -> LinkStatus:
         if self._lifelines is None:
-            return {"lifeline": False, "no_lifeline": "cluster.lifelines is off"}
+            return {"lifeline": False, "no_lifeline": LIFELINES_OFF}
         return self._lifelines.status(name)
 
     def round_trips(self) -> Mapping[str, Distribution]:

@@ -12,6 +12,7 @@ from wampha.cli.operate import status as command
 from wampha.cli.operate.status import lines, problems
 from wampha.observe.status.health import LAG_ENTRIES
 from wampha.state.commands import oldest_release
+from wampha.status import LIFELINES_OFF
 
 
 def test_a_healthy_cluster_has_a_row_per_node_and_no_problem() -> None:
@@ -206,6 +207,30 @@ def test_an_unfinished_change_fails_only_with_strict(
     monkeypatch.setattr(command, "fetch_status", lambda *_: cluster(node("a", **fields), node("b"), node("c")))
     assert CliRunner().invoke(command.status, ["--json"]).exit_code == 0
     assert CliRunner().invoke(command.status, ["--json", "--strict"]).exit_code == strict
+
+
+def links(**obstacles: str | None) -> dict[str, Any]:
+    return {peer: {"up": True, "lifeline": not why, "no_lifeline": why} for peer, why in obstacles.items()}
+
+
+def test_the_voters_say_whose_crash_they_would_notice_at_once() -> None:
+    status = cluster(
+        node("a", links=links(b=None, c=None, d="NAT")),
+        node("b", links=links(a=None, c=None, d=None)),
+        node("c"),
+        node("d", role="observer", links=links(a="NAT")),
+    )
+    assert lines(status, None)[-4:] == [
+        "a crash of a, b, c is noticed at once",
+        "a crash of d is noticed only after a wait: NAT",
+        "",
+        "All is well.",
+    ]
+
+
+def test_a_cluster_without_lifelines_gets_no_line_about_them() -> None:
+    status = cluster(node("a", links=links(b=LIFELINES_OFF, c=LIFELINES_OFF)), node("b"), node("c"))
+    assert lines(status, None) == lines(cluster(), None)
 
 
 @pytest.mark.parametrize(("version", "release"), [(1, "0.9.0"), (5, "0.9.0"), (6, "0.10.0")])

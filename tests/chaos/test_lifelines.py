@@ -110,6 +110,7 @@ def test_only_a_crash_is_proved(tmp_path: Path) -> None:
             leader.kill()
 
 
+@pytest.mark.long(".venv/bin/pytest tests/chaos/test_lifelines.py")
 def test_the_crash_of_a_container_with_tls_and_ipv6_sockets_is_proved(tmp_path: Path) -> None:
     with Cluster(tmp_path, "a", "b") as cluster:
         authority = certs.Authority.of(tmp_path, nodes=True)
@@ -167,6 +168,7 @@ def limit_memory() -> Iterator[Callable[[int], Path]]:
             group.rmdir()
 
 
+@pytest.mark.long(".venv/bin/pytest tests/chaos/test_lifelines.py")
 def test_an_oom_kill_is_proved(tmp_path: Path, limit_memory: Callable[[int], Path]) -> None:
     with Cluster(tmp_path, "a", "b") as cluster:
         cluster.start().wait_for_lifelines()
@@ -179,6 +181,7 @@ def test_an_oom_kill_is_proved(tmp_path: Path, limit_memory: Callable[[int], Pat
         assert "oom_kill 1" in events.read_text()
 
 
+@pytest.mark.long(".venv/bin/pytest tests/chaos/test_lifelines.py")
 def test_a_proxy_gives_no_proof(tmp_path: Path) -> None:
     with Proxy() as proxy, Cluster(tmp_path, "a", "b", proxy=proxy) as cluster:
         cluster.start().wait_until_whole()

@@ -13,7 +13,7 @@ from tests.simulation import lifelines
 from tests.simulation.file_site import ALLOW_ALL, LISTENER, FileSite, realm
 from tests.simulation.nodes.run import Setting, run
 from tests.simulation.nodes.sockets import Socket
-from tests.support.wampclient import EVENT, INVOCATION, PUBLISH, ConnectionEndedError
+from tests.support.wampclient import CALL, EVENT, INVOCATION, PUBLISH, ConnectionEndedError
 from wampha.cluster.lifelines import Lifeline
 from wampha.config.schema import Settings
 from wampha.routing.relay import Relay
@@ -29,6 +29,7 @@ REALM = realm(
     roles=[{"name": "user", "permissions": RIGHTS}, {"name": "guest", "authorizer": "authorize"}],
     resumable_sessions={"grace_s": 1},
     presence=[{"uri": "room", "leave_s": 1}],
+    procedures=[{"uri": f"waits.{wait_s}", "repeatable": True, "wait_s": wait_s} for wait_s in (0, 0.5, 10)],
     queues=[{"name": "mail", "uri": "jobs.mail", "call": "mail.send", "attempts": 1}],
 )
 LISTENERS = [
@@ -41,7 +42,8 @@ Condition = Callable[[], bool]
 class Site(FileSite):
     """Three voters. `x` and `y` follow the leader `z`."""
 
-    def __init__(self, without: tuple[str, ...] = ()) -> None:
+    def __init__(self, without: tuple[str, ...] = (), **cluster: float) -> None:
+        self._cluster = cluster
         self._without = without
         super().__init__(3, realms=[REALM], listeners=LISTENERS)
         self.run(1.5)
@@ -49,7 +51,7 @@ class Site(FileSite):
         self.z = self.leader.name
 
     def settings(self, name: str, certified: bool) -> Settings:
-        self._sections["cluster"] = {"lifelines": name not in self._without}
+        self._sections["cluster"] = {"lifelines": name not in self._without, **self._cluster}
         return super().settings(name, certified)
 
     def time_until(self, holds: Condition) -> float:
@@ -298,6 +300,38 @@ def test_a_grace_period_ends_as_without_lifelines(
 
     usual_s = expiry_s(("v0", "v1", "v2"))
     assert usual_s - 0.15 < expiry_s(()) < usual_s + 0.5  # the runs differ in their elections and ticks
+
+
+def test_a_shorter_limit_of_silence_shortens_the_delay() -> None:
+    with Site(dead_after_s=2) as site:
+        has_moved = singleton(site, site.x)
+        site.pause(site.x)
+        site.run(0.8)
+        assert site.crash(site.x) < AT_ONCE_S
+        assert 1.8 < 0.8 + site.time_until(has_moved) < 2.5
+
+
+@pytest.mark.parametrize(
+    ("wait_s", "without"), [(0, ()), (0.5, ()), (10, ()), (0, ("v0", "v1", "v2")), (0.5, ("v0", "v1", "v2"))]
+)
+def test_a_running_call_outlasts_a_short_failover_wait(wait_s: float, without: tuple[str, ...]) -> None:
+    procedure = f"waits.{wait_s}"
+    with Site(without) as site:
+        callee = site.join(site.x)
+        callee.register(procedure, invoke="roundrobin")
+        caller = site.join(site.y)
+        request = caller.start(CALL, {}, procedure)
+        callee.next(INVOCATION)
+        site.kill(site.x)
+        site.run(0.9)
+        was_early = bool(site.watch.buried)
+        returned = site.join(site.z)
+        returned.register(procedure, invoke="roundrobin")
+        site.run(0.2)
+        assert without or site.watch.buried
+        returned.answer_invocation(["done"])
+        assert caller.answer(request)[3] == ["done"]
+        assert was_early == (wait_s == 10)
 
 
 def test_a_job_loses_no_attempt_with_its_workers_node(site: Site) -> None:

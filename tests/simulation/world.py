@@ -281,6 +281,9 @@ class Host:
     def has_input_from(self, peer: Incarnation) -> bool:
         return False
 
+    def would_fail_calls(self, peer: Incarnation, within_s: float) -> bool:
+        return False
+
     def would_miss_death(self, dead: Incarnation, absent: Iterable[Incarnation]) -> bool:
         return False
 

@@ -7,6 +7,7 @@ from typing import Final
 
 from wampha.ledger.context import LedgerContext
 from wampha.ledger.lease import LeaseBook
+from wampha.ledger.silence_limits import SilenceLimits
 from wampha.names.workers import node_of
 from wampha.routing.ports import LedgerEvents
 from wampha.state.commands import Incarnation
@@ -23,6 +24,7 @@ class Exits:
         self.unlinked: Final[set[Incarnation]] = set()  # members whose links to this node have closed
         self.proven: Final[set[Incarnation]] = set()  # members whose lifeline has proved their exit
         self._now: Final = context.clock.now
+        self._silence_s: Final = context.timing.silence_s
         self._counters: Final = context.counters
         self._events: Final = events
         self._on_news: Final = on_news
@@ -51,11 +53,14 @@ class Exits:
         self.proven.intersection_update(tables.up)
 
     def ended(self, tables: Tables) -> list[Incarnation]:
-        """Return the members whose last messages this node has handled. After their death, it would drop them."""
-        return [peer for peer in tables.up if peer in self.unlinked and not self._events.has_input_from(peer)]
+        """Return the members without links whose early death would cost this node no message, session or call."""
+        return [peer for peer in tables.up if peer in self.unlinked and not self._still_needs(peer)]
+
+    def _still_needs(self, peer: Incarnation) -> bool:
+        return self._events.has_input_from(peer) or self._events.would_fail_calls(peer, self._silence_s)
 
     def mark_dying(
-        self, book: LeaseBook, own: Incarnation, tables: Tables, hung_up: Mapping[str, float]
+        self, book: LeaseBook, own: Incarnation, tables: Tables, hung_up: Mapping[str, float], limits: SilenceLimits
     ) -> list[Incarnation]:
         """Return the exited members that this leader can declare dead at once. Rule 26 decides on the others later."""
         if book.start is None:
@@ -75,7 +80,8 @@ class Exits:
             else:
                 self._counters.add("early_deaths")
                 book.dying.add(peer)
-                self.delay_grace(book.due_without_proof(peer, hung_up.get(peer.name)) - self._now())
+                silence_s = min(self._silence_s, limits.seconds.get(peer, self._silence_s))
+                self.delay_grace(book.due_without_proof(peer, hung_up.get(peer.name), silence_s) - self._now())
         return [peer for peer in exited if peer in book.dying]
 
     def _has_absent_subscribers(self, peer: Incarnation, tables: Tables) -> bool:

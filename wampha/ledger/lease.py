@@ -302,11 +302,11 @@ class LeaseBook:
         """Return True if all these members have reported that they have handled the last messages of `node`."""
         return all(member in self.records and node.id in self.records[member].ended for member in members)
 
-    def due_without_proof(self, node: Incarnation, hung_up_at: float | None) -> float:
-        """Return the time by which `mark_dying` would have returned a member that stays silent (rule 463)."""
+    def due_without_proof(self, node: Incarnation, hung_up_at: float | None, silence_s: float) -> float:
+        """Return the time by which `mark_dying` would have returned a member with this limit of silence (rule 463)."""
         timing = self._timing
         record = self.records.get(node)
-        due_at = (record.seen if record else self._silent_since) + timing.silence_s
+        due_at = (record.seen if record else self._silent_since) + silence_s
         if hung_up_at is not None and not (record and self._was_partitioned(record, hung_up_at)):
             due_at = hung_up_at + timing.lease_s
         return max(due_at, self.since + timing.stretched_lease_s) + timing.ping_s  # until the next tick

@@ -630,7 +630,8 @@ class RaftLedger:
         self._peers.report_ended(member, tuple(peer.id for peer in ended))
         if member.book is None:
             return
-        if dead := self.exits.mark_dying(member.book, self.incarnation, member.tables, self._peers.hung_up):
+        limits = self._peers.silence_limits
+        if dead := self.exits.mark_dying(member.book, self.incarnation, member.tables, self._peers.hung_up, limits):
             self._peers.send_grace_delay(member)
             self._membership.propose_down(dead, member.book.term)
 

@@ -185,6 +185,9 @@ class LedgerEventDispatcher(LedgerEvents):
     def has_input_from(self, peer: Incarnation) -> bool:
         return self._parts.router.has_input_from(peer)
 
+    def would_fail_calls(self, peer: Incarnation, within_s: float) -> bool:
+        return self._parts.router.would_fail_calls(peer, within_s)
+
     def would_miss_death(self, dead: Incarnation, absent: Collection[Incarnation]) -> bool:
         return death_notices.would_be_missed(self._parts.ledger.tables, dead, absent)
 

@@ -338,6 +338,9 @@ class LedgerEvents(Protocol):
     def has_input_from(self, peer: Incarnation) -> bool:
         """Return True if the death of `peer` would drop messages or sessions that have come from it (rule 462)."""
 
+    def would_fail_calls(self, peer: Incarnation, within_s: float) -> bool:
+        """Return True if a call to `peer` has no other callee, and a failover wait below `within_s` (rule 463)."""
+
     def would_miss_death(self, dead: Incarnation, absent: Collection[Incarnation]) -> bool:
         """Return True if an `absent` member has a subscriber for the events of that death (rule 464)."""
 

@@ -115,6 +115,14 @@ class Relay(Part):
         """Return True if messages from `source` wait for stored events."""
         return source in self._delayed
 
+    def would_fail_calls(self, peer: Incarnation, within_s: float) -> bool:
+        """Return True if the loss of `peer` could end a client's call that a callee may still take (rule 463)."""
+        return any(
+            self._realms[pending.caller.realm].dealer.gives_up_within(pending.call.procedure, within_s)
+            for pending in self._calls.outgoing(peer)
+            if not pending.caller.is_internal
+        )
+
     def lost(self, peer: Incarnation) -> None:
         """Fail or reroute the calls to node `peer`, cancel the calls from it, and stop awaiting its query answers.
 

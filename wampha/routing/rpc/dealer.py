@@ -266,6 +266,10 @@ class Dealer:
         else:
             self._router.reroute(pending, NotTaken.UNREACHABLE)
 
+    def gives_up_within(self, procedure: str, seconds: float) -> bool:
+        """Return True if this URI has no reachable callee, and its calls wait less than `seconds` for one."""
+        return self.waits.rules.wait_s(procedure) < seconds and not self._router.available(procedure)
+
     def undelivered(self, caller: Session, error: Error) -> None:
         """End a call with `error` because one of its parts or progressive results could not be delivered."""
         pending: PendingCall | None = caller.calls.get(error.request)

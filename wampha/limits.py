@@ -230,6 +230,11 @@ class Limits(BaseModel):
         "`calls_bytes_max` or `session_calls_bytes_max` that you set. If false, the node stops reading from it at "
         "twice those limits, which also delays its answers",
     )
+    pace_moves: Live[Added[bool]] = Field(
+        False,
+        description="adapt planned moves of sessions to the load: fewer move at once if they get many events, and the "
+        "new node checks their permissions only as fast as the authorizer answers",
+    )
     session_messages_per_s: Live[float] = Field(
         0.0,
         ge=0,

@@ -17,7 +17,7 @@ from wampha.auth.digests import DigestMatcher
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.steps import Proved, RandomSource, no_channel
 from wampha.ledger.cluster_time import ClusterTime
-from wampha.limits import Limits, RoleLimits
+from wampha.limits import Limits, LiveLimits, RoleLimits
 from wampha.messages.model import (
     NO_OPTIONS,
     Call,
@@ -619,7 +619,7 @@ class Node:
         self.counters = Counters()
         self.clock = clock or FakeClock()
         self.outbox = outbox or RecorderOutbox()
-        self.limits = limits or Limits()
+        self.limits = limits or LiveLimits()
         self.audit = RecordedAudit()
         self.local_node = FakeLocalNode()
         self.listener_auths: list[ListenerAuth] = [Trusting({})]  # for sessions that migrate here

@@ -72,6 +72,7 @@ _TABLE_0_13: Final[Mapping[str, object]] = {
     "cluster.wait_for_direct_links": True,
     "limits.abandon_slow_rewrites": True,
     "limits.only_acknowledgements_wait": True,
+    "limits.pace_moves": True,
     "limits.report_unqueued_events": True,
     "limits.trust_survivors": True,
 }

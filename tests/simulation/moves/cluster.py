@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Callable
 from typing import Any
 from unittest.mock import patch
@@ -14,6 +15,7 @@ from tests.simulation.nodes.client import REALM
 from tests.simulation.nodes.reactor import SimReactor
 from tests.simulation.nodes.timeline import Process
 from tests.simulation.nodes.world import World
+from tests.simulation.silences import FIRST_SEED
 from wampha.config.schema import Settings
 from wampha.routing.clients.moves import Moves
 from wampha.routing.meta.flush import Flushes
@@ -41,6 +43,8 @@ STEPS: dict[str, tuple[type, str, Callable[[Any], int]]] = {
 
 class MovingCluster(World):
     def __init__(self, seed: int, observers: int) -> None:
+        self._pacing_draw = random.Random(f"pacing {seed}")
+        self._pacing_choices = (True,) if seed < FIRST_SEED else (False, True)  # for each node
         super().__init__(seed, voters=3, observers=observers)
         self.steps: set[tuple[str, int]] = set()  # those taken so far, each with the session's id
         self._systems.enter_context(simulated_package(self))
@@ -69,6 +73,7 @@ class MovingCluster(World):
         return Settings.model_validate(
             {
                 "node": {"name": name, "drain": {"move_sessions": True}},
+                "limits": {"pace_moves": self._pacing_draw.choice(self._pacing_choices)},
                 "monitoring": None,
                 "cluster": super().settings(name, certified).cluster,
                 "realms": [{"name": REALM, "roles": [role], "call_queue_max": 100, "history": [history]}],

@@ -61,6 +61,7 @@ def test_0_13_only_adds_to_0_12(file: Path) -> None:
     cluster = {"name": "c", "listen": "tcp:8071:interface=127.0.0.1", "advertise": "127.0.0.1:8071", "voters": voters}
     settings = load(written(file, defaults="0.13", node={"name": "a"}, cluster=cluster))
     assert settings.cluster.wait_for_direct_links and settings.limits.abandon_slow_rewrites
+    assert settings.limits.pace_moves
 
 
 def test_the_key_starts_no_cluster_and_no_login(file: Path) -> None:

@@ -19,6 +19,7 @@ import attrs
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.steps import is_untrusted
 from wampha.errors import AwaitingAuthorization, NotAuthorized, SessionRefused
+from wampha.limits import Limits
 from wampha.names.uri import EXACT
 from wampha.routing.access.authentication import Authentication
 from wampha.routing.access.authorizer import Authorization
@@ -79,6 +80,7 @@ class PolicyReload:
     _session_killer: SessionKiller
     _work: Work
     _clock: Clock
+    _limits: Limits
     _asked_again: dict[tuple[str, str | None], float] = attrs.Factory(dict)  # realm, authid -> time; oldest first
     _static_scans: FairQueue[_Scan] = attrs.Factory(FairQueue)  # by realm; they check only static permissions
     _asking_scans: FairQueue[_Scan] = attrs.Factory(FairQueue)  # by realm; they ask authorizers too
@@ -171,7 +173,10 @@ class PolicyReload:
             if session.permissions.fixed is not None:
                 self._static_scans.add(realm.entitlements(session), (realm.name,))
             if is_planned and isinstance(session.permissions, Authorization):
-                self._moved_scans.add(_MovedScan(session.permissions, realm.entitlements(session)), (realm.name,))
+                if self._limits.pace_moves:
+                    self._moved_scans.add(_MovedScan(session.permissions, realm.entitlements(session)), (realm.name,))
+                else:
+                    self._asking_scans.add(realm.entitlements(session), (realm.name,))
             self._start()
 
     def ask_again(self, realm: Realm, sessions: Iterable[Session], authid: str | None, uri: str | None) -> None:

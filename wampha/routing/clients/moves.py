@@ -82,7 +82,7 @@ class Moves:
     _resumes: ResumeCoordinator
     _session_registry: SessionRegistry
     _moves: dict[int, _Move] = attrs.Factory(dict)  # by session id, in the order of the drain
-    _offers: dict[_Move, None] = attrs.Factory(dict)  # from OFFERED until both nodes have done their work
+    _offers: dict[_Move, None] = attrs.Factory(dict)  # the unfinished ones (rules 401, 451)
     _usual_bytes: float = _FIRST_GUESS_BYTES  # the moving average of the finished offers' `queued_bytes`
     _unanswered: int = 0  # questions `TakesSessions`
     _has_successor: bool = False
@@ -216,6 +216,7 @@ class Moves:
         if self._moves.get(session.id) is not move:
             return
         if move.stage is Stage.PAUSED and not session.open and self._resumes.has_migrated(session):
+            self._finish_unpaced_offer(move)
             self._enter(move, Stage.MOVED)
         waited_s = self._ports.clock.now() - move.since
         if move.stage is Stage.MOVED:
@@ -246,6 +247,8 @@ class Moves:
 
     def _patience_s(self, move: _Move) -> float:
         """Return how long a session may wait for its offer. A drain that is behind its schedule has less to spare."""
+        if not self._ports.limits.pace_moves:
+            return WAIT_S
         left_s = max(0.0, self._spreads_until - move.since)
         return WAIT_S + min(self._spare_s, left_s)
 
@@ -253,6 +256,8 @@ class Moves:
         """Return True if the nodes can take the work of a further move. Busy nodes make long pauses, and so get few."""
         if len(self._offers) >= OFFERS_MAX:
             return False
+        if not self._ports.limits.pace_moves:
+            return True
         expected_bytes = len(self._offers) * self._usual_bytes
         return expected_bytes < QUEUED_BYTES_MAX and sum(move.queued_bytes for move in self._offers) < QUEUED_BYTES_MAX
 
@@ -296,8 +301,13 @@ class Moves:
 
     def _forget(self, move: _Move) -> None:
         del self._moves[move.session.id]
+        self._finish_unpaced_offer(move)
         if not self._moves:
             self._offers.clear()
+
+    def _finish_unpaced_offer(self, move: _Move) -> None:
+        if not self._ports.limits.pace_moves:
+            self._offers.pop(move, None)
 
     def _finish_offers(self) -> None:
         for move in list(self._offers):

@@ -139,6 +139,7 @@ class Takeovers:
         self._link_flush: Final = LinkFlush(ports.ledger, services.cluster_queries, ports.clock)
         self._clock: Final = ports.clock
         self._work: Final = ports.work
+        self._limits: Final = ports.limits
         self._counters: Final = ports.counters
         self._resumptions: Final = services.resumptions
         self._decide_timeout_s: Final = ports.limits.decide_timeout_s
@@ -396,7 +397,7 @@ class Takeovers:
             return
         takeover.resumption.session.unfinished = dict.fromkeys(piece.unfinished)
         self._forget(takeover)
-        if takeover.is_planned:  # the old node then makes its next offer (rule 451)
+        if takeover.is_planned and self._limits.pace_moves:  # the old node then makes its next offer (rule 451)
             self._work.after(REPLAYS, partial(self._ask_no_more, takeover))
         else:
             self._ask_no_more(takeover)

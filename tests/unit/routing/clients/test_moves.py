@@ -51,6 +51,12 @@ def stop(cluster: Cluster, name: str = "a", *, is_on: bool = True) -> list[bool]
     return ended
 
 
+def set_pacing(cluster: Cluster, is_paced: bool) -> None:
+    """Change the setting on the running nodes, as a reload does."""
+    for node in cluster.nodes.values():
+        node.limits.replace(Limits(pace_moves=is_paced))
+
+
 def accept(old: Peer) -> str:
     assert old.take()[-1] == OFFER
     old.call(SESSION_MOVE)
@@ -311,15 +317,27 @@ def test_offers_wait_for_earlier_moves_but_not_forever(cluster: Cluster, monkeyp
     assert (ended, cluster["a"].counters["moves_failed"]) == ([True], 3)
 
 
-def test_a_small_crowd_may_wait_for_the_rest_of_the_drain_period(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.limit("pace_moves")
+@pytest.mark.parametrize(("is_paced", "offers"), [(False, 70), (True, 64)])
+def test_only_a_paced_drain_starts_with_few_offers(cluster: Cluster, is_paced: bool, offers: int) -> None:
+    set_pacing(cluster, is_paced)
+    for _ in range(70):
+        cluster["a"].join(features=PACKAGE)
+    stop(cluster)
+    assert cluster["a"].counters["moves_offered"] == offers
+
+
+@pytest.mark.parametrize(("is_paced", "failures"), [(False, (1, 1)), (True, (0, 1))])
+def test_a_small_paced_crowd_may_wait_for_the_rest_of_the_drain_period(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, is_paced: bool, failures: tuple[int, int]
 ) -> None:
+    set_pacing(cluster, is_paced)
     monkeypatch.setattr(moves, "OFFERS_MAX", 1)
     monkeypatch.setattr(moves, "WAIT_S", 0.1)
     for _ in range(2):
         cluster["a"].join(features=PACKAGE)
     cluster["a"].router.drain(spread_s=0.5, answer_s=1, moves=True, done=lambda: None)
-    for failed in (0, 1):
+    for failed in failures:
         run(cluster, 0.4)
         assert cluster["a"].counters["moves_failed"] == failed
 
@@ -329,6 +347,7 @@ def test_a_small_crowd_may_wait_for_the_rest_of_the_drain_period(
 def test_offers_follow_the_queues_of_present_and_earlier_moves(
     cluster: Cluster, old: Peer, monkeypatch: pytest.MonkeyPatch, event_bytes: int, offers: list[int]
 ) -> None:
+    set_pacing(cluster, True)
     monkeypatch.setattr(moves, "QUEUED_BYTES_MAX", 28_000)
     second, *_ = (cluster["a"].join(features=PACKAGE) for _ in range(6))
     stop(cluster)
@@ -343,6 +362,7 @@ def test_offers_follow_the_queues_of_present_and_earlier_moves(
 def test_one_large_queue_does_not_stop_the_other_moves(
     cluster: Cluster, old: Peer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    set_pacing(cluster, True)
     monkeypatch.setattr(moves, "OFFERS_MAX", 2)
     second, third = (cluster["a"].join(features=PACKAGE) for _ in range(2))
     stop(cluster)
@@ -352,14 +372,17 @@ def test_one_large_queue_does_not_stop_the_other_moves(
     assert third.take() == [OFFER]
 
 
-def test_offers_wait_while_the_new_node_replays_queues(
-    cluster: Cluster, old: Peer, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(("paced", "offers"), [("ab", 1), ("a", 2), ("b", 2)])
+def test_offers_wait_for_the_replays_only_if_both_nodes_pace_moves(
+    cluster: Cluster, old: Peer, monkeypatch: pytest.MonkeyPatch, paced: str, offers: int
 ) -> None:
+    for name in paced:
+        cluster[name].limits.replace(Limits(pace_moves=True))
     monkeypatch.setattr(moves, "OFFERS_MAX", 1)
     cluster["a"].join(features=PACKAGE)
     cluster["b"].work.begin(REPLAYS, iter([1.0] * 50))  # each step uses up a slice
     assert move(cluster, old).session == old.session
-    assert cluster["a"].counters["moves_offered"] == 1
+    assert cluster["a"].counters["moves_offered"] == offers
     run(cluster, 2)
     assert cluster["a"].counters["moves_offered"] == 2
 

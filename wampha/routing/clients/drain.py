@@ -201,6 +201,7 @@ class SessionDrain:
         if earlier is not None and earlier.has_refused_call and session.features.caller_takes_close_notice:
             session.departure.refuses_calls = True  # later requests would overtake those that the client repeats
             session.departure.has_refused_call = True
+            session.departure.has_untaken_event = earlier.has_untaken_event
         if session.invocations or not self._closes:
             realm = self._realms[session.realm]
             deadline = max(session.departure.deadline, self._calls_until)

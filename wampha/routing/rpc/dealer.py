@@ -17,11 +17,11 @@ import math
 from collections.abc import Iterable
 from typing import Final
 
-from wampha.errors import Canceled, ConcurrencyReached, ProtocolViolation, TimedOut, Unavailable
+from wampha.errors import Canceled, ConcurrencyReached, ProtocolViolation, TimedOut, Unavailable, Untaken
 from wampha.messages.model import NO_OPTIONS, Call, Cancel, Error
 from wampha.messages.options import BINARY
 from wampha.messages.relayed import PROGRESS, RESULT, CallEnd, Reply
-from wampha.names.uri import is_reserved
+from wampha.names.uri import OPEN_PROCEDURES, is_reserved
 from wampha.routing.ports import Ports
 from wampha.routing.rpc import call_limit
 from wampha.routing.rpc.call_history import NotTaken
@@ -134,11 +134,8 @@ class Dealer:
             raise Unavailable(
                 f"Too many pending calls: this session is limited to {caller.bounds.calls}. Try again later."
             )
-        if caller.departure is not None and _is_too_late(caller, caller.departure, procedure):
-            caller.departure.has_refused_call = True
-            raise Unavailable(
-                "This node is being stopped or drained; the call was not delivered. Repeat it after reconnecting."
-            )
+        if caller.departure is not None:
+            _check_in_time(caller, caller.departure, procedure)
         pending = self._calls.open(caller, call, details)
         if is_paced:
             self._flow.charge(pending, row, self.waits)
@@ -278,9 +275,15 @@ class Dealer:
             self._calls.error(pending, error.details, error.error, error.payload)
 
 
-def _is_too_late(caller: Session, departure: Departure, procedure: str) -> bool:
-    """Return True if a departing session may no longer make this call."""
-    return departure.refuses_calls and not (caller.invocations or is_reserved(procedure))
+def _check_in_time(caller: Session, departure: Departure, procedure: str) -> None:
+    """Raise an error if a departing session may no longer make this call."""
+    if departure.refuses_calls and not (caller.invocations or is_reserved(procedure)):
+        departure.has_refused_call = True
+        raise Unavailable(
+            "This node is being stopped or drained; the call was not delivered. Repeat it after reconnecting."
+        )
+    if departure.has_untaken_event and procedure not in OPEN_PROCEDURES:
+        raise Untaken("The call must follow a publication that the drain has left untaken.")
 
 
 def _not_delivered(reason: str, may_wait: bool) -> NotTaken:

@@ -7,7 +7,7 @@ import pytest
 from tests.support.core import Cluster, Node, Peer, Reconnect
 from tests.unit.routing.drains import ANSWER_S, drain
 from tests.unit.routing.steps import kinds, number, numbers, registered, run
-from wampha.messages.model import Error, Published
+from wampha.messages.model import Error, Invocation, Published
 from wampha.routing.replies import notice
 from wampha.state.commands import ExtendedHistorySpec
 
@@ -66,6 +66,35 @@ def refused_package(cluster: Cluster) -> Peer:
     user.call("p")
     assert kinds(user) == [Error]
     return user
+
+
+def test_a_session_that_may_still_get_a_call_keeps_publishing() -> None:
+    cluster = Cluster("a", "b")
+    subscriber = cluster.subscribed("b", "t")
+    user = refused_package(cluster)
+    user.register("late")
+    cluster.settle()
+    user.publish("t", number(1), acknowledge=True)
+    cluster["b"].join().call("late")
+    cluster.settle()
+    assert Invocation in kinds(user)
+    user.publish("t", number(2), acknowledge=True)
+    run(cluster, 0.1)
+    assert numbers(subscriber.take()) == [1, 2]
+
+
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_no_registration_or_meta_call_overtakes_an_untaken_publication(is_stopped: bool) -> None:
+    cluster = Cluster("a", "b")
+    user = refused_package(cluster)
+    user.publish("t", acknowledge=True)
+    if is_stopped:
+        drain(cluster["a"])
+    user.register("late")
+    user.call("wamp.session.count")
+    user.publish("t", acknowledge=True)
+    run(cluster, 0.1)
+    assert user.take() == []
 
 
 def test_a_stop_during_a_drain_lets_nothing_overtake_a_refused_call() -> None:

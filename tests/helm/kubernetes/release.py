@@ -144,7 +144,8 @@ class Release:
 
     def status(self, pod: str = VOTERS[0]) -> Any:
         """Return the cluster's status as one pod sees it, or {} if it does not answer."""
-        ran = self.run("kubectl", "get", f"--raw=/api/v1/namespaces/{self.namespace}/pods/{pod}:9180/proxy/status")
+        path = f"/api/v1/namespaces/{self.namespace}/pods/{pod}:9180/proxy/status"
+        ran = self.run("kubectl", "get", "--request-timeout=10s", f"--raw={path}")  # it can hang after a power failure
         return {} if ran.returncode else json.loads(ran.stdout)
 
     def until(self, holds: Callable[[], Any], what: str) -> Any:

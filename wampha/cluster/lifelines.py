@@ -46,7 +46,7 @@ class ExitEvents(typing.Protocol):
 
 
 class Lifeline(Protocol):
-    """One end of a lifeline, after its handshake."""
+    """An idle connection to another node. The way it closes can prove that the other process has exited."""
 
     transport: Any  # mypy cannot check Twisted's interfaces
     channel: Final = Channel.LIFELINE

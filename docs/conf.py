@@ -17,6 +17,7 @@ gc.set_threshold(100_000)  # with the default, the garbage collector takes a qua
 project = "wampha"
 copyright = "The wampha authors"
 version = release = __version__
+root_doc = "docs/index"
 extensions = ["myst_parser"]
 myst_enable_extensions = ["colon_fence"]
 myst_heading_anchors = 4
@@ -24,6 +25,7 @@ html_theme = "furo"
 html_title = f"wampha {version}"
 html_show_sphinx = False
 html_static_path = ["manual.css"]
+html_extra_path = ["site/root/index.html"]  # forwards to the start page
 html_css_files = ["manual.css"]
 include_patterns = ["*.md", ".github/*.md", "docs/index.md", "docs/*/*.md", "docs/site/groups/*.md"]
 include_patterns += ["helm/wampha/*.md", "bench/*.md", "tests/*.md", "tests/*/*.md", "wampha/*/*.md"]
@@ -33,13 +35,13 @@ exclude_patterns = [".venv*", ".*_cache", "docs/_build", "**/node_modules", "bui
 
 
 def _prepare(app: Sphinx, page: str, source: list[str]) -> None:
-    """Add the tables of MQTT's rules, and keep the old addresses out of the table of contents."""
+    """Add the sidebar and the tables of MQTT's rules, and keep the old addresses out of the table of contents."""
     if page == "tests/conformance/mqtt/README":
         source[0] += "\n" + runpy.run_path(f"{app.srcdir}/tests/conformance/mqtt/table.py")["tables"]()
     if page.startswith("docs/guide/"):
         source[0] = f"---\norphan: true\n---\n{source[0]}"
-    if page == "docs/index":  # the root shows the same text
-        source[0] = f"---\norphan: true\nnosearch: true\n---\n{source[0]}"
+    if page == root_doc:
+        source[0] += "\n```{include} site/root/sidebar.md\n```\n"
 
 
 def setup(app: Sphinx) -> None:

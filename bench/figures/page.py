@@ -1,4 +1,4 @@
-"""Write bench/FIGURES.md, the users' docs/reference/figures.md, the plots and the README's tables.
+"""Write bench/FIGURES.md, the users' docs/reference/figures.md, the plots and the README's table.
 
 Run it with `python -m bench.figures.page`.
 `sections.toml` has the methods. The figures come from `bench/results.jsonl`, and from the runs of the fault tests.
@@ -40,6 +40,7 @@ class Section(msgspec.Struct, forbid_unknown_fields=True):
     text: str = ""
     benchmarks: list[str] = []
     plot: Plot | None = None
+    has_tables: bool = True  # False if the users' page shows all of these figures
 
 
 class Layout(msgspec.Struct, forbid_unknown_fields=True):
@@ -65,14 +66,17 @@ def files(figures: Sequence[Figure], fault_runs: Sequence[faults.Run]) -> dict[P
         if plot := section.plot:
             made[IMAGES / f"{plot.file}.svg"] = plots.draw(plot.kind, plot.figures, own)
             parts.append(f"![{section.heading.lstrip('# ')}](../docs/images/{plot.file}.svg)")
-        parts.append(str(Tables(own)))
+        tables = Tables(own)
+        parts.append(str(tables) if section.has_tables else f"{tables.origin}.")
     parts += _faults(fault_runs)
     made[PAGE] = _joined(parts)
     made[USERS_PAGE] = _joined(summary.paragraphs(figures))
     for part in summary.LAYOUT.part:
         if part.plot_kind:
             made[IMAGES / f"{part.plot}.svg"] = part.draw(figures)
-    made[README] = readme.filled(README.read_text(), figures)
+    if failover := [each for each in figures if each.benchmark == "failover"]:
+        made[README] = readme.filled(README.read_text(), failover)
+        made[IMAGES / "failover_losses.svg"] = readme.chart(failover)
     return made
 
 

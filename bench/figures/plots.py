@@ -67,6 +67,32 @@ def bars(figures: Sequence[Figure]) -> Iterator[Panel]:
     yield 36 + 19 * len(shown), elements
 
 
+def bar_columns(
+    corner: str, headings: Sequence[str], groups: Mapping[str, Mapping[str, Sequence[float]]]
+) -> Iterator[Panel]:
+    """Draw a table whose cells are bars of one scale. Each group has a title, and rows with labels."""
+    left = 146
+    step = (WIDTH - left) / len(headings)
+    most = max(max(values) for rows in groups.values() for values in rows.values()) or 1
+    elements = [_text(8, 34, corner)]
+    for column, heading in enumerate(headings):
+        for y, words in zip((19, 34), heading.capitalize().rsplit(maxsplit=1), strict=False):
+            elements.append(_text(left + step * column, y, words, style="font-weight:bold"))
+    yield 42, elements
+    for title, rows in groups.items():
+        elements = [f'<line x1="8" x2="{WIDTH - 8}"/>', _title(title)]
+        for row, (label, values) in enumerate(rows.items()):
+            y = 28 + 19 * row
+            colour = _COLOURS.get(label, _OURS)
+            elements.append(_text(8, y + 11, label))
+            for column, value in enumerate(values):
+                x = left + step * column
+                length = ceil((step - 36) * value / most)
+                elements.append(f'<rect x="{x:.0f}" y="{y}" width="{length}" height="14" fill="{colour}"/>')
+                elements.append(_text(x + length + 4, y + 11, number(value), style="" if value else "opacity:.6"))
+        yield 34 + 19 * len(rows), elements
+
+
 def timeline(figures: Sequence[Figure]) -> Iterator[Panel]:
     """Draw a percentage for each second, with each fault's initial in the background."""
     for label, colour, each in _series(figures):

@@ -1,35 +1,62 @@
-"""Fill the README's tables. Each stands between the comments `<!-- NAME -->` and `<!-- end -->`."""
+"""Make the README's table and chart of the failover."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from typing import Final
 
-from bench.figures import summary
+from bench.figures import plots, summary
 from bench.figures.results import Figure
-from bench.figures.tables import number, split_unit
+from bench.figures.tables import number
+
+Medians = dict[tuple[str, str], float]  # (`FAILURE: SETUP`, case) -> its rounded median
+
+_FAILURES: Final = ("Planned restart", "Crash", "Power failure")
+_WAITS: Final = ("Slowest call, s", "Slowest stored event, s")
+# Recorded name -> its label.
+_SETUPS: Final = {
+    "Wampha, own client": "Wampha, own client",
+    "Wampha, Autobahn": "Wampha, Autobahn",
+    "Crossbar.io, Autobahn": "Crossbar.io",
+    "NATS, nats-py": "NATS",
+}
+_LOSSES: Final = {
+    "Calls to retry": "failed calls",
+    "Stored events lost": "lost stored events",
+    "Plain events lost": "lost plain events",
+}
 
 
 def filled(readme: str, figures: Sequence[Figure]) -> str:
-    """Return the README with the tables for these figures."""
-    failover = summary.LAYOUT.part[0]
-    tables = {"failover": failover.table(figures), "costs": _costs(figures)}
-    return re.sub(
-        r"(?s)<!-- (\w+) -->\n.*?<!-- end -->",
-        lambda block: f"<!-- {block[1]} -->\n\n{tables[block[1]]}\n\n<!-- end -->",
-        readme,
-    )
+    """Return the README with the table for these figures of the benchmark `failover`."""
+    table = "\n".join([*_table(_medians(figures)), "", summary.warning(figures)]).strip()
+    return re.sub(r"(?s)(?<=<!-- failover -->).*(?=<!-- end -->)", f"\n\n{table}\n\n", readme)
 
 
-def _costs(figures: Sequence[Figure]) -> str:
-    lines = ["| Cost | Wampha | Other | Ratio |", "| --- | ---: | --- | ---: |"]
-    shown = []
-    for row in summary.LAYOUT.readme:
-        label, unit = split_unit(row.label)
-        for figure in row.sources(figures):
-            (peer,) = (each for each in figure.peers if each.name in row.peers)
-            ratio = peer.ratio.value if peer.ratio else figure.value / peer.value
-            ours, theirs, times = (number(summary.two_digits(each)) for each in (figure.value, peer.value, ratio))
-            lines.append(f"| {label} | {ours} {unit} | {peer.name}: {theirs} {unit} | {times} |")
-            shown.append(figure)
-    return "\n".join([*lines, "", summary.warning(shown)]).strip()
+def chart(figures: Sequence[Figure]) -> str:
+    """Return the plot of each setup's failed calls and lost events."""
+    medians = _medians(figures)
+    groups: dict[str, dict[str, list[float]]] = {failure: {} for failure in _FAILURES}
+    for failure, rows in groups.items():
+        for setup, label in _SETUPS.items():
+            rows[label] = [medians[f"{failure}: {setup}", case] for case in _LOSSES]
+    return plots.image(plots.bar_columns("Fewer is better", list(_LOSSES.values()), groups))
+
+
+def _medians(figures: Sequence[Figure]) -> Medians:
+    return {(each.name, each.case): summary.two_digits(each.value) for each in figures if each.value is not None}
+
+
+def _table(medians: Medians) -> Iterator[str]:
+    yield _row("Median of three rounds", list(_SETUPS.values()))
+    yield "|---" + "|--:" * len(_SETUPS) + "|"
+    for failure in _FAILURES:
+        waits_s = [max(medians[f"{failure}: {setup}", case] for case in _WAITS) for setup in _SETUPS]
+        yield _row(f"{failure}: wait", [f"{number(each)}&nbsp;s" for each in waits_s])
+    for case, label in _LOSSES.items():
+        yield _row(f"Power failure: {label}", [number(medians[f"Power failure: {setup}", case]) for setup in _SETUPS])
+
+
+def _row(label: str, cells: Sequence[str]) -> str:
+    return f"| {label} | {' | '.join(cells)} |"

@@ -63,8 +63,7 @@ class Layout(msgspec.Struct, forbid_unknown_fields=True):
     """The content of `summary.toml`."""
 
     introduction: str
-    readme: list[Row]  # the README's table of costs
-    part: list[Part]  # the README also has the table of the first one
+    part: list[Part]
 
 
 LAYOUT: Final = msgspec.toml.decode(Path(__file__).with_name("summary.toml").read_bytes(), type=Layout)

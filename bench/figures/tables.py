@@ -56,12 +56,12 @@ class Tables:
     def __init__(self, figures: Sequence[Figure]) -> None:
         self._figures = figures
         self._origins = _origins([each.run for each in figures if each.run])
-        self._first = next(iter(self._origins.values()), "")
+        self.origin = next(iter(self._origins.values()), "")  # of the first figure
         self._marks: dict[str, str] = {}  # footnote -> its mark
 
     def __str__(self) -> str:
         tables = ["\n".join(self._table(group)) for group in self._groups()]
-        notes = [f"{self._first}."] if self._first else []
+        notes = [f"{self.origin}."] if self.origin else []
         notes += [f"{mark}{note}." for note, mark in self._marks.items()]
         return "\n\n".join(filter(None, [*tables, "\n".join(notes)]))
 
@@ -102,7 +102,7 @@ class Tables:
     def _cells(self, figure: Figure, *, is_mixed: bool) -> Iterator[tuple[str, str]]:
         """Yield headings and cells. With `is_mixed`, the rows have different peers, which share one column."""
         origin = self._origins[figure.run] if figure.run else ""
-        marks = self._mark("" if origin == self._first else origin) + self._mark(figure.note)
+        marks = self._mark("" if origin == self.origin else origin) + self._mark(figure.note)
         cells = [(figure.case or "Wampha", text(figure) + marks)]
         for peer in figure.peers:
             cell = text(peer) + self._mark(peer.note)

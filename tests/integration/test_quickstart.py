@@ -21,7 +21,7 @@ from tests.support.browser import HOW, browser, program
 from tests.support.chat import page_url
 from tests.support.commands import LIMIT_S, commands, environment
 from tests.support.manual import blocks, commands_of, files_of
-from tests.support.nodes import Cluster, NodeProcess, eventually, free_ports
+from tests.support.nodes import NodeProcess, eventually, free_ports
 from tests.support.releases import ROOT
 from tests.support.systems import simulated
 from tests.support.wampclient import WELCOME, AnsweredError, Session, connect
@@ -144,9 +144,6 @@ def test_the_python_and_javascript_clients_of_the_guide_fail_over(fresh_cluster,
         eventually(lambda: offered(session), LIMIT_S, "the procedure is registered", backend.read_text)
         says(start("hello.js", "docs/build/libraries.md"), "2 + 3 = 5")
         says(backend, "event: hello from JavaScript")
-        (call,) = re.findall(r"^\$ \.venv/bin/wampha (call .*)$", (ROOT / "README.md").read_text(), flags=re.MULTILINE)
-        with commands(tmp_path) as run:
-            assert run(*with_real_ports(call).split()).lines == [{"args": [5], "kwargs": {}}]
         eventually(lambda: is_heard("com.example.orders.a", orders, "first"), LIMIT_S, "it follows", orders.read_text)
         eventually(lambda: offered(session, "com.example.deposit"), LIMIT_S, "the bank is open", bank.read_text)
         assert offered(session, "com.example.deposit"), "the same key gave another result"
@@ -164,16 +161,33 @@ def test_the_python_and_javascript_clients_of_the_guide_fail_over(fresh_cluster,
     assert (got := numbers(customer, "balance")) == [15 + 10 * number for number in range(len(got))]
 
 
-def test_the_readme_example_sends_an_event_between_nodes(cluster: Cluster, tmp_path: Path) -> None:
-    text = (ROOT / "README.md").read_text()
-    lines = re.findall(r"^\$ \.venv/bin/wampha ((?:sub|pub) .*)$", text, flags=re.MULTILINE)
-    there = {"8081": cluster["a"], "8083": cluster["c"]}
-    sub, pub = (shlex.split(re.sub(r"808\d", lambda port: str(there[port[0]].port), line)) for line in lines)
-    with commands(tmp_path) as run:
-        subscriber = run.start(*sub)
-        subscriber.wait_for("subscribed")
-        assert run(*pub).code == 0
-        subscriber.wait_for("from another node")
+def test_the_browser_of_the_readme_calls_its_backend_through_a_failover(tmp_path: Path) -> None:
+    if program() is None:
+        pytest.skip(HOW)
+
+    def example(language: str) -> str:
+        (code,) = blocks("README.md", language)
+        code = re.sub(r", shuffle(=True|: true)", "", code)  # so the kill hits each program
+        return re.sub(r"\b808([123])\b", lambda shown: str(cluster.nodes[f"node{shown[1]}"]["ports"][0]), code)
+
+    with (
+        LocalCluster(ROOT / "examples/cluster.yaml", "--isolated") as cluster,
+        browser(tmp_path) as tab,
+        tab() as page,
+    ):
+        (tmp_path / "wampha_client").symlink_to(ROOT / "clients/python/src/wampha_client")
+        (tmp_path / "hello.py").write_text(example("python"))
+        page.show(page_url(cluster, "node1") + "chat/")
+        page.wait_for("document.forms.length > 0", LIMIT_S)
+        page.value("window.printed = []; console.log = (...words) => printed.push(words.join(' ')); null")
+        with running([sys.executable, "hello.py"], tmp_path):
+            page.call("Runtime.evaluate", expression=example("javascript"), replMode=True)
+            page.wait_for("printed.includes('sum: 5')", LIMIT_S)
+            page.value("window.failed = []; onunhandledrejection = (event) => failed.push(`${event.reason}`); null")
+            cluster.kill("node1")
+            page.value("printed.length = 0")
+            page.wait_for("printed.filter((line) => line === 'sum: 5').length > 2", LIMIT_S)
+            assert page.value("failed") == []
 
 
 def test_the_clients_in_the_authentication_guide_log_in_with_its_configuration(tmp_path: Path) -> None:

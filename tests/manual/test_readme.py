@@ -28,6 +28,7 @@ DOCUMENTS = [
     str(path.relative_to(ROOT))
     for path in (
         *sorted(ROOT.glob("*.md")),
+        ROOT / "docs/index.md",
         *sorted((ROOT / "docs").glob("*/*.md")),
         *(ROOT / f"{folder}/README.md" for folder in ("bench", "helm/wampha", "tests")),
         *sorted(ROOT.glob("wampha/*/README.md")),
@@ -52,7 +53,9 @@ def blocks(language: str, *texts: str) -> list[str]:
     return [block for text in texts for block in re.findall(fenced, text, flags=re.MULTILINE | re.DOTALL)]
 
 
-@pytest.mark.parametrize("text", ["".join(blocks("yaml", QUICKSTART)), blocks("yaml", AUTHENTICATION)[0]])
+@pytest.mark.parametrize(
+    "text", ["".join(blocks("yaml", QUICKSTART)), blocks("yaml", AUTHENTICATION)[0], *blocks("yaml", README)]
+)
 def test_a_documented_configuration_loads(tmp_path: Path, text: str) -> None:
     (tmp_path / "www").mkdir()
     (tmp_path / "config.yaml").write_text(text)
@@ -128,8 +131,8 @@ def test_every_documented_key_exists(tmp_path: Path, text: str) -> None:
             assert [problem for problem in error.problems if "unknown key" in problem] == []
 
 
-def test_the_table_of_the_readme_reaches_every_page() -> None:
-    table = README.partition("## Documentation")[2]
+def test_the_start_page_reaches_every_page() -> None:
+    table = re.sub(r"\]\((?=\w)", "](docs/", (ROOT / "docs/index.md").read_text())
     table += re.sub(r"\]\((?=\w)", "](docs/reference/", (ROOT / "docs/reference/index.md").read_text())
-    pages = [page for page in DOCUMENTS if page.startswith("docs/") and not page.startswith("docs/guide/")]
+    pages = [page for page in DOCUMENTS if Path(page).match("docs/*/*") and not page.startswith("docs/guide/")]
     assert [page for page in pages if f"({page})" not in table] == []

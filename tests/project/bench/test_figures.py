@@ -73,23 +73,51 @@ def test_users_get_two_digits_the_range_of_a_ratio_and_no_goal() -> None:
 # ---- the README
 
 
-def test_each_cost_in_the_readme_is_also_on_the_users_page() -> None:
-    for each in summary.LAYOUT.readme:
-        (figure,) = each.sources(FIGURES)
-        assert figure in summary.sources(FIGURES)
+@pytest.mark.parametrize(
+    ("label", "peer_name", "words"),
+    [
+        ("calls a second", "Crossbar.io", "{ours} calls a second with a p99 latency under 10 ms"),
+        ("calls a second", "Crossbar.io", "and Crossbar.io {theirs}."),
+        ("2.4 million events", "NATS", "up to {ratio} times its memory"),
+        ("the same: CPU time of one node", "NATS", "and {ratio} times its CPU time to start"),
+        ("memory without clients", "Mosquitto", "needed {ratio} times its idle memory"),
+        ("from the start", "Mosquitto", ", {ratio} times as long to start"),
+        ("single messages to a durable", "Mosquitto", "and {ratio} times its CPU time per durable message"),
+    ],
+)
+def test_a_sentence_of_the_readme_has_the_figure_of_the_users_page(label: str, peer_name: str, words: str) -> None:
+    (row,) = (row for part in summary.LAYOUT.part for row in part.rows if row.label.startswith(label))
+    (figure,) = row.sources(FIGURES)
+    (peer,) = (each for each in figure.peers if each.name == peer_name)
+    ratio = peer.ratio.value if peer.ratio else figure.value / peer.value
+    values = {"ours": figure.value, "theirs": peer.value, "ratio": ratio}
+    shown = {name: number(summary.two_digits(value)) for name, value in values.items()}
+    assert words.format(**shown) in page.README.read_text()
 
 
-def test_the_readme_the_page_and_the_plot_round_alike_and_admit_a_busy_machine() -> None:
+def test_the_conclusions_of_the_readme_follow_from_the_failovers() -> None:
+    failovers = {(each.name, each.case): each for each in FIGURES if each.benchmark == "failover"}
+    above_zero = [key for key, each in failovers.items() if each.value or each.range]
+    harmed = {name.partition(": ")[2] for name, case in above_zero if case in ("Calls to retry", "Stored events lost")}
+    unharmed = {name.partition(": ")[2] for name, _ in failovers} - harmed
+    assert unharmed == {"Wampha, own client", "Wampha with short timeouts, own client"}
+
+    _, most = failovers["Crash: Wampha, own client", "Plain events lost"].range
+    assert f"up to {most:g} plain events" in page.README.read_text()
+    nats = "Crash: NATS, nats-py"
+    assert [case for name, case in above_zero if name == nats] == ["Slowest call, s", "Slowest stored event, s"]
+    assert failovers[nats, "Slowest call, s"].value < failovers["Crash: Wampha, own client", "Slowest call, s"].value
+
+
+def test_the_page_and_the_plot_round_alike_and_the_page_admits_a_busy_machine() -> None:
     peer = Peer(name="Crossbar.io", value=367, ratio=Value(value=0.0317))
     figure = Figure(name="`p16` event, µs", benchmark="crossbar", case="ws/json", value=11.6, peers=[peer])
     figure.run = Run("make it", "aaa", "May", conditions="other work used 2.0 cores")
     made = page.files([figure], [])
-    assert "| CPU time per small event in a burst | 12 µs | Crossbar.io: 370 µs | 0.032 |" in made[page.README]
     assert "| small events in bursts | 12 | 370 | 0.032 |" in made[page.USERS_PAGE]
     labels = re.findall(r">([^<]+)</text>", made[page.IMAGES / "cpu_time.svg"])
     assert labels == ["CPU time per small event in a burst, µs", "Wampha", "12", "Crossbar.io", "370"]
-    for path in (page.README, page.USERS_PAGE):
-        assert "`make it` are less reliable: other work used 2.0 cores." in made[path]
+    assert "`make it` are less reliable: other work used 2.0 cores." in made[page.USERS_PAGE]
 
 
 # ---- recording

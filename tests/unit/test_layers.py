@@ -43,7 +43,7 @@ STORE_SETTINGS = ("storage.store_settings", "storage.stores")  # `Ports` has the
 
 # The folders of `routing/rpc/`. They build on the files that track calls, and the rest of the dealer uses them.
 RPC = ("calls", "choice", "waiting", "flow", "pinned", "dealer")
-CALLS = ("call_history", "call_order", "call_states", "call_timeouts", "calls", "outcomes")
+CALLS = ("call_history", "call_order", "call_states", "call_timeouts", "calls", "compat_slots", "outcomes")
 
 # Extension -> the modules of the core (`routing/`, `state/` and `guests.py`) that it imports.
 CORE_IMPORTS = {
@@ -55,7 +55,7 @@ CORE_IMPORTS = {
     "routing.replies routing.rpc.dealer routing.rpc.choice.invocation_policy "
     "routing.rpc.call_states routing.rpc.pinned.named_runs "
     "routing.rpc.call_timeouts routing.sessions.session state.apply_jobs state.apply_registrations "
-    "state.commands state.history state.job_notes state.stored_event state.tables",
+    "state.commands state.compat_job_notes state.history state.job_notes state.stored_event state.tables",
     "mqtt": "guests routing.access.auth_calls routing.cluster_queries routing.inboxes.owned routing.inboxes.inboxes "
     "routing.ports routing.rules.slow_policy routing.runtime.empty state.inbox_requests "
     "routing.runtime.work routing.sessions.end_reasons state.commands state.session_table state.stored_event "

@@ -14,8 +14,9 @@ from wampha.jobs.queue import Queue
 from wampha.limits import JOB_DELAY_MAX_S
 from wampha.routing.storage.retention import details_of
 from wampha.state.apply_jobs import ERROR, job_at
+from wampha.state.compat_job_notes import note_in, routers_error
 from wampha.state.history import History
-from wampha.state.job_notes import DELAY, JobNote, delay_in, note_in, routers_error
+from wampha.state.job_notes import DELAY, JobNote, delay_in
 from wampha.state.stored_event import FIRST, LAST, Order, StoredEvent
 
 _SCANNED_MAX: Final = 1000  # jobs per event-loop iteration, also of those that become due or turn out to be deleted

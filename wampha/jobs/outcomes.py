@@ -12,6 +12,7 @@ from wampha.extension import Host
 from wampha.jobs.job import Job, QueueId
 from wampha.routing.ports import Cancellable
 from wampha.state.commands import FAILED_JOBS, JOBS, MoveJobs, Outcome
+from wampha.state.compat_job_notes import note_text
 from wampha.state.stored_event import Order
 
 _MOVED_MAX: Final = 500  # per log entry
@@ -82,7 +83,7 @@ class Outcomes:
 
     def _text(self, job: Job, target: str) -> str:
         if target == JOBS:
-            return job.note(self._host.clock.now(), self._host.ledger.time.now_ms()).text()
+            return note_text(job.note(self._host.clock.now(), self._host.ledger.time.now_ms()))
         return job.error if target == FAILED_JOBS else ""
 
     def _decided(self, queue: QueueId, timer: Cancellable, target: str, jobs: list[Job], outcome: Outcome) -> None:

@@ -8,7 +8,7 @@ import type { Host, Source } from "./host.js";
 import { Link, type LinkOptions } from "./link.js";
 import { Login } from "./login.js";
 import { Move } from "./move.js";
-import { takesOrigin } from "./origin.js";
+import { takesOrigin } from "./compat_origin.js";
 import { readOptions } from "./options.js";
 import { Roster } from "./presence.js";
 import { Procedure } from "./procedure.js";

@@ -18,7 +18,8 @@ from wampha.limits import Limits
 from wampha.messages.model import Event, Published
 from wampha.messages.payload import Payload
 from wampha.state.commands import FAILED_JOBS, JOBS, MoveJobs, Outcome
-from wampha.state.job_notes import JobNote, run_now_note
+from wampha.state.compat_job_notes import note_text, run_now_note
+from wampha.state.job_notes import JobNote
 
 DAY = 86_400
 CENTURY = 36_525 * DAY
@@ -317,7 +318,7 @@ def test_a_wrong_setting_is_refused_with_the_cause(changes, message):
         settings_of(realm_with(QUEUE | changes))
 
 
-FORGED = ["mailbox full", 7, JobNote().text(), JobNote(attempts=9, is_hopeless=True).text()]
+FORGED = ["mailbox full", 7, note_text(JobNote()), note_text(JobNote(attempts=9, is_hopeless=True))]
 
 
 @pytest.mark.parametrize("error", FORGED)

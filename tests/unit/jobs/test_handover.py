@@ -11,7 +11,8 @@ from wampha.messages.model import Interrupt, Registered
 from wampha.messages.payload import Payload
 from wampha.routing.rpc.pinned import named_runs, pinned_calls
 from wampha.routing.storage import retention
-from wampha.state.job_notes import JobNote, note_in
+from wampha.state.compat_job_notes import note_in, note_text
+from wampha.state.job_notes import JobNote
 
 EMPTY = {"mail": (0, 0)}
 
@@ -451,7 +452,7 @@ def test_a_queue_that_a_reload_removes_keeps_the_attempts_of_its_jobs():
 def test_a_publishers_note_that_an_earlier_release_has_stored_gets_the_limits_of_a_real_one(monkeypatch):
     monkeypatch.setattr(retention, "with_marked_error", dict)
     world = World("a")
-    world.publish(world.client("a"), 1, _error=JobNote(due_ms=1, error="x" * 20_000, run="y" * 20_000).text())
+    world.publish(world.client("a"), 1, _error=note_text(JobNote(due_ms=1, error="x" * 20_000, run="y" * 20_000)))
     worker = world.worker("a")
     world.run(11)
     (job,) = world.view().jobs(JobState.RUNNING)
@@ -537,7 +538,7 @@ def test_a_run_continues_if_the_cluster_has_lost_its_job():
 def test_a_stored_note_stays_readable():
     text = ' {"attempts":2,"losses":1,"due_ms":3,"next_ms":4,"error":"a.b: c","worker":5,"run":"f","is_hopeless":true}'
     note = JobNote(attempts=2, losses=1, due_ms=3, next_ms=4, error="a.b: c", worker=5, run="f", is_hopeless=True)
-    assert (note.text(), note_in(text), note_in(text.replace("{", '{"future":1,'))) == (text, note, note)
+    assert (note_text(note), note_in(text), note_in(text.replace("{", '{"future":1,'))) == (text, note, note)
 
 
 @pytest.mark.parametrize("error", ["app.broken: text", " {", ' {"attempts": -1}', ' {"next_ms": 1e99}', " []"])

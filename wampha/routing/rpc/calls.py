@@ -24,6 +24,7 @@ from wampha.routing.replies import BY_ROUTER, CALL, error_payload, refusal
 from wampha.routing.rpc.call_history import NotTaken
 from wampha.routing.rpc.call_states import PIN, AnyCall, Forwarded, IncomingCall, PendingCall, Queued, Running, Waiting
 from wampha.routing.rpc.call_timeouts import Timeouts
+from wampha.routing.rpc.compat_slots import old_package_keeps_slot
 from wampha.routing.rpc.outcomes import CallOutcomes, CallWatcher
 from wampha.routing.sessions.session import Session
 from wampha.state.commands import Incarnation
@@ -410,22 +411,11 @@ class Calls:
 def free_overdue_slot(running: Running) -> None:
     """Free the slot of a pinned call that was interrupted, unless its callee could not use it (protocol rule 324).
 
-    A callee without `call_canceling` does not know of the timeout. A package of release 0.11.0 keeps one slot for the
-    work until its handler ends, so another call would only wait there.
+    A callee without `call_canceling` does not know of the timeout.
     """
     callee = running.callee
-    if not callee.features.callee_cancels:
-        return
-    keeps_one_slot = callee.joins_runs and not callee.features.callee_stops_runs
-    if not keeps_one_slot or _slots_of(callee, running.details[PIN][0]) > 1:
+    if callee.features.callee_cancels and not old_package_keeps_slot(running):
         callee.release_slot(running.request)
-
-
-def _slots_of(callee: Session, name: str) -> int:
-    """Count the callee's slots that the pinned calls take whose mark starts with this name."""
-    calls: Iterable[Running] = callee.invocations.values()
-    details = (running.details for running in calls if running.request in callee.slots)
-    return sum(1 for each in details if PIN in each and each[PIN][0] == name)
 
 
 def _timeout_message(call: Call, seconds: float) -> str:

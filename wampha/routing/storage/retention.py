@@ -47,8 +47,9 @@ from wampha.state.commands import (
     KeptEvent,
     MoveJobs,
 )
+from wampha.state.compat_job_notes import with_marked_error
 from wampha.state.event_table import Archive, EventTable
-from wampha.state.job_notes import DELAY, delay_in, with_marked_error
+from wampha.state.job_notes import DELAY, delay_in
 from wampha.state.session_updates import CLEAR
 from wampha.state.stored_event import LARGE_BYTES, StoredEvent, weight
 

@@ -17,6 +17,7 @@ from wampha.limits import KIB
 from wampha.names.workers import node_of, nodes_in
 from wampha.problems import Problem
 from wampha.routing.ports import Ports
+from wampha.routing.storage.compat_settings import as_history_name, has_settings, settings_in
 from wampha.routing.storage.store_settings import StoreSettings
 from wampha.routing.storage.stores import OtherNode, keys_that_keep_more
 from wampha.state.commands import Incarnation
@@ -25,28 +26,23 @@ from wampha.state.ordering import Declaration
 ABSENT_S: Final = 600.0  # an absent voter counts for longer than a reboot, or the move of a pod from a dead machine
 SETTINGS_BYTES_MAX: Final = 64 * KIB  # compressed, per declaration; only the digest of further settings is declared
 _MEMBERS: Final = 256  # the declarations of this many members must fit into one frame of a snapshot
-_PREFIX: Final = b"store settings 1"  # longer than the name of a history
 _SHOWN_KEYS: Final = 3
 
 
 class _Declared(msgspec.Struct, frozen=True, array_like=True):
-    """The settings in a declaration. The tables take them for the name of an ordered history."""
+    """The settings in a declaration."""
 
-    member: str  # makes them unique, so that the members never agree on that history
+    member: str  # makes them unique, so that the members never agree on them as a history
     own: bytes  # the digest of the member's settings
     voters: dict[str, list[bytes]]  # the digests of the other voters; none for a voter that does not count
     encoded: dict[bytes, bytes]  # the settings by digest
-
-
-def has_settings(declaration: Declaration) -> bool:
-    return bool(declaration.histories) and declaration.histories[-1].startswith(_PREFIX)
 
 
 def _read(declaration: Declaration) -> _Declared | None:
     if not has_settings(declaration):
         return None
     try:
-        return msgspec.msgpack.decode(declaration.histories[-1].removeprefix(_PREFIX), type=_Declared)
+        return msgspec.msgpack.decode(settings_in(declaration), type=_Declared)
     except ValueError:
         return None
 
@@ -108,7 +104,7 @@ class SettingsExchange:
             if settings.digest not in encoded and len(settings.encoded) <= room:
                 encoded[settings.digest] = settings.encoded
                 room -= len(settings.encoded)
-        return _PREFIX + msgspec.msgpack.encode(_Declared(name, own.digest, voters, encoded))
+        return as_history_name(msgspec.msgpack.encode(_Declared(name, own.digest, voters, encoded)))
 
     def _count(self, declarations: Mapping[Incarnation, Declaration]) -> None:
         members = {member.name: set[bytes]() for member in declarations}

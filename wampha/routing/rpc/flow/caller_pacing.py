@@ -13,9 +13,10 @@ import attrs
 
 from wampha.errors import RetryLater, Unavailable
 from wampha.limits import KIB, MIB
-from wampha.messages.model import NO_OPTIONS, Call, Interrupt
+from wampha.messages.model import Call
 from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.rpc.flow.call_bytes import CallBytes, CallingUser, is_large
+from wampha.routing.rpc.flow.compat_pacing import has_strict_budget, show_life
 from wampha.routing.rpc.flow.full_connections import CLOSED, FLOODED, FULL, OVERFULL, FullConnections
 from wampha.routing.rpc.flow.transfers import TURN_S, Transfer, Transfers
 from wampha.routing.rpc.waiting.queue_policy import QueuePolicy
@@ -27,7 +28,6 @@ STALL_S: Final = 5.0  # without any room
 _STALL_SHARE: Final = 0.25  # of the time after which a callee counts as not reading; a blocked sender reads nothing
 _LARGE_SENDER_BYTES: Final = MIB  # a user with less has not filled a connection
 _BATCH_BYTES: Final = 128 * MIB  # from here on, a queued batch waits for room in its queue
-_NO_INVOCATION: Final = Interrupt(2**53 - 1, NO_OPTIONS)  # a valid id that no session reaches, so it has no effect
 _TURN_BYTES: Final = 16 * KIB  # a transfer may add this much in each turn, as in release 0.11.0
 _RETRY_S: Final = 0.05
 _REST_S: Final = 0.0005  # between two retries, for each waiting caller; far more than the cost of its retry
@@ -140,7 +140,7 @@ class CallerPacing(Part):
             return False
         is_only_call = caller not in self._bytes.pending_by_session  # such as from a handler's second session
         if is_only_call or self._can_hold_callee(caller, Cause.NODE):
-            return self._limits.calls_bytes_max is not None and self._exceeds_share(caller, 2 * budget)
+            return has_strict_budget(self._limits) and self._exceeds_share(caller, 2 * budget)
         return self._exceeds_share(caller, budget)
 
     def _may_pass_batch(self, caller: Session, call: Call) -> bool:
@@ -174,7 +174,7 @@ class CallerPacing(Part):
         return bool(caller.invocations) and self._holds_callees(cause)
 
     def _holds_callees(self, cause: Cause) -> bool:
-        is_stated = cause is Cause.SESSION or self._limits.calls_bytes_max is not None
+        is_stated = cause is Cause.SESSION or has_strict_budget(self._limits)
         return is_stated and not self._limits.keep_reading_callees
 
     def _must_pace_transfer(self, caller: Session, call: Call, row: Registration | None, timeout_s: float) -> bool:
@@ -246,7 +246,7 @@ class CallerPacing(Part):
         wait.retried_at = None
         if now >= wait.pinged_at + _PING_S:
             wait.pinged_at = now
-            _show_life(caller)
+            show_life(caller)
         waited_s = now - wait.since
         is_stalled = waited_s >= self._stall_s(cause) and _must_read_on(caller, cause)
         if waited_s >= timeout_s or is_stalled:
@@ -318,14 +318,6 @@ class CallerPacing(Part):
             "the log names them and the largest user in `caller_slowed`"
         )
         self._counters.problems.report("callers_slowed", message, self._setting(cause), for_s=2 * _REPORT_S)
-
-
-def _show_life(caller: Session) -> None:
-    """Keep a waiting caller from taking the node for dead."""
-    if caller.features.overlooks_pings:
-        caller.client.send(_NO_INVOCATION)
-    else:
-        caller.client.ping()
 
 
 def _must_read_on(caller: Session, cause: Cause) -> bool:

@@ -203,7 +203,7 @@ class _DepthLimit:
 
     _depth = 0
 
-    def compose_node(self: Any, parent: yaml.Node | None, index: Any) -> yaml.Node | None:
+    def compose_node(self: Any, parent: yaml.Node | None, index: Any) -> yaml.Node:
         deeper = self.check_event(yaml.SequenceStartEvent, yaml.MappingStartEvent)
         self._depth += deeper
         if self._depth > DEPTH_MAX:

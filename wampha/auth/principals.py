@@ -31,7 +31,7 @@ class AuthenticatorResponse(
     role: str
     realm: str | None = None
     authid: str | None = None
-    extra: dict[str, Any] | None = None
+    extra: dict[str, Any] | tuple[()] | None = None  # PHP writes an empty map as `[]`
     expires_in_s: Annotated[float, msgspec.Meta(ge=-_LIFETIME_S_MAX, le=_LIFETIME_S_MAX)] | None = None
     secret: str = ""
     salt: str | None = None

@@ -103,6 +103,11 @@ def test_a_client_gets_the_authid_of_the_router_only_if_the_authenticator_names_
         assert "the router's authid" in talk.refused(ProcedureResult("user"))
 
 
+def test_extra_may_be_the_empty_map_of_php() -> None:
+    grant = ticket().end(ProcedureResult({"role": "user", "extra": []}))
+    assert (grant.authrole, grant.authextra) == ("user", {})
+
+
 def test_extra_is_converted_to_portable_values() -> None:
     extra = {"born": datetime.date(2026, 1, 2), "many": {3}, "big": 2**70}
     assert ticket().end(ProcedureResult({"role": "user", "extra": extra})).authextra == {
@@ -166,6 +171,8 @@ def test_the_text_of_a_crash_goes_only_to_the_log(uri: str) -> None:
         (ProcedureResult({}), "invalid response"),
         (ProcedureResult({"role": 7}), "invalid response"),
         (ProcedureResult({"role": "user", "extra": 7}), "invalid response"),
+        (ProcedureResult({"role": "user", "extra": [7]}), "invalid response"),
+        (ProcedureResult([]), "invalid response"),
         (ProcedureResult({"role": "user", "iterations": 0}), "invalid response"),
         (ProcedureResult({"role": "user", "iterations": 10**9}), "invalid response"),
         (ProcedureResult({"role": "user", "keylen": 10**9}), "invalid response"),

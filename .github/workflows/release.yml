@@ -15,6 +15,7 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
+      - run: make release-check ONLY=vulnerabilities || { cat build/release-check/*/vulnerabilities.log; exit 1; }
       - run: make release
         env:
           RELEASE_TAG: ${{ github.ref_name }}

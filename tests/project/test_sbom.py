@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import stat
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import pytest
@@ -127,6 +129,42 @@ def test_the_pins_for_all_python_versions_are_audited(tmp_path: Path, vulnerable
 
 def test_a_missing_pip_audit_counts_as_not_checked(tmp_path: Path) -> None:
     assert audit(tmp_path / "nowhere", LOCKS[0]) == UNKNOWN
+
+
+ADVISORY = {"id": 1, "title": "made up", "severity": "low", "vulnerable_versions": "*"}
+
+
+@pytest.mark.javascript
+@pytest.mark.parametrize(
+    ("status", "advisories", "result", "says"),
+    [
+        (200, {}, 0, "package-lock.json: no known vulnerabilities"),
+        (200, {"ws": [ADVISORY]}, KNOWN, "package-lock.json: known vulnerabilities in ws;"),
+        (405, {}, UNKNOWN, "package-lock.json: NOT CHECKED"),
+    ],
+)
+def test_npm_audits_the_javascript_client(tmp_path, monkeypatch, capsys, *, status, advisories, result, says):
+    class Registry(BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_error(404)
+
+        def do_POST(self):
+            self.rfile.read(int(self.headers["Content-Length"]))
+            self.send_response(status)
+            self.end_headers()
+            self.wfile.write(json.dumps(advisories).encode())
+
+    with HTTPServer(("127.0.0.1", 0), Registry) as server:
+        monkeypatch.setenv("npm_config_registry", f"http://127.0.0.1:{server.server_port}")
+        monkeypatch.setenv("npm_config_noproxy", "127.0.0.1")
+        monkeypatch.setenv("npm_config_cache", str(tmp_path))
+        monkeypatch.setenv("npm_config_offline", "true")  # the audit must ask all the same
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            assert main(["--pip-audit", str(pretending(tmp_path, 0, ""))]) == result
+        finally:
+            server.shutdown()
+    assert says in "".join(capsys.readouterr())
 
 
 def test_the_command_writes_it_into_dist(capsys: pytest.CaptureFixture[str]) -> None:

@@ -1,6 +1,7 @@
 """Check the dependencies: `python -m tools.release` (or `make release-check ONLY=vulnerabilities`).
 
-Writes the bill of materials to `dist/`, and checks both lock files for known vulnerabilities with pip-audit.
+Writes the bill of materials to `dist/`, and looks for known vulnerabilities: with pip-audit in the lock files of the
+router and its development tools, and with npm in that of the JavaScript client.
 Exit status 1: a vulnerability was found. Exit status 2: the vulnerability service did not answer, or does not know a
 package.
 """
@@ -8,6 +9,7 @@ package.
 from __future__ import annotations
 
 import argparse
+import json
 import os
 import re
 import subprocess
@@ -22,6 +24,7 @@ from typing import Final
 from tools.release.sbom import ROOT, locked, write
 
 LOCKS: Final = tuple(ROOT / "packaging/requirements" / name for name in ("requirements.lock", "requirements-dev.lock"))
+JAVASCRIPT_LOCK: Final = ROOT / "clients/js/package-lock.json"
 KNOWN, UNKNOWN = 1, 2
 _TIMEOUT_S: Final = 300
 _FOUND: Final = re.compile(r"^Found \d+ known vulnerabilit", re.M)  # pip-audit's summary line
@@ -69,6 +72,28 @@ def _audit_pins(program: Path, lock: Path, pins: Path) -> int:
     return unknown(lock, done.stderr.strip().splitlines()[-1] if done.stderr.strip() else "pip-audit printed no error")
 
 
+def audit_javascript(lock: Path) -> int:
+    """Audit npm's lock file, as `audit` does for pip's."""
+    # If its user has set `offline` or `omit`, npm would skip packages, and still succeed.
+    command = ["npm", "audit", "--json", "--no-offline", "--include=dev", "--include=optional", "--include=peer"]
+    try:
+        done = subprocess.run(command, cwd=lock.parent, capture_output=True, text=True, check=False, timeout=_TIMEOUT_S)
+        report = json.loads(done.stdout)
+    except FileNotFoundError:
+        return unknown(lock, "npm was not found; install Node.js")
+    except subprocess.TimeoutExpired:
+        return unknown(lock, f"the service did not answer within {_TIMEOUT_S} s")
+    except json.JSONDecodeError:
+        report = {}
+    if "vulnerabilities" not in report:
+        return unknown(lock, report.get("message") or done.stderr.strip() or "npm printed no error")
+    if names := ", ".join(report["vulnerabilities"]):
+        print(f"{lock.name}: known vulnerabilities in {names}; for details, run npm audit in {lock.parent}")
+        return KNOWN
+    print(f"{lock.name}: no known vulnerabilities in its {report['metadata']['dependencies']['total']} packages")
+    return 0
+
+
 def unknown(lock: Path, why: str) -> int:
     print(f"{lock.name}: NOT CHECKED. Cannot query the vulnerability service: {why}", file=sys.stderr)
     return UNKNOWN
@@ -83,6 +108,7 @@ def main(argv: Sequence[str]) -> int:
     if options.sbom_only:
         return 0
     found = [audit(options.pip_audit, lock) for lock in LOCKS]
+    found.append(audit_javascript(JAVASCRIPT_LOCK))
     return KNOWN if KNOWN in found else max(found)
 
 

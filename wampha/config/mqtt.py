@@ -96,12 +96,12 @@ class MqttSettings(Section):
     durable_sessions: bool = Field(
         False,
         description="replicate kept sessions with their filters and queues, so that they survive their node, and "
-        "offer shared subscriptions; releases without it cannot read such data",
+        "offer shared subscriptions",
     )
     extended_queues: bool = Field(
         False,
         description="let a durable session queue more than 64 MiB, and remove forbidden, expired, acknowledged and "
-        "erased messages from its queue; release 0.9 cannot join such a cluster, or replay its journal correctly",
+        "erased messages from its queue",
     )
     groups_across_roles: bool = Field(
         False,

@@ -241,8 +241,7 @@ class Realm(Section):
     )
     retained_testaments: Added[bool] = Field(
         False,
-        description="retain a testament that has the option `retain`; otherwise that option is ignored. After the "
-        "first such testament, a rollback to a release without this setting requires stopping all nodes",
+        description="retain a testament that has the option `retain`; otherwise that option is ignored",
     )
     presence: Added[PresenceEntries] = Field(
         (), description="topics whose subscribers clients can list and watch; must be the same on all nodes"

@@ -70,7 +70,6 @@ _TABLE_0_13: Final[Mapping[str, object]] = {
     "node.protect_data_dir": True,
     "cluster.lifelines": True,
     "cluster.wait_for_direct_links": True,
-    "limits.abandon_slow_rewrites": True,
     "limits.only_acknowledgements_wait": True,
     "limits.pace_moves": True,
     "limits.report_unqueued_events": True,

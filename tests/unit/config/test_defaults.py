@@ -60,8 +60,12 @@ def test_0_13_only_adds_to_0_12(file: Path) -> None:
     voters = [{"name": "a", "address": "127.0.0.1:8071"}]
     cluster = {"name": "c", "listen": "tcp:8071:interface=127.0.0.1", "advertise": "127.0.0.1:8071", "voters": voters}
     settings = load(written(file, defaults="0.13", node={"name": "a"}, cluster=cluster))
-    assert settings.cluster.wait_for_direct_links and settings.limits.abandon_slow_rewrites
-    assert settings.limits.pace_moves
+    assert settings.cluster.wait_for_direct_links and settings.limits.pace_moves
+
+
+@pytest.mark.parametrize("release", TABLES)
+def test_no_defaults_keep_a_slow_voter_from_erasing_or_getting_ready(file: Path, release: str) -> None:
+    assert not load(written(file, defaults=release)).limits.abandon_slow_rewrites
 
 
 def test_the_key_starts_no_cluster_and_no_login(file: Path) -> None:
@@ -141,7 +145,7 @@ def test_check_lists_only_what_the_key_would_change(file: Path) -> None:
 def test_check_lists_what_newer_defaults_would_add(file: Path) -> None:
     result = CliRunner().invoke(check, [str(written(file, defaults="0.12"))])
     assert result.exit_code == 0 and "would set" not in result.stdout
-    assert "limits.abandon_slow_rewrites: true" in result.stderr and "Change to newer defaults" in result.stderr
+    assert "limits.pace_moves: true" in result.stderr and "Change to newer defaults" in result.stderr
     assert "node.data_dir" not in result.stderr and "cluster.wait" not in result.stderr
     assert not CliRunner().invoke(check, [str(written(file, defaults=NEWEST))]).stderr
 

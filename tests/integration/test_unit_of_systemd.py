@@ -189,8 +189,9 @@ def test_an_application_waits_for_its_observer_and_restarts_with_it(tmp_path: Pa
         write(tmp_path, name, *authority.sign(name, (), days=1))
     observer = yaml.safe_load(*blocks(GUIDE, "yaml"))
     observer["cluster"] |= {"advertise": "127.0.0.1:8071", "voters": [{"name": "node-0", "address": "127.0.0.1:8171"}]}
-    voter = json.dumps(observer | {"monitoring": None})
-    changes = {"master-0": "node-0", ":80": ":81", "/run/wampha": "/run/voter", "cluster.secret": "right.secret"}
+    own_directories = {"data_dir": "/var/lib/voter", "run_dir": "/run/voter"}
+    voter = json.dumps(observer | {"monitoring": None, "node": observer["node"] | own_directories})
+    changes = {"master-0": "node-0", ":80": ":81", "cluster.secret": "right.secret"}
     for old, new in changes.items():
         voter = voter.replace(old, new)
     unit = UNIT.read_text()

@@ -6,7 +6,10 @@ import type { Connection } from "./connection.js";
 import { ignore } from "./scope.js";
 
 const RUNNERS_MAX = 8; // at a time
+const RIVALS_MAX = 64; // in the process, which may have hundreds of clients and only 1,024 file descriptors
 const STEPS = 5; // timers in one head start, so that a busy program does not blame the node
+
+const waitingRivals = new Set<Connection>(); // of all races
 
 /** The connections of one attempt. It listens to them, so each ends if it stays silent. */
 export class Race {
@@ -40,10 +43,12 @@ export class Race {
     const running = this.runners.filter((each) => !each.error);
     // Further lookups would only fill the application's thread pool, and a proxy hides the node's answer.
     if (running.some((each) => each.stage === "preparing") || running.length === RUNNERS_MAX) return;
-    if (++this.#steps % STEPS) return;
+    if (++this.#steps % STEPS || waitingRivals.size >= RIVALS_MAX) return;
     try {
       const rival = this.#rivals.next().value;
-      if (rival) this.#enter(rival, ignore);
+      if (!rival) return;
+      waitingRivals.add(rival);
+      this.#enter(rival, () => waitingRivals.delete(rival));
     } catch {
       // The WebSocket class refuses that URL. The client reports this when an attempt begins there.
     }
@@ -52,6 +57,7 @@ export class Race {
   #finish(winner: Connection): void {
     clearInterval(this.#timer);
     for (const runner of this.runners) {
+      waitingRivals.delete(runner);
       runner.onAccept = ignore;
       runner.pause();
       if (runner !== winner) runner.drop("The machine has not answered.");

@@ -77,6 +77,19 @@ async function start(nodes, { stage = "connecting", ...options } = {}) {
 }
 
 const checks = {
+  // This comes first, because other checks leave races unfinished.
+  async "many clients do not use up the descriptors of their process"() {
+    const scenes = await Promise.all(Array.from({ length: 20 }, () => start("a")));
+    const count = () => scenes.flatMap(({ live }) => live()).length;
+    await wait(4);
+    assert.equal(count(), 20 + 64);
+    await scenes[0].live().at(-1).admit(); // a winner and a failure free their places too
+    scenes[1].live().at(-1).dispatchEvent(new Event("error"));
+    await wait(1);
+    assert.equal(count(), 20 + 64);
+    for (const { client } of scenes) client.close();
+  },
+
   async "clients spread"() {
     const scenes = await Promise.all(Array.from({ length: 60 }, () => start("abc")));
     assert.equal(new Set(scenes.map((each) => each.tried())).size, 3);

@@ -334,6 +334,32 @@ def test_a_running_call_outlasts_a_short_failover_wait(wait_s: float, without: t
         assert was_early == (wait_s == 10)
 
 
+@pytest.mark.parametrize("procedure", ["api.users", "waits.0"])
+def test_a_new_call_reaches_a_callee_that_returns_within_the_usual_wait(site: Site, procedure: str) -> None:
+    site.join(site.z).register("api.", match="prefix")
+    site.join(site.x).register(procedure, invoke="roundrobin")
+    caller = site.join(site.y)
+    site.kill(site.x)
+    site.run(AT_ONCE_S)
+    request = caller.start(CALL, {}, procedure)
+    site.run(0.5)
+    returned = site.join(site.z)
+    returned.register(procedure, invoke="roundrobin")
+    returned.answer_invocation(["done"])
+    assert caller.answer(request)[3] == ["done"]
+
+
+def test_a_pattern_delays_no_death_unless_it_would_take_calls(site: Site) -> None:
+    lost = site.join(site.x)
+    lost.register("own.", match="prefix")
+    lost.register("own.users")
+    lost.register("api.users", invoke="roundrobin")
+    survivor = site.join(site.y)
+    survivor.register("api.", match="prefix")
+    survivor.register("api.users", invoke="roundrobin")
+    assert site.crash(site.x) < AT_ONCE_S
+
+
 def test_a_job_loses_no_attempt_with_its_workers_node(site: Site) -> None:
     worker = site.join(site.x)
     worker.register("mail.send")

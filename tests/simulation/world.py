@@ -284,6 +284,9 @@ class Host:
     def would_fail_calls(self, peer: Incarnation, within_s: float) -> bool:
         return False
 
+    def would_miss_calls(self, dead: Incarnation, absent: Iterable[Incarnation], within_s: float) -> bool:
+        return False
+
     def would_miss_death(self, dead: Incarnation, absent: Iterable[Incarnation]) -> bool:
         return False
 

@@ -70,13 +70,9 @@ class Exits:
         for peer in exited:
             if peer in book.dying or not book.has_ended_at(survivors, peer):
                 continue
-            if self._has_absent_subscribers(peer, tables):
+            if reason := self._reason_to_wait(peer, tables):
                 self.proven.remove(peer)
-                _log.info(
-                    "{name} is declared dead only after the usual wait, so that its subscribers can fail over and "
-                    "get its testaments or on_node_down",
-                    name=peer.name,
-                )
+                _log.info("{name} is declared dead only after the usual wait, {reason}", name=peer.name, reason=reason)
             else:
                 self._counters.add("early_deaths")
                 book.dying.add(peer)
@@ -84,10 +80,15 @@ class Exits:
                 self.delay_grace(book.due_without_proof(peer, hung_up.get(peer.name), silence_s) - self._now())
         return [peer for peer in exited if peer in book.dying]
 
-    def _has_absent_subscribers(self, peer: Incarnation, tables: Tables) -> bool:
+    def _reason_to_wait(self, peer: Incarnation, tables: Tables) -> str | None:
         """Apply rule 464. The node's other workers count as absent, because they may be about to exit too."""
         workers = {member for member in tables.up if node_of(member.name) == node_of(peer.name)}
-        return self._events.would_miss_death(peer, workers | self.unlinked)
+        absent = workers | self.unlinked
+        if self._events.would_miss_death(peer, absent):
+            return "so that its subscribers can fail over and get its testaments or on_node_down"
+        if self._events.would_miss_calls(peer, absent, self._silence_s):
+            return "so that its callees can fail over before their calls go to a pattern or fail"
+        return None
 
     # ---- grace periods
 

@@ -188,6 +188,9 @@ class LedgerEventDispatcher(LedgerEvents):
     def would_fail_calls(self, peer: Incarnation, within_s: float) -> bool:
         return self._parts.router.would_fail_calls(peer, within_s)
 
+    def would_miss_calls(self, dead: Incarnation, absent: Collection[Incarnation], within_s: float) -> bool:
+        return self._parts.router.would_miss_calls(dead, absent, within_s)
+
     def would_miss_death(self, dead: Incarnation, absent: Collection[Incarnation]) -> bool:
         return death_notices.would_be_missed(self._parts.ledger.tables, dead, absent)
 

@@ -341,6 +341,9 @@ class LedgerEvents(Protocol):
     def would_fail_calls(self, peer: Incarnation, within_s: float) -> bool:
         """Return True if a call to `peer` has no other callee, and a failover wait below `within_s` (rule 463)."""
 
+    def would_miss_calls(self, dead: Incarnation, absent: Collection[Incarnation], within_s: float) -> bool:
+        """Return True if new calls would not wait `within_s` for a callee of `dead` to fail over (rule 464)."""
+
     def would_miss_death(self, dead: Incarnation, absent: Collection[Incarnation]) -> bool:
         """Return True if an `absent` member has a subscriber for the events of that death (rule 464)."""
 

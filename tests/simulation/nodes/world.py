@@ -43,6 +43,7 @@ from wampha.ledger.disk import incarnation_lock, voter_list_file
 from wampha.ledger.timing import RHO
 from wampha.node.node import Node
 from wampha.routing.meta import death_notices
+from wampha.routing.rpc.waiting import absent_callees
 from wampha.system import sealed_sockets
 from wampha.system.clock import MonotonicClock, ReactorClock
 from wampha.transport.output import outbox
@@ -214,6 +215,7 @@ class World:
         self._systems.enter_context(patch.object(Lifeline, "connectionLost", check_proof))
         if self.lifelines.ignores_watchers:
             self._systems.enter_context(patch.object(death_notices, "would_be_missed", lambda *_: False))
+            self._systems.enter_context(patch.object(absent_callees, "would_miss_calls", lambda *_, **__: False))
 
     def close(self) -> None:
         """Remove the log observer, the patches and the temporary directory."""

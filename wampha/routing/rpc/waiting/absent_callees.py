@@ -1,0 +1,43 @@
+"""Find out if a crashed node's callees need the usual wait to keep their calls (protocol rule 464)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from functools import cache
+
+from wampha.limits import Limits
+from wampha.routing.rules.procedure_rules import ProcedureRule, ProcedureRules
+from wampha.state.commands import Incarnation
+from wampha.state.tables import Registration, Tables
+
+
+def would_miss_calls(
+    tables: Tables,
+    dead: Incarnation,
+    absent: Collection[Incarnation],
+    *,
+    rules_of: Callable[[str], Sequence[ProcedureRule]],
+    limits: Limits,
+    within_s: float,
+) -> bool:
+    """Return True if a procedure of `dead` has only `absent` callees, and its calls would stop waiting at the death.
+
+    A pattern would take those calls, or they are repeatable and have a failover wait below `within_s`.
+    """
+    indexed_rules = cache(lambda realm: ProcedureRules(rules_of(realm), limits))
+    for realm, row in tables.registrations_of(dead):
+        if _survives(row, absent):
+            continue
+        has_fallback = any(_survives(each, absent) for each in tables.registrations[realm].matching(row.procedure))
+        if has_fallback or _has_short_wait(row, indexed_rules(realm), within_s):
+            return True
+    return False
+
+
+def _survives(row: Registration, absent: Collection[Incarnation]) -> bool:
+    return any(callee.owner not in absent for callee in row.callees)
+
+
+def _has_short_wait(row: Registration, rules: ProcedureRules, within_s: float) -> bool:
+    is_repeatable = rules.is_repeatable(row.procedure) or any(callee.repeatable for callee in row.callees)
+    return is_repeatable and rules.wait_s(row.procedure) < within_s

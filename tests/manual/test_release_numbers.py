@@ -1,4 +1,4 @@
-"""All files agree on the version, and only the changelog and the upgrade pages name commits and early releases."""
+"""All files agree on the version, and users read of earlier releases only in the changelog and the upgrade pages."""
 
 from __future__ import annotations
 
@@ -19,7 +19,9 @@ OLDER_UPGRADES: Final = "docs/reference/older-upgrades.md"
 PATTERNS: Final = ("*.md", ".github/*.md", "docs/*.md", "docs/*/*.md", "*/README.md", "[cehptw]*/*/*.md")
 PAGES: Final = sorted({str(path.relative_to(ROOT)) for pattern in PATTERNS for path in ROOT.glob(pattern)})
 ABOUT_OTHER_PROJECTS: Final = ("docs/reference/clients.md", "docs/development/client-tests.md")  # with versions
-# Pages may name later releases where compatibility depends on them. So a new version needs no rewritten page.
+ABOUT_TODAY: Final = [page for page in PAGES if page not in ("CHANGELOG.md", UPGRADING, OLDER_UPGRADES)]
+FOR_DEVELOPERS: Final = (".github/CONTRIBUTING.md", "bench/", "docs/development/", "tests/", "tools/", "wampha/")
+# The developers' pages may name later releases, because compatibility and measurements depend on them.
 EARLY: Final = list(takewhile(lambda number: number != "0.10.0", COMMITS))
 COMMIT: Final = r"(?<![\w-])(?!ed25519)(?=\d*[a-f])(?=[a-f]*\d)[0-9a-f]{7,10}(?![\w-])"
 
@@ -32,7 +34,32 @@ def history_in(text: str, *, of_others: bool = False) -> list[str]:
     return re.findall("|".join(patterns), re.sub(r"^```.*?^```", "", text, flags=re.M | re.S), flags=re.I)
 
 
-@pytest.mark.parametrize("page", [page for page in PAGES if page not in ("CHANGELOG.md", UPGRADING, OLDER_UPGRADES)])
+def earlier_releases_in(text: str, *, of_others: bool = False) -> list[str]:
+    """Return the earlier releases that a page names, also in its code blocks.
+
+    A short number such as 0.12 counts only after a word that marks it, because it may be a time or a ratio.
+    """
+    short = "|".join(re.escape(number.rpartition(".")[0]) for number in COMMITS)
+    patterns = [rf"\b(?:wampha|releases?)\s(?:{short})(?:\.\d+)?(?!\d)"]
+    if not of_others:
+        numbers = "|".join(map(re.escape, COMMITS))
+        patterns.append(rf"(?<![\d.])(?:{numbers})(?!\.?\d)")
+    return re.findall("|".join(patterns), text, flags=re.I)
+
+
+@pytest.mark.parametrize("page", [page for page in ABOUT_TODAY if not page.startswith(FOR_DEVELOPERS)])
+def test_a_users_page_names_no_earlier_release(page: str) -> None:
+    found = earlier_releases_in((ROOT / page).read_text(), of_others=page in ABOUT_OTHER_PROJECTS)
+    assert found == [], f"describe the current release, and move facts about older ones to {UPGRADING}"
+
+
+def test_the_search_finds_earlier_releases() -> None:
+    text = f'Since 0.12.0. Release\n0.11, Wampha 0.10.0; not {__version__}, 0.12 s, 10.0.12.0 or defaults: "0.12".'
+    assert earlier_releases_in(text) == ["0.12.0", "Release\n0.11", "Wampha 0.10.0"]
+    assert earlier_releases_in(text, of_others=True) == ["Release\n0.11", "Wampha 0.10.0"]
+
+
+@pytest.mark.parametrize("page", ABOUT_TODAY)
 def test_a_page_names_no_commit_and_no_early_release(page: str) -> None:
     found = history_in((ROOT / page).read_text(), of_others=page in ABOUT_OTHER_PROJECTS)
     assert found == [], f"describe the current release, and move upgrade steps to {UPGRADING}"

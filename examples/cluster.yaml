@@ -8,7 +8,8 @@ realms:
         permissions: [{uri: "*", allow: &everything {call: true, register: true, publish: true, subscribe: true}}]
       - name: operator                      # for the dashboard; no listener gives this role to a client
         permissions: [{uri: "*", allow: *everything, disclose: {caller: true}}]
-    history:                                # for `make run`, and for the examples of docs/build/failover.md
+    history:                                # for `make run`, the README and docs/build/failover.md
+      - {uri: com.example.hello, limit: 10000, ordered: true}
       - {uri: com.example.orders.*, limit: 10000, ordered: true}
       - {uri: com.example.counter, limit: 10000, ordered: true}
     procedures:

@@ -59,7 +59,7 @@ def call(
 
     async def work(reactor: Any, session: Session) -> None:
         printer = Printer()
-        if session.url is not target.urls[-1] and timeout_s is None:
+        if target.has_url_after(session.url) and timeout_s is None:
             await session.probe()  # once the call is sent, it is too late to fail over
         called = session.call(procedure, positional, named, (lambda part: show(printer, part)) if progress else None)
         if timeout_s is not None:

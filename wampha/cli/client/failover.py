@@ -35,9 +35,9 @@ async def connect_and_run(reactor: Any, target: Target, action: Callable[[Sessio
 async def _run_at_next_url(
     reactor: Any, target: Target, action: Callable[[Session], Awaitable[None]], silent: Session, silence: NoReply
 ) -> Session:
-    urls = target.urls[target.urls.index(silent.url) + 1 :]
-    if not urls:
+    if not target.has_url_after(silent.url):
         raise silence
+    urls = target.urls[target.urls.index(silent.url) + 1 :]
     print_note(f"{silence.message}; trying the next URL")
     try:
         return await connect_and_run(reactor, dataclasses.replace(target, urls=urls), action)

@@ -6,14 +6,16 @@ import dataclasses
 import functools
 import os
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlsplit
 
 import click
+from click.core import ParameterSource
 
+from wampha.cli.client.dev_nodes import DevNodes, choose_dev_nodes
 from wampha.cli.values import print_note
 from wampha.config.text import decoded
 from wampha.names.urls import shown_url
@@ -106,6 +108,17 @@ class Target:
     credentials: Credentials
     tls: TlsOptions
     connect_timeout_s: float
+    dev_nodes: DevNodes | None = None
+
+    def urls_to_try(self) -> Iterator[Url]:
+        """Yield `urls`, and then those of the other running nodes of `wampha dev`."""
+        yield from self.urls
+        if self.dev_nodes:
+            yield from (url for url in map(Url.read, self.dev_nodes.urls()) if url not in self.urls)
+
+    def has_url_after(self, url: Url) -> bool:
+        """Return True if the user has listed another URL after this one."""
+        return url in self.urls[:-1]
 
     def rotated(self, index: int) -> Target:
         """Return a copy with the URLs rotated so that the one at `index` comes first."""
@@ -224,8 +237,12 @@ def _build_target(options: dict[str, Any]) -> Target:
         tls.authority, os.R_OK
     ):  # don't read it here: a CA bundle may be large
         raise click.UsageError(f"--ca: cannot read {tls.authority}")
+    credentials = _credentials(options)
+    dev_nodes = None
+    if click.get_current_context().get_parameter_source("urls") is ParameterSource.DEFAULT:
+        dev_nodes = choose_dev_nodes(urls[0].text, is_anonymous=credentials == Credentials("anonymous"))
     return Target(
-        urls, options["realm"], options["serializer"], _credentials(options), tls, options["connect_timeout_s"]
+        urls, options["realm"], options["serializer"], credentials, tls, options["connect_timeout_s"], dev_nodes
     )
 
 

@@ -20,9 +20,9 @@ from urllib.parse import urlsplit
 import click
 
 from wampha.cli.configuration import configuration
+from wampha.cli.dev_clusters import DevCluster, DevNode, directory_prefix
 from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.launch.child import Child
-from wampha.cli.operate.dev_socket import directory_prefix
 from wampha.cli.values import Printer, print_note
 from wampha.config.local_cluster import LocalCluster
 from wampha.config.operators import DEV_VARIABLE
@@ -74,7 +74,7 @@ def dev(
             closing(
                 LocalCluster(path, Path(name), count=nodes, isolated=isolated, timeout_s=election_timeout)
             ) as files,
-            closing(Console(files, Path(name), as_json=as_json)) as console,
+            closing(Console(files, Path(name), as_json=as_json, isolated=isolated)) as console,
         ):
             console.run([_words(command) for command in run])
     except (ConfigError, CommandFailed) as error:
@@ -95,11 +95,12 @@ def _words(command: str) -> list[str]:
 class Console:
     """The processes of a local cluster, controlled through standard input."""
 
-    def __init__(self, files: LocalCluster, directory: Path, *, as_json: bool) -> None:
+    def __init__(self, files: LocalCluster, directory: Path, *, as_json: bool, isolated: bool) -> None:
         self._children: Final[dict[str, Child]] = {}  # name -> a node or program
         self._files = files
         self._directory = directory
         self._as_json = as_json
+        self._isolated = isolated
         self._parent: Final = os.getppid()
 
     def run(self, programs: list[list[str]]) -> None:
@@ -137,6 +138,18 @@ class Console:
         if verb == "pause":
             for child in children:
                 child.send(signal.SIGSTOP)
+        self._describe()
+
+    def _describe(self) -> None:
+        """Let commands without a file or URL find the nodes. The cluster of a test stays hidden."""
+        if self._isolated:
+            return
+        nodes = [
+            DevNode(name, node["urls"], node["dashboard"], is_paused=self._children[name].state == "paused")
+            for name, node in self._files.nodes.items()
+        ]
+        with suppress(OSError):  # the cluster also runs with a full disk, or in a deleted working directory
+            DevCluster(str(self._directory), os.getcwd(), nodes).save()
 
     def _stop(self, children: list[Child], number: signal.Signals) -> None:
         for child in children:
@@ -149,6 +162,7 @@ class Console:
         """Start or continue the children. If all voters then run, wait until all running nodes serve."""
         for child in children:
             child.start()
+        self._describe()
         deadline = time.monotonic() + READY_S
         while waiting := self._unready():
             time.sleep(_POLL_S)

@@ -16,8 +16,8 @@ from click.testing import CliRunner
 
 from tests.support.ports import free_ports
 from wampha.cli import main
+from wampha.cli.dev_clusters import directory_prefix
 from wampha.cli.exit_status import Exit
-from wampha.cli.operate.dev_socket import directory_prefix
 from wampha.cli.operate.problems import problems
 from wampha.cli.operate.status import status
 

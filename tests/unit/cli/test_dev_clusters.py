@@ -1,0 +1,139 @@
+"""Commands without a file or URL find the running nodes of `wampha dev`, and never take it for another router."""
+
+from __future__ import annotations
+
+import socket
+import tempfile
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import click
+import pytest
+
+from tests.support.ports import free_ports
+from wampha.cli.client.target import Target, router_options
+from wampha.cli.dev_clusters import DevCluster, DevNode
+from wampha.cli.exit_status import Exit
+from wampha.cli.operate import admin
+from wampha.cli.operate.admin_client import NotListening
+
+LOGIN = ("--authid", "ann", "--ticket", "secret")
+MONITORING = "http://127.0.0.1:9180"  # never contacted
+
+
+class Machine(ExitStack):
+    """A machine with imitated clusters, on which a free port is the default one for clients."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        (self.port,) = free_ports(1)
+        self.default = f"ws://127.0.0.1:{self.port}/ws"
+
+    def start_dev(self, *, has_defaults: bool = False, started_in: str = "", node1: str = "ended") -> Path:
+        """Return the directory of a new cluster, whose node2 runs."""
+        directory = Path(tempfile.mkdtemp(prefix="wampha-"))
+        url, dashboard = (self.default, f"{MONITORING}/") if has_defaults else ("ws://node1/ws", "")
+        nodes = [DevNode("node1", [url], dashboard, node1 == "paused"), DevNode("node2", ["ws://node2/ws"], "", False)]
+        DevCluster(str(directory), started_in or str(Path.cwd()), nodes).save()
+        for name in ("node1", "node2"):
+            (directory / name).mkdir()
+            server = self.enter_context(socket.socket(socket.AF_UNIX))
+            server.bind(str(directory / name / "admin.sock"))
+            if name == "node2" or node1 != "ended":
+                server.listen()
+        return directory
+
+    def use_default_port(self) -> None:
+        self.enter_context(socket.create_server(("127.0.0.1", self.port)))
+
+    def target(self, *arguments: str) -> Any:
+        command = click.command("client")(router_options(lambda target: target))
+        next(option for option in command.params if option.name == "urls").default = self.default
+        return command.main(arguments, standalone_mode=False)
+
+
+@pytest.fixture
+def machine(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Machine]:
+    with tempfile.TemporaryDirectory() as directory, Machine() as made:
+        monkeypatch.setattr(tempfile, "tempdir", directory)
+        monkeypatch.setattr(admin, "DEFAULT_SOCKET", tmp_path / "admin.sock")
+        yield made
+
+
+def further_hosts(target: Target) -> list[str]:
+    return [url.host for url in target.urls_to_try()][1:]
+
+
+def status_source(*arguments: str) -> Any:
+    command = click.command("status")(admin.status_options(lambda config, url: admin.StatusSource(url, config)))
+    return command.main(arguments, standalone_mode=False)
+
+
+def only_sockets(where: str | Path) -> Path:
+    if isinstance(where, str):
+        raise NotListening(Exit.UNREACHABLE)
+    return where
+
+
+@pytest.mark.parametrize("node1", ["running", "paused", "ended"])
+def test_a_login_fails_over_within_the_cluster_at_the_default_url(machine: Machine, node1: str) -> None:
+    machine.start_dev(has_defaults=True, started_in="/elsewhere", node1=node1)
+    if node1 != "ended":
+        machine.use_default_port()
+    target = machine.target(*LOGIN)
+    assert further_hosts(target) == ["node2"]
+    assert further_hosts(machine.target("--url", machine.default)) == []
+    machine.close()
+    assert further_hosts(target) == [], "another program may have the ports now"
+
+
+def test_a_cluster_on_other_ports_gets_no_credentials(machine: Machine) -> None:
+    machine.start_dev()
+    assert further_hosts(machine.target()) == ["node2"]
+    assert further_hosts(machine.target(*LOGIN)) == []
+
+
+@pytest.mark.parametrize("has_defaults", [False, True])
+def test_a_client_of_another_router_stays_with_it(machine: Machine, has_defaults: bool) -> None:
+    machine.start_dev(has_defaults=has_defaults)
+    machine.use_default_port()
+    assert further_hosts(machine.target()) == []
+
+
+@pytest.mark.parametrize("node1", ["paused", "ended"])
+def test_operators_commands_find_the_cluster_of_their_directory(machine: Machine, node1: str) -> None:
+    node2 = machine.start_dev(node1=node1) / "node2/admin.sock"
+    assert admin.socket_path(None, None) == status_source().ask(only_sockets) == node2
+    admin.DEFAULT_SOCKET.touch()
+    assert admin.socket_path(None, None) == admin.DEFAULT_SOCKET
+
+
+def test_the_status_finds_the_cluster_at_the_default_url_from_anywhere(machine: Machine) -> None:
+    directory = machine.start_dev(has_defaults=True, started_in="/elsewhere")
+    assert status_source().ask(only_sockets) == directory / "node2/admin.sock"
+
+
+def test_the_check_of_one_dead_node_fails(machine: Machine, tmp_path: Path) -> None:
+    machine.start_dev()
+    config = tmp_path / "node.yaml"
+    config.write_text("node: {name: a}")
+    watching = status_source()
+    watching.ask(str)
+    for source in (status_source("--url", MONITORING), status_source("-c", str(config)), watching):
+        with pytest.raises(NotListening):
+            source.ask(only_sockets)
+
+
+@pytest.mark.parametrize("doubt", ["elsewhere", "several", "writable"])
+def test_a_doubtful_cluster_is_not_used(machine: Machine, doubt: str) -> None:
+    directory = machine.start_dev(started_in="/elsewhere" if doubt == "elsewhere" else "")
+    if doubt == "several":
+        machine.start_dev()
+    if doubt == "writable":
+        directory.chmod(0o777)
+    assert further_hosts(machine.target()) == []
+    assert admin.socket_path(None, None) == admin.DEFAULT_SOCKET
+    with pytest.raises(NotListening):
+        status_source().ask(only_sockets)

@@ -71,7 +71,7 @@ def two_voters_have_new_disks() -> None:
     for name in ("v0", "v1"):
         world.attach(name, Disk())
         world.start(name)
-    assert_waits(world, LONG_WAIT_S - 2, "s for v2, which may have the newest stored data")
+    assert_waits(world, LONG_WAIT_S - 2, "s for v2 to start, because no running voter has stored data")
     expect(world, [1])
 
 

@@ -122,7 +122,10 @@ class JobsExtension(Extension):
         return name in self._queues_of(realm)
 
     def _problems(self) -> Iterator[Problem]:
-        readable = self.host.ledger.tables.readable()
+        tables = self.host.ledger.tables
+        if not tables.nodes:  # this node has not joined yet, so it knows no member's release
+            return
+        readable = tables.readable()
         if self._queues and readable < SINCE[MoveJobs]:
             yield Problem("jobs_refused", "refuses all jobs, because a node runs an older release; upgrade all nodes")
         elif readable < JOB_RUNS_SINCE and any(each.delay_s for of in self._queues.values() for each in of.values()):

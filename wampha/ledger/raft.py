@@ -410,7 +410,7 @@ class RaftLedger:
         self._suspension.reset()
         self._report_serving()
         self._counters.add("fences")
-        self._log.warn("fenced: {sentence}", sentence=reason)
+        self._log.warn("fenced: {sentence}; this node ends its sessions, and joins the cluster again", sentence=reason)
         self._guarded(self._events.fenced, reason)
 
     def up_refused(self, incarnation: Incarnation) -> None:

@@ -22,6 +22,7 @@ from OpenSSL import SSL
 from twisted.internet import defer, endpoints, main, tcp, unix
 from twisted.internet.abstract import FileDescriptor
 from twisted.internet.protocol import connectionDone
+from twisted.logger import LogLevel
 from twisted.protocols.tls import BufferingTLSTransport, TLSMemoryBIOProtocol
 from twisted.python import log, reflect
 from twisted.python.failure import Failure
@@ -358,6 +359,16 @@ def buffered_bytes(transport: Any) -> int:
     """Return the number of bytes in Twisted's write buffer. `is_direct(transport)` must be true."""
     size: int = len(transport.dataBuffer) - transport.offset + transport._tempDataLen
     return size
+
+
+def call_with_debug_log(call: Callable[[], Any]) -> Any:
+    """Call a function, and give the level debug to the lines that Twisted logs meanwhile, such as a port's start."""
+    return log.callWithContext({"log_level": LogLevel.debug}, call)  # type: ignore[no-untyped-call]  # in Twisted
+
+
+def omit_closing_line(port: Any) -> None:
+    """Keep Twisted from logging that this port has closed."""
+    port._logConnectionLostMsg = lambda: None
 
 
 def stop_listening(port: Any) -> defer.Deferred[Any]:

@@ -25,7 +25,7 @@ from wampha.auth.steps import is_untrusted
 from wampha.errors import StartError
 from wampha.system.logger import Logger
 from wampha.system.sockets import address_of, cannot_listen, has_unread_data, over_tls
-from wampha.system.twisted_internals import server_endpoint, stop_listening
+from wampha.system.twisted_internals import call_with_debug_log, omit_closing_line, server_endpoint, stop_listening
 from wampha.transport.bound_socket import BoundPort
 from wampha.transport.connection_limits import FULL, SUSPENDED, ConnectionLimit, DescriptorReserve
 from wampha.transport.http.responses import answer
@@ -353,6 +353,13 @@ class Listener:
             _log.warn("{message}; the node runs without this listener until it restarts", message=message)
         else:
             self.service.new_connections.watch_port(self._port)
+
+    @defer.inlineCallbacks
+    def listen_as_test(self) -> Any:
+        """Act as `listen`, but keep the port's start and its closing out of the log."""
+        yield call_with_debug_log(self.listen)
+        if self._port is not None:
+            omit_closing_line(self._port)
 
     def listen_on(self, bound: socket.socket) -> None:
         """Start listening on a socket from `bind_private`, instead of binding the endpoint."""

@@ -65,7 +65,7 @@ class Listeners:
     def bind_now(self, *, keep: bool) -> None:
         """Bind all addresses now, or raise StartError. Without `keep`, this is only a test: close them again."""
         for port in self._listeners:
-            now(port.listen())
+            now(port.listen() if keep else port.listen_as_test())
         if keep:
             self._state = State.OPEN
             self._owner.on_listening()

@@ -408,6 +408,14 @@ def test_only_a_role_that_names_the_procedure_can_be_a_worker():
     assert finish(world, allowed) == [0]
 
 
+def test_a_node_that_knows_no_member_asks_for_no_upgrade():
+    world = World("a", realm=realm_with(QUEUE))
+    tables = world["a"].ledger.tables
+    tables.nodes.clear()
+    tables.newest = 1
+    assert not world.problems()
+
+
 def test_jobs_are_refused_beside_an_older_release():
     world = World("a", realm=realm_with())
     world.cluster.add("old", reads=5)

@@ -35,7 +35,7 @@ def test_a_ready_node_passes_every_check() -> None:
         ({"stage": "joining"}, "caught_up", "caught up"),
         ({"serving": False}, "lease", "no lease"),
         ({"serving": False, "waits_for": "no link to b, c"}, "lease", "no link to b, c"),
-        ({"recovering": True}, "opened", "with empty state"),
+        ({"recovering": True}, "opened", "cannot vote yet"),
         ({"storing": False}, "stored", "still writing its journal"),
         ({"listening": False}, "listening", "not open"),
         ({"waits_for_links": "reaches b only through c"}, "linked", "only through c"),

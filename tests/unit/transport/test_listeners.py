@@ -26,6 +26,8 @@ class FakePort:
         self.bound = True
         return self.pending or defer.succeed(None)
 
+    listen_as_test = listen
+
     def stop(self) -> defer.Deferred[Any]:
         self.bound = False
         return defer.succeed(None)

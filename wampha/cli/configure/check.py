@@ -72,7 +72,7 @@ def check(path: Path | None, cbdir: str | None) -> None:
         click.echo(f"{len(error.problems)} problem{'s' if len(error.problems) > 1 else ''}", err=True)
         raise SystemExit(1) from None
     exit_if_too_old(serves_paths=any(listener.paths for listener in loaded.settings.listeners))
-    host_notes, host_summary = _host_advice(loaded.settings)
+    host_notes, host_summary = _host_advice(loaded.settings, has_defaults=loaded.defaults.are_applied)
     auths = loaded.settings.auth_sections()
     for note in (*defaults_notes(loaded), *key_notes(loaded.settings)):
         click.echo(escape_controls(note), err=True)  # scripts may expect only the summary for a good file
@@ -84,9 +84,7 @@ def check(path: Path | None, cbdir: str | None) -> None:
         *_growth_advice(loaded.settings),
         *(f"note: {each.message}" for each in memory_only_notes(loaded.settings)),
         *_mqtt_advice(loaded.settings),
-        *([] if loaded.defaults.are_applied else call_notes(loaded.settings)),  # no earlier release ran such a file
-        *_baggage_advice(loaded.settings),
-        *([] if loaded.defaults.are_applied else _hidden_path_advice(loaded.settings)),
+        *([] if loaded.defaults.are_applied else _changed_behavior_notes(loaded.settings)),
         *busy_client_notes(loaded.settings, is_crossbar=is_crossbar),
         *(f"note: {each.message}" for each in store_notes(loaded.settings)),
         *{_COMMON_NAMES for _, auth in auths if auth.tls and (auth.tls.role or auth.tls.type != "static")},
@@ -94,6 +92,14 @@ def check(path: Path | None, cbdir: str | None) -> None:
         f"{path}: OK, {describe(loaded.settings)}{defaults_summary(loaded)}{host_summary}",
     ):
         click.echo(escape_controls(line))
+
+
+def _changed_behavior_notes(settings: Settings) -> list[str]:
+    """Return notes on behavior that changed before the key `defaults` existed.
+
+    They name no release, because a new user's file may lack the key too, as one from Crossbar.io does.
+    """
+    return [*call_notes(settings), *_baggage_advice(settings), *_hidden_path_advice(settings)]
 
 
 def _mqtt_advice(settings: Settings) -> list[str]:
@@ -118,7 +124,7 @@ def _hidden_path_advice(settings: Settings) -> list[str]:
     if monitoring is None or not (monitoring.auth or monitoring.show_clients) or not _bridges(settings):
         return []
     note = (
-        "note: for security, the monitoring port hides the paths of HTTP bridges, which 0.11.0 showed. "
+        "note: for security, the monitoring port hides the paths of HTTP bridges. "
         "A script that needs them can read /settings on the admin socket"
     )
     return [note]
@@ -140,23 +146,24 @@ def _baggage_advice(settings: Settings) -> list[str]:
     if not places:
         return []
     note = (
-        f"note: for security, a trace's baggage does not pass {', '.join(dict.fromkeys(places))}. In 0.11.0, it did. "
+        f"note: for security, a trace's baggage does not pass {', '.join(dict.fromkeys(places))}. "
         "If all receivers may read it, set `baggage: true` on the path or in the component's `extra`; "
         "`baggage: false` removes this note"
     )
     return [note]
 
 
-def _host_advice(settings: Settings) -> tuple[list[str], str]:
+def _host_advice(settings: Settings, *, has_defaults: bool) -> tuple[list[str], str]:
     """Return notes, and an addition to the summary, if the monitoring port refuses DNS names and the file lists none.
 
-    Most files have a port on loopback, where only a reverse proxy is affected. They get only the short addition.
+    Most files have a port on loopback, where only a reverse proxy is affected. They get only the short addition,
+    and only without `defaults`, because such a file may be older than the refusal.
     """
     monitoring = settings.monitoring
     if monitoring is None or monitoring.hosts or page_hosts(settings) == ANY_HOST:
         return [], ""
     if not monitoring.show_clients and monitoring.auth is None:
-        return [], "; public names of the dashboard need monitoring.hosts"
+        return [], "" if has_defaults else "; public names of the dashboard need monitoring.hosts"
     note = (
         "note: the monitoring port answers 403 to unknown public host names, to prevent DNS rebinding. If browsers, "
         "scripts or a reverse proxy use such a name, add it to monitoring.hosts"

@@ -84,6 +84,11 @@ class DataChoice:
             return (
                 f"waiting up to {wait_s:.0f} s for {missing}, which may have newer stored data in memory; then {then}"
             )
+        if not _ranked(self.states):
+            return (
+                f"waiting up to {wait_s:.0f} s for {missing} to start, because no running voter has stored data, "
+                f"which is normal in a new cluster; after that time, {then}"
+            )
         return (
             f"waiting up to {wait_s:.0f} s for {missing}, which may have the newest stored data, because the disk of a "
             f"running voter is new, damaged, was full, or has another cluster's data; then {then}"

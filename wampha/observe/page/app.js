@@ -44,7 +44,8 @@ function render(overview) {
   const founder = nodes.find((node) => node.data_from)?.data_from;
   const origin = founder ? `, founded with the stored data of ${founder}` : "";
   $("cluster").textContent = overview.cluster ? `cluster ${overview.cluster}${origin}` : `standalone node ${overview.node}`;
-  const oldest = overview.cluster && nodes.find((node) => node.oldest_release)?.oldest_release;
+  const isUpgrading = new Set(nodes.map((node) => node.version).filter(Boolean)).size > 1;
+  const oldest = isUpgrading && nodes.find((node) => node.oldest_release)?.oldest_release;
   $("oldest-release").textContent = oldest ? `Oldest release that can still join: ${oldest}` : "";
   $("oldest-release").hidden = !oldest;
   renderProblems(overview, nodes, absent);

@@ -27,7 +27,7 @@ const LOSSES = [
   ["connections_refused_full", "connections refused: too many open files"],
   ["calls_timed_out", "calls that timed out"],
   ["leases_lost", "node suspensions"],
-  ["fences", "nodes fenced"],
+  ["fences", "nodes that had to rejoin"],
   ["turns_long", "event-loop iterations over 100 ms"],
 ];
 const DROPPED = ["events_dropped_newest", "events_dropped_oldest", "resumable_events_dropped", "events_undeliverable"];
@@ -93,7 +93,7 @@ function describeEvent(event, node) {
   if (event.kind === "leader") return { key: `leader ${event.name} ${event.term}`, election: true, text: `${event.name} was elected in term ${event.term}` };
   if (event.kind === "up") return { key: `up ${event.name}`, text: `${event.name} came up` };
   if (event.kind === "gone") return { key: `gone ${event.name}`, text: `${event.name} ${GONE[event.reason] || event.reason}` };
-  if (event.kind === "fenced") return { key: `fenced ${node}`, text: `${node} was fenced: ${event.reason}` };
+  if (event.kind === "fenced") return { key: `fenced ${node}`, text: `${node} ended its sessions to rejoin the cluster: ${event.reason}` };
   return { key: `stage ${node} ${event.stage}`, text: `${node} ${STAGES[event.stage] || event.stage}` };
 }
 

@@ -77,3 +77,19 @@ def test_check_predicts_that_a_visible_bridge_is_hidden(tmp_path: Path, has_brid
     result = CliRunner().invoke(check, [str(file)])
     assert result.exit_code == 0, result.output
     assert ("hides the paths of HTTP bridges" in result.output) == (has_bridge and show_clients)
+
+
+def test_a_new_file_with_a_bridge_gets_no_note(tmp_path: Path) -> None:
+    bridge = {"path": "/publish", "type": "publisher", "realm": "app", "role": "web"}
+    settings = {
+        "defaults": "0.13",
+        "realms": [{"name": "app", "roles": [{"name": "web"}]}],
+        "listeners": [
+            {"endpoint": "tcp:8080:interface=127.0.0.1", "auth": {"anonymous": {"role": "web"}}, "paths": [bridge]}
+        ],
+    }
+    file = tmp_path / "a.yaml"
+    file.write_text(json.dumps(settings))
+    output = CliRunner().invoke(check, [str(file)]).stdout
+    assert "note:" not in output
+    assert output.endswith("a.data\n")

@@ -29,8 +29,8 @@ def test_on_a_narrow_terminal_no_row_takes_two_lines() -> None:
     for width in (len(columns), 80, 60):
         _, _, header, *rows, _, _ = lines(cluster(), None, width)
         assert max(map(len, (header, *rows))) <= width
-    assert header.split() == ["NODE", "STAGE", "LAG", "SESSIONS", "MESSAGES/S", "DROPPED", "CUT"]
-    assert rows[1].split() == ["b", "(leads)", "serving", "0", "3", "6", "7"]
+    assert header.split() == ["NODE", "STAGE", "LAG", "SESSIONS", "MESSAGES/S", "DROPPED"]
+    assert rows[1].split() == ["b", "(leads)", "serving", "0", "3", "6"]
     assert lines(cluster(), None, len(columns)) == lines(cluster(), None)
 
 
@@ -234,8 +234,10 @@ def test_a_cluster_without_lifelines_gets_no_line_about_them() -> None:
 
 
 @pytest.mark.parametrize(("version", "release"), [(1, "0.9.0"), (5, "0.9.0"), (6, "0.10.0")])
-def test_the_oldest_release_that_reads_the_log_is_shown(version: int, release: str) -> None:
+def test_the_oldest_release_that_reads_the_log_is_shown_during_an_upgrade(version: int, release: str) -> None:
     status = cluster(node("a"), node("b", oldest_release=oldest_release(version)), node("c"))
+    assert release not in "".join(lines(status, None))
+    status["nodes"][0]["version"] = "99.0.0"
     assert f"oldest release that can still join: {release}" in lines(status, None)
 
 

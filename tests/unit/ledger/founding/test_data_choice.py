@@ -72,7 +72,7 @@ def test_the_choice_of_all_voters(name: str) -> None:
         (voter(UNKNOWN, 10, 60), voter(UNKNOWN, 20, 55), True, True, None),
         (FREE, FREE, True, True, None),
         (NEW, BACKUP, True, True, None),
-        (NEW, NEW, False, True, "waiting up to 60 s for c, .* starts without data"),
+        (NEW, NEW, False, True, "waiting up to 60 s for c to start, .* new cluster.* starts without data"),
         (NEW, voter(OURS, 10, 60), False, True, "waiting up to 60 s for c, .* the data of b"),
         (NEW, EMPTIED, False, False, "waiting for c, .* stop b and delete voter.json"),
         (voter(OURS, 10, 60), voter(THEIRS, 20, 9), False, False, "journals of a and b .* start c, or stop"),

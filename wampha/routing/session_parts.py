@@ -97,7 +97,11 @@ class SessionParts(Group):
 
         # Stored events, and the testaments, keys and inboxes that sessions leave behind.
         self.history_upkeep: Final = HistoryUpkeep(
-            ports, realms=self.realms, event_store_writer=store.writer, session_manager=manager
+            ports,
+            realms=self.realms,
+            event_store_writer=store.writer,
+            session_manager=manager,
+            pipelines=order.pipelines,
         )
         self.declarations: Final = self.history_upkeep.declarations
         ordered = OrderedTestaments(

@@ -8,6 +8,7 @@ from typing import Final
 
 from wampha.errors import Unavailable
 from wampha.routing.clients.session_manager import SessionManager
+from wampha.routing.order.pipeline import Pipelines
 from wampha.routing.ports import Ports
 from wampha.routing.realms.realm import Realm
 from wampha.routing.realms.realms import Realms
@@ -30,10 +31,17 @@ class HistoryUpkeep(Part):
     """The periodic and cluster-wide work for a node's stored events. Implements `DeclarationEvents`."""
 
     def __init__(
-        self, ports: Ports, *, realms: Realms, event_store_writer: EventStoreWriter, session_manager: SessionManager
+        self,
+        ports: Ports,
+        *,
+        realms: Realms,
+        event_store_writer: EventStoreWriter,
+        session_manager: SessionManager,
+        pipelines: Pipelines,
     ) -> None:
         self._realms: Final[Mapping[str, Realm]] = realms.by_name
         self._session_manager: Final = session_manager
+        self._pipelines: Final = pipelines
         self._work: Final = ports.work
         self._stores: Final = ports.stores
         self.declarations: Final = Declarations(ports, events=self)
@@ -65,7 +73,7 @@ class HistoryUpkeep(Part):
         self._work.begin(self, in_steps(realms, Realm.adapt_histories, _STEP_REALMS))
 
     def is_storing(self) -> bool:
-        return any(realm.broker.is_storing for realm in self._realms.values())
+        return any(realm.broker.is_storing for realm in self._realms.values()) or self._pipelines.has_passed_events()
 
     def order_ended(self, continued: frozenset[bytes]) -> None:
         """Disconnect the sessions that have resumed in an ended history, since live events may now lack a position."""

@@ -23,7 +23,7 @@ from typing import Any, Final, NoReturn, Protocol
 
 from wampha.errors import AwaitingAuthorization, PipelineBusy, RetryLater
 from wampha.limits import KIB
-from wampha.routing.order.kinds import ADD, END, FORCE, PASSES, STORE, UNNOTICED, Kinds
+from wampha.routing.order.kinds import ADD, END, EVENT, FORCE, PASSES, STORE, UNNOTICED, Kinds
 from wampha.routing.ports import Client, Ports
 from wampha.routing.rules.permissions import Rights
 from wampha.routing.runtime.parts import Part
@@ -118,6 +118,10 @@ class Step:
         """
         raise NotImplementedError
 
+    def may_be_passed(self) -> bool:
+        """Return True if a later stored event may enter the log while this step waits (protocol rule 109)."""
+        return True
+
     def ask_ahead(self, *, is_settled: bool) -> bool:
         """Ask the session's authorizer about this waiting message. Return False if that must wait (rule 88)."""
         return True
@@ -168,7 +172,24 @@ class Pipeline:
 
     def has_early_events(self) -> bool:
         """Return True if a stored event has started, but has not had its turn."""
+        if STORE not in self._window_kinds:
+            return False
         return any(step.kind == STORE and step.pipeline is not None for step in self._window)
+
+    def keeps_event_plain(self) -> bool:
+        """Return True if the current PUBLISH must not enter the log, because a later one is there (rule 109)."""
+        return self.early is None and self.has_early_events()
+
+    def lets_store_early(self) -> bool:
+        """Return True if the stored event that is starting may pass all steps in the window."""
+        for step in islice(reversed(self._window), 1, None):
+            if step.pipeline is None:
+                continue
+            if step.kind == STORE:  # it has passed the remaining steps
+                break
+            if not step.may_be_passed():
+                return False
+        return True
 
     def has_only(self, kinds: Kinds) -> bool:
         """Return True if no message waits, and all unfinished requests have one of these kinds."""
@@ -566,6 +587,10 @@ class Pipelines(Part):
         if pipeline.session.pipeline is pipeline:
             pipeline.session.pipeline = None
             del self._all[pipeline]
+
+    def has_passed_events(self) -> bool:
+        """Return True if a plain event may be waiting before an early one (protocol rule 109)."""
+        return any(pipeline.has(EVENT) and pipeline.has_early_events() for pipeline in self._all)
 
     def on_postponed(self, step: Step) -> None:
         if step.kind in (ADD, FORCE):

@@ -42,6 +42,7 @@ from wampha.routing.pubsub.subscriptions import MetaEvents, Subscriptions
 from wampha.routing.rpc.call_states import Running
 from wampha.routing.rpc.call_timeouts import MILLISECOND_S
 from wampha.routing.rpc.dealer import Dealer
+from wampha.routing.rpc.flow.call_bytes import is_large
 from wampha.routing.rpc.holders import Holders
 from wampha.routing.rpc.invalid_payloads import InvalidPayloadCalls
 from wampha.routing.rpc.meta_procedures import Procedures
@@ -127,6 +128,7 @@ class Realm:
         self._audit: Final = ports.audit
         self._failures: Final = ports.failures
         self._call_outcomes: Final = services.calls.calls.outcomes
+        self._full_callees: Final = services.calls.flow.connections.levels
         self._on_empty: Final = on_empty
         self._counters: Final = ports.counters
         self._clock: Final = ports.clock
@@ -377,6 +379,11 @@ class Realm:
 
     def may_store_early(self, session: Session) -> bool:
         return self.broker.may_start_early(session)
+
+    def may_store_before(self, call: Call) -> bool:
+        """Return True if a stored event may enter the log while this earlier call waits (protocol rule 258)."""
+        may_be_paced = self._full_callees or is_large(call)
+        return not (may_be_paced and self._limits.acknowledge_on_disk)
 
     def handle(self, session: Session, message: Any) -> None:
         """Handle a message from the session's pipeline. Raises WampError, ProtocolViolation or RetryLater."""

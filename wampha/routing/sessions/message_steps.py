@@ -39,6 +39,8 @@ class Handlers(Protocol):
 
     def may_store_early(self, session: Session) -> bool: ...
 
+    def may_store_before(self, call: Call) -> bool: ...
+
     def handle(self, session: Session, message: Any) -> None: ...
 
     def refuse(self, session: Session, message: Any, error: WampError) -> None: ...
@@ -132,8 +134,15 @@ class MessageStep(Step):
         is_pattern = message.options.get("match", EXACT) != EXACT
         return is_pattern or (pipeline is not None and message.procedure in pipeline.called)
 
+    def may_be_passed(self) -> bool:
+        if self.kind != kinds.EVENT:
+            return True
+        has_receipt = self._message.request in (self._session.receipts or ())  # it takes the log (protocol rule 222)
+        return not has_receipt and self._handlers.kind_of(self._message) == kinds.EVENT
+
     def start(self) -> bool:
-        if self.size and self._handlers.kind_of(self._message) != self.kind:  # after a reload
+        has_changed = self.size and self._handlers.kind_of(self._message) != self.kind  # after a reload
+        if has_changed or (self.kind == STORE and self.pipeline and not self.pipeline.lets_store_early()):
             self._in_turn_only = True
             return False
         try:
@@ -179,6 +188,9 @@ class CallStep(MessageStep):
 
     def ask_ahead(self, *, is_settled: bool) -> bool:
         return self._is_later_part or MessageStep.ask_ahead(self, is_settled=is_settled)
+
+    def may_be_passed(self) -> bool:
+        return self._handlers.may_store_before(self._message)
 
     def on_waiting(self, pipeline: Pipeline) -> None:
         call = self._message

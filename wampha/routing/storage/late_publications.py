@@ -79,7 +79,12 @@ class LatePublications:
         if self._gathering.is_on and not may_wait(publish):
             self._gathering.end()
         queue = self.queues.get(publisher)
-        if self._retention.holds or (queue is not None and queue.is_full and not self._may_exceed(publisher, queue)):
+        pipeline = publisher.pipeline
+        if pipeline is not None and pipeline.messages and pipeline.keeps_event_plain():
+            specs = ()  # a reload may have added some
+        elif self._retention.holds:
+            raise NodeBehind(self._ledger.incarnation)
+        if queue is not None and queue.is_full and not self._may_exceed(publisher, queue):
             raise NodeBehind(self._ledger.incarnation)
         publication = Publication(publisher, publish, self._ids.publication(), details, receiver_filter, retain)
         if specs or retain or posts:
@@ -99,7 +104,6 @@ class LatePublications:
                 publication.blocks = True
         else:
             publication.blocks = True
-        pipeline = publisher.pipeline
         if pipeline is not None and pipeline.early is not None:
             self._start_early(publication, pipeline.early)
             return
@@ -130,7 +134,7 @@ class LatePublications:
         """Return True if the session's next stored event may enter the log before its turn (protocol rule 109)."""
         queue = self.queues.get(publisher)
         must_wait = self._may_await_disks(queue) or (queue is not None and queue.unstarted)  # rule 258
-        return not must_wait and self._link_order.all_links_work()
+        return not (must_wait or self._retention.holds) and self._link_order.all_links_work()
 
     def _may_await_disks(self, queue: PublisherQueue | None) -> bool:
         """Return True if a publisher's events can wait for the disks in its queue, if only from before a reload."""

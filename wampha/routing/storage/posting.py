@@ -81,7 +81,11 @@ class Posting(Part):
             return False
         if not table.index.match(publish.topic):
             return publisher is not None and publish.request in (publisher.receipts or ())
-        if publisher is not None and table.queue_bytes > _EXCESS * table.queue_bytes_max:
+        if publisher is None:
+            return True
+        if publisher.pipeline is not None and publisher.pipeline.keeps_event_plain():
+            return False
+        if table.queue_bytes > _EXCESS * table.queue_bytes_max:
             self._is_blocked = True
             raise NodeBehind(self._ledger.incarnation)
         return True

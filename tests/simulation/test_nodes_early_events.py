@@ -1,0 +1,157 @@
+"""A message that waits before an early event must not stall the stored events of all sessions (protocol rule 109)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+
+from tests.simulation.acknowledged import DiskSite
+from tests.simulation.mqtt_site import KEPT
+from tests.support import mqtt
+from tests.support.wampclient import CALL, EVENT, PUBLISH, PUBLISHED, REGISTER, SUBSCRIBE
+from wampha.errors import RetryLater
+from wampha.routing.realms.realm import Realm
+
+pytestmark = pytest.mark.slow
+
+PLAIN = {"acknowledge": True}
+STORED = {"acknowledge": True, "retain": True}
+
+
+@pytest.fixture
+def site() -> Iterator[DiskSite]:
+    with DiskSite(only_answers=True) as site:
+        site.limits.update(client_queue_bytes_max=1 << 17, message_bytes_max=1 << 17, calls_bytes_max=1 << 20)
+        site.limits.update(session_calls_max=100)
+        site.operated = True
+        site.serve()
+        yield site
+
+
+@contextmanager
+def delayed(uri: str) -> Iterator[None]:
+    """Keep the messages for a URI in their pipeline, as backpressure does."""
+    handle = Realm.handle
+
+    def handle_others(realm: Realm, session: Any, message: Any) -> None:
+        if uri in (getattr(message, "procedure", None), getattr(message, "topic", None)):
+            raise RetryLater(session)
+        handle(realm, session, message)
+
+    with patch.object(Realm, "handle", handle_others):
+        yield
+
+
+def watch(site: DiskSite) -> list[Any]:
+    line, seen = site.session("v1")
+    line.send([SUBSCRIBE, 1, {"match": "prefix"}, "t."])
+    site.run(2)
+    return seen
+
+
+def topics(seen: list[Any]) -> list[str]:
+    return [each[3]["topic"] for each in seen if each[0] == EVENT]
+
+
+def queue_plain_event(line: Any) -> None:
+    line.send([PUBLISH, 1, STORED, "t.first"])
+    line.send([CALL, 2, {}, "slow"])
+    line.send([PUBLISH, 3, PLAIN, "t.plain", [3]])
+
+
+def send_subscribe(device: mqtt.Client, topic: str) -> None:
+    """Subscribe with QoS 1, and don't wait for SUBACK."""
+    body = device.packet_id().to_bytes(2) + mqtt.properties(5) + mqtt.field(topic) + b"\x01"
+    device.send(mqtt.packet(mqtt.SUBSCRIBE, body, 2))
+
+
+def add_history(site: DiskSite, *, ordered: bool) -> None:
+    site.realm["history"].append({"uri": "t.plain", "limit": 10, "ordered": ordered})
+    for host in site.hosts.values():
+        host.process.enter(host.node.reload)
+    site.run(1)
+
+
+def test_an_event_stays_plain_if_a_durable_session_subscribes_while_it_waits(site: DiskSite) -> None:
+    line, _ = site.session("v0")
+    device = site.device("v2", "device", **KEPT)
+    seen = watch(site)
+    with delayed("slow"):
+        queue_plain_event(line)
+        line.send([PUBLISH, 4, STORED, "t.last"])
+        site.run(0.1)
+        send_subscribe(device, "t/plain")
+        site.run(0.5)
+    line.send([PUBLISH, 5, PLAIN, "t.plain", [5]])
+    site.run(1)
+    assert topics(seen) == ["t.first", "t.plain", "t.last", "t.plain"]
+    device.reply(mqtt.SUBACK)
+    assert [each.payload for each in device.pending()] == [b"3", b"5"]
+
+
+@pytest.mark.parametrize("ordered", [False, True])
+def test_an_event_stays_plain_if_a_reload_adds_its_history_while_it_waits(site: DiskSite, ordered: bool) -> None:
+    line, _ = site.session("v0")
+    seen = watch(site)
+    kept = site.hosts["v0"].node.cluster.ledger.tables.kept
+    complete = len(kept.ordering.since)
+    with delayed("slow"):
+        queue_plain_event(line)
+        line.send([PUBLISH, 4, STORED, "t.last"])
+        site.run(0.1)
+        add_history(site, ordered=ordered)
+        assert len(kept.ordering.since) == complete, "a complete history would lack the event"
+    site.run(1)
+    assert topics(seen) == ["t.first", "t.plain", "t.last"]
+    assert (len(kept.ordering.since) > complete) == ordered
+
+
+def test_no_event_passes_one_that_has_become_a_stored_one(site: DiskSite) -> None:
+    line, _ = site.session("v0")
+    seen = watch(site)
+    with delayed("slow"):
+        queue_plain_event(line)
+        device = site.device("v2", "device", **KEPT)
+        device.subscribe("t/plain", options=1)
+        device.disconnect()
+        line.send([PUBLISH, 4, STORED, "t.last"])
+        site.run(0.1)
+    site.run(1)
+    assert topics(seen) == ["t.first", "t.plain", "t.last"]
+    device = site.device("v2", "device", **KEPT)
+    site.run(0.2)
+    assert [each.topic for each in device.pending()] == ["t/plain"]
+
+
+def test_no_event_passes_one_with_a_receipt(site: DiskSite) -> None:
+    device = site.device("v0", "device", **KEPT)
+    seen = watch(site)
+    with delayed("t.plain"):
+        send_subscribe(device, "other")
+        device.send(mqtt.publish_packet(5, mqtt.Message("t/plain", b"1", 2, id=2)))
+        site.run(0.2)
+        device.send(mqtt.publish_packet(5, mqtt.Message("t/last", b"2", 1, retain=True, id=3)))
+        site.run(0.2)
+    site.run(1)
+    assert topics(seen) == ["t.plain", "t.last"]
+
+
+@pytest.mark.parametrize("size", [4000, 20_000])
+def test_an_upload_to_a_stalled_callee_delays_no_other_publisher(site: DiskSite, size: int) -> None:
+    uploader, _ = site.session("v0", resumable=False)
+    callee, _ = site.session("v0", resumable=False)
+    other, got = site.session("v1")
+    callee.send([REGISTER, 1, {}, "write"])
+    site.run(2)
+    callee.transport.pauseProducing()
+    for request in range(1, 240, 2):
+        uploader.send([CALL, request, {}, "write", ["x" * size]])
+        uploader.send([PUBLISH, request + 1, STORED, "progress"])
+    site.run(2)
+    assert site.hosts["v0"].node.counters["callers_slowed"]
+    other.send([PUBLISH, 1, STORED, "unrelated"])
+    assert site.run(1, lambda: got[-1][0] == PUBLISHED)

@@ -180,14 +180,13 @@ def test_the_browser_of_the_readme_calls_its_backend_through_a_failover(tmp_path
         page.show(page_url(cluster, "node1") + "chat/")
         page.wait_for("document.forms.length > 0", LIMIT_S)
         page.value("window.printed = []; console.log = (...words) => printed.push(words.join(' ')); null")
-        with running([sys.executable, "hello.py"], tmp_path):
+        with running([sys.executable, "hello.py"], tmp_path) as output:
             page.call("Runtime.evaluate", expression=example("javascript"), replMode=True)
             page.wait_for("printed.includes('sum: 5')", LIMIT_S)
-            page.value("window.failed = []; onunhandledrejection = (event) => failed.push(`${event.reason}`); null")
             cluster.kill("node1")
             page.value("printed.length = 0")
             page.wait_for("printed.filter((line) => line === 'sum: 5').length > 2", LIMIT_S)
-            assert page.value("failed") == []
+            assert "events_missed" not in output.read_text()
 
 
 def test_the_clients_in_the_authentication_guide_log_in_with_its_configuration(tmp_path: Path) -> None:

@@ -230,6 +230,11 @@ class Limits(BaseModel):
         "`calls_bytes_max` or `session_calls_bytes_max` that you set. If false, the node stops reading from it at "
         "twice those limits, which also delays its answers",
     )
+    ordered_drains: Live[Added[bool]] = Field(
+        False,
+        description="once a stop or drain has refused a client package's call, let no later publication overtake it. "
+        "Those publications wait until the package has reconnected",
+    )
     pace_moves: Live[Added[bool]] = Field(
         False,
         description="adapt planned moves of sessions to the load: fewer move at once if they get many events, and the "

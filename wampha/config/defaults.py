@@ -71,6 +71,7 @@ _TABLE_0_13: Final[Mapping[str, object]] = {
     "cluster.lifelines": True,
     "cluster.wait_for_direct_links": True,
     "limits.only_acknowledgements_wait": True,
+    "limits.ordered_drains": True,
     "limits.pace_moves": True,
     "limits.report_unqueued_events": True,
     "limits.trust_survivors": True,

@@ -34,6 +34,7 @@
 - /limits/meta_list_max
 - /limits/only_acknowledgements_wait
 - /limits/order_wait_s
+- /limits/ordered_drains
 - /limits/pace_moves
 - /limits/presence_users_max
 - /limits/realm_procedures_max

@@ -73,7 +73,7 @@ class MovingCluster(World):
         return Settings.model_validate(
             {
                 "node": {"name": name, "drain": {"move_sessions": True}},
-                "limits": {"pace_moves": self._pacing_draw.choice(self._pacing_choices)},
+                "limits": {"pace_moves": self._pacing_draw.choice(self._pacing_choices), "ordered_drains": True},
                 "monitoring": None,
                 "cluster": super().settings(name, certified).cluster,
                 "realms": [{"name": REALM, "roles": [role], "call_queue_max": 100, "history": [history]}],

@@ -60,7 +60,7 @@ def test_0_13_only_adds_to_0_12(file: Path) -> None:
     voters = [{"name": "a", "address": "127.0.0.1:8071"}]
     cluster = {"name": "c", "listen": "tcp:8071:interface=127.0.0.1", "advertise": "127.0.0.1:8071", "voters": voters}
     settings = load(written(file, defaults="0.13", node={"name": "a"}, cluster=cluster))
-    assert settings.cluster.wait_for_direct_links and settings.limits.pace_moves
+    assert settings.cluster.wait_for_direct_links and settings.limits.pace_moves and settings.limits.ordered_drains
 
 
 @pytest.mark.parametrize("release", TABLES)

@@ -476,6 +476,7 @@ class SessionManager(Part):
             resumes=self.resumes,
             moves=self.moves,
             done=done,
+            is_ordered=self._limits.ordered_drains,
             closes=closes,
             ending=DRAINED if self.drained else STOPPING,
         )

@@ -6,6 +6,8 @@ from collections.abc import Callable, Collection, Sequence
 from functools import cache
 
 from wampha.limits import Limits
+from wampha.names.patterns import common
+from wampha.names.uri import EXACT
 from wampha.routing.rules.procedure_rules import ProcedureRule, ProcedureRules
 from wampha.state.commands import Incarnation
 from wampha.state.tables import Registration, Tables
@@ -28,16 +30,33 @@ def would_miss_calls(
     for realm, row in tables.registrations_of(dead):
         if _survives(row, absent):
             continue
-        has_fallback = any(_survives(each, absent) for each in tables.registrations[realm].matching(row.procedure))
-        if has_fallback or _has_short_wait(row, indexed_rules(realm), within_s):
-            return True
+        rules = indexed_rules(realm)
+        for uri in _example_uris(row, rules):
+            matches = tables.registrations[realm].matching(uri)
+            if _survives(matches[0], absent):  # a more specific registration serves this URI
+                continue
+            has_fallback = any(_survives(each, absent) for each in matches)
+            if has_fallback or _has_short_wait(row, uri, rules, within_s):
+                return True
     return False
+
+
+def _example_uris(row: Registration, rules: ProcedureRules) -> set[str]:
+    """Return a URI that the registration serves, and one for each entry of `procedures` that can apply to it.
+
+    A pattern cannot stand for its URIs, because each empty component would double the time of a search.
+    """
+    if row.match == EXACT:
+        return {row.procedure}
+    patterns = [(row.match, row.procedure)]
+    patterns += [(rule.match, rule.uri) for rule in rules.of_registration(row.match, row.procedure)]
+    return {uri for pattern in patterns if (uri := common(row.match, row.procedure, *pattern))}
 
 
 def _survives(row: Registration, absent: Collection[Incarnation]) -> bool:
     return any(callee.owner not in absent for callee in row.callees)
 
 
-def _has_short_wait(row: Registration, rules: ProcedureRules, within_s: float) -> bool:
-    is_repeatable = rules.is_repeatable(row.procedure) or any(callee.repeatable for callee in row.callees)
-    return is_repeatable and rules.wait_s(row.procedure) < within_s
+def _has_short_wait(row: Registration, uri: str, rules: ProcedureRules, within_s: float) -> bool:
+    is_repeatable = rules.is_repeatable(uri) or any(callee.repeatable for callee in row.callees)
+    return is_repeatable and rules.wait_s(uri) < within_s

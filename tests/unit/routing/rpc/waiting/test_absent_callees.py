@@ -1,0 +1,51 @@
+"""A crashed node's patterns decide on its early death, like its other procedures (protocol rule 464)."""
+
+from __future__ import annotations
+
+from unittest.mock import patch
+
+import pytest
+
+from tests.support.core import Cluster
+from wampha.limits import Limits
+from wampha.routing.rpc.waiting import absent_callees
+from wampha.routing.rules.procedure_rules import ProcedureRule
+
+RULES = (
+    ProcedureRule("prefix", "", repeatable=True),
+    ProcedureRule("exact", "hasty.get", repeatable=True, wait_s=0),
+    ProcedureRule("exact", "own.get", repeatable=True, wait_s=0),
+)
+
+
+def would_miss_calls(match: str, uri: str) -> bool:
+    cluster = Cluster("a", "b")
+    cluster["a"].join().register(uri, match=match)
+    cluster["b"].join().register("api.", match="prefix")
+    cluster["b"].join().register("own.get")
+    cluster.settle()
+    ledger = cluster["a"].ledger
+    dead = ledger.incarnation
+    return absent_callees.would_miss_calls(
+        ledger.tables, dead, {dead}, rules_of=lambda _: RULES, limits=Limits(), within_s=1.5
+    )
+
+
+@pytest.mark.parametrize(
+    ("match", "uri", "waits"),
+    [
+        ("exact", "patient.get", False),
+        ("prefix", "hasty.", True),
+        ("wildcard", "hasty.", True),
+        ("prefix", "api.users.", True),
+        ("prefix", "own.", False),
+    ],
+)
+def test_a_registration_counts_with_the_uris_that_it_serves(match: str, uri: str, waits: bool) -> None:
+    assert would_miss_calls(match, uri) == waits
+
+
+def test_empty_components_do_not_multiply_the_work() -> None:
+    with patch.object(absent_callees, "_survives", return_value=False) as survives:
+        assert not would_miss_calls("wildcard", "deep" + "." * 10)
+    assert 0 < survives.call_count < 10

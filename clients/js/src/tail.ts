@@ -1,9 +1,7 @@
 import type { Connection, Listener } from "./connection.js";
 import { Flag, ignore } from "./scope.js";
-import { WampError } from "./values.js";
 
 export const FLUSH = "wampha.session.flush";
-const RETRY_S = 0.1; // after a refused flush
 const WINDOWS_AHEAD = 4; // of one stream, which wait for a flush; that takes up to two round trips, plus the nodes'
 const CALL_ERROR = /^\[8, ?48, ?(\d+),/; // finds the request id without decoding each message twice
 
@@ -11,7 +9,6 @@ const CALL_ERROR = /^\[8, ?48, ?(\d+),/; // finds the request id without decodin
 export interface MovedLink {
   readonly lastRequest: number;
   guard(promise?: Promise<void>): Promise<void>;
-  sleep(seconds: number): Promise<void>;
   onMessage(text: string, source: Connection): void;
   callNow(procedure: string, how?: { connection: Connection }): Promise<unknown>;
   endCallsOn(old: Connection): void;
@@ -81,11 +78,7 @@ export class Tail implements Listener {
     this.#isFlushing = true;
     while (this.#steps.length) {
       const count = this.#steps.length;
-      const answer = await this.#link.callNow(FLUSH).catch((error) => error);
-      if (answer instanceof WampError) {
-        await this.#link.sleep(RETRY_S).catch(ignore); // a refused flush has ordered nothing
-        continue;
-      }
+      await this.#link.callNow(FLUSH).catch(ignore); // a refusal could outlast the old connection (protocol rule 405)
       for (const step of this.#steps.splice(0, count)) step();
     }
     this.#isFlushing = false;

@@ -204,7 +204,7 @@ def test_running_calls_finish_on_the_old_connection_behind_the_new_one(scene: Sc
     assert scene.errors() == scene.records("state") == []
 
 
-def test_a_stream_runs_a_few_windows_ahead_of_a_flush_which_must_succeed(scene: Scene) -> None:
+def test_a_stream_runs_a_few_windows_ahead_of_a_flush_and_outlasts_a_refused_one(scene: Scene) -> None:
     def refuse_flush(peer: Peer) -> None:
         peer.send(ERROR, CALL, expect(peer, FLUSH), {}, "wamp.error.unavailable")
 
@@ -214,10 +214,10 @@ def test_a_stream_runs_a_few_windows_ahead_of_a_flush_which_must_succeed(scene: 
     new = scene.give_token(old, asked)
     scene.session()  # so the first window is among the held messages
     resume(new)
-    refuse_flush(new)
     expect_nothing(old)
-    answer(new, FLUSH)
+    refuse_flush(new)
     assert old.next(START_S)[:2] == [YIELD, 1]
+    answer(new, FLUSH)  # for the window's ping
     refuse_flush(old)
     answer(new, FLUSH)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from wampha.names.uri import OPEN_PROCEDURES
+from wampha.names.uri import OPEN_PROCEDURES, SESSION_FLUSH
 from wampha.routing.sessions.session import Session
 
 UPKEEP_CALLS_MAX: Final = 20  # pending calls of `OPEN_PROCEDURES`; further ones count like any other
@@ -19,7 +19,9 @@ def note_pending(caller: Session, request: int) -> None:
 
 def has_room(caller: Session, procedure: str) -> bool:
     """Return True if the session may make a further call of this procedure."""
-    if procedure in OPEN_PROCEDURES:
+    if procedure == SESSION_FLUSH:
+        exempt = UPKEEP_CALLS_MAX + 1  # a package sends one at a time, and its order depends on it (protocol rule 405)
+    elif procedure in OPEN_PROCEDURES:
         exempt = UPKEEP_CALLS_MAX
     else:
         exempt = sum(1 for request in caller.upkeep_calls if _is_upkeep(caller, request))

@@ -14,7 +14,6 @@ from wampha_client._scope import Outcome, run
 from wampha_client._values import WampError
 
 FLUSH: Final = "wampha.session.flush"
-_RETRY_S: Final = 0.1  # after a refused flush
 _WINDOWS_AHEAD: Final = 4  # of one stream, which wait for a flush; that takes up to two round trips, plus the nodes'
 _CALL_ERROR: Final = re.compile(rb"\[8, ?48, ?(\d+),")  # finds the request id without decoding each message twice
 
@@ -25,7 +24,6 @@ class MovedLink(Protocol):
     last_request: int
 
     def guard(self, awaited: Outcome[None]) -> Outcome[None]: ...
-    def sleep(self, seconds: float) -> Outcome[None]: ...
     def handle(self, data: bytes, source: Connection) -> None: ...
     def call_now(self, procedure: str, connection: Connection | None = None) -> Outcome[Any]: ...
 
@@ -89,13 +87,10 @@ class Tail:
     def _flush(self) -> None:
         self._is_flushing = bool(self._steps)
         if self._steps:
-            answer = self._link.call_now(FLUSH)
-            answer.when_done(partial(self._take_steps, answer, len(self._steps)))
+            self._link.call_now(FLUSH).when_done(partial(self._take_steps, len(self._steps)))
 
-    def _take_steps(self, answer: Outcome[Any], count: int) -> None:
-        if isinstance(answer.error, WampError):  # a refused flush has ordered nothing
-            self._link.sleep(_RETRY_S).when_done(self._flush)
-            return
+    def _take_steps(self, count: int) -> None:
+        """Continue even after a refused flush, since a refusal could outlast the old connection (protocol rule 405)."""
         for _ in range(count):
             if self._steps:  # unless the session has ended
                 self._steps.popleft()()

@@ -425,7 +425,7 @@ def test_the_calls_of_a_move_have_their_own_limit() -> None:
     cluster.hold("c")
     new.call(SESSION_FLUSH)
     calls = [new.call("p") for _ in range(2)]
-    flushes = [new.call(SESSION_FLUSH) for _ in range(UPKEEP_CALLS_MAX)]
+    flushes = [new.call(SESSION_FLUSH) for _ in range(UPKEEP_CALLS_MAX + 1)]  # one place is only for a flush
     assert [error.request for error in new.take()] == [calls[-1], flushes[-1]]
 
 

@@ -12,7 +12,7 @@ import pytest
 from tests.simulation.acknowledged import DiskSite
 from tests.simulation.mqtt_site import KEPT
 from tests.support import mqtt
-from tests.support.wampclient import CALL, EVENT, PUBLISH, PUBLISHED, REGISTER, SUBSCRIBE
+from tests.support.wampclient import CALL, EVENT, INVOCATION, PUBLISH, PUBLISHED, REGISTER, RESULT, SUBSCRIBE, YIELD
 from wampha.errors import RetryLater
 from wampha.routing.realms.realm import Realm
 
@@ -155,3 +155,33 @@ def test_an_upload_to_a_stalled_callee_delays_no_other_publisher(site: DiskSite,
     assert site.hosts["v0"].node.counters["callers_slowed"]
     other.send([PUBLISH, 1, STORED, "unrelated"])
     assert site.run(1, lambda: got[-1][0] == PUBLISHED)
+
+
+@pytest.mark.parametrize(("topic", "wait_s"), [("t.other", 1), ("t.plain", 25)])
+def test_a_reload_does_not_wait_for_a_paused_call_whose_callee_publishes(topic: str, wait_s: float) -> None:
+    with DiskSite(on_disk=False) as site:
+        site.limits.update(calls_bytes_max=1 << 20, message_bytes_max=1 << 17)
+        site.realm["call_queue_max"] = 100
+        site.operated = True
+        site.serve()
+        uploader, answers = site.session("v0", resumable=False)
+        callee, got = site.session("v0", resumable=False)
+        callee.send([REGISTER, 1, {"concurrency": 1}, "write"])
+        seen = watch(site)
+        for request in range(1, 29):
+            uploader.send([CALL, request, {}, "write", ["x" * 40_000]])
+        site.run(1)
+        uploader.send([PUBLISH, 29, STORED, "first"])
+        uploader.send([CALL, 30, {}, "write", ["x" * 40_000]])
+        uploader.send([PUBLISH, 31, PLAIN, topic])
+        uploader.send([PUBLISH, 32, STORED, "last"])
+        site.run(0.5)
+        assert site.hosts["v0"].node.counters["callers_slowed"]
+        add_history(site, ordered=True)
+        callee.send([PUBLISH, 2, {}, "written"])
+        for invocation in [each for each in got if each[0] == INVOCATION]:
+            callee.send([YIELD, invocation[1], {}])
+        assert site.run(2, lambda: any(each[0] == RESULT for each in answers))
+        assert site.run(wait_s, lambda: topics(seen) == [topic])
+        is_numbered = "_publication" in seen[-1][3]
+        assert is_numbered == (topic == "t.plain"), "a complete history must not lack the event"

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import chain, islice
 from typing import Any, Final, NoReturn, Protocol
@@ -32,6 +32,7 @@ _PIPELINE_BYTES_MAX: Final = 64 * KIB  # of a session's messages; above this, th
 _PORTION_S: Final = 0.005  # time for waiting messages per event-loop iteration; one event may have very many receivers
 _LOOK_AHEAD: Final = 128  # waiting messages that an authorizer may be asked about
 _BEHIND_S: Final = 3.0  # the status names a session whose messages wait this long for earlier authorizations
+_OVERDUE_S: Final = 2.0  # after an early event's start, a declaration waits this long for the plain events before it
 
 
 class Sender(Protocol):
@@ -172,9 +173,19 @@ class Pipeline:
 
     def has_early_events(self) -> bool:
         """Return True if a stored event has started, but has not had its turn."""
-        if STORE not in self._window_kinds:
-            return False
-        return any(step.kind == STORE and step.pipeline is not None for step in self._window)
+        return STORE in self._window_kinds
+
+    def has_overdue_event(self) -> bool:
+        """Return True if a declaration may have stopped waiting for the next plain event (protocol rule 109)."""
+        return any(wait_s >= _OVERDUE_S for wait_s in self._early_waits_s())
+
+    def delays_declaration(self) -> bool:
+        """Return True if a plain event may be waiting before an early one that is not overdue."""
+        return self.has(EVENT) and any(wait_s < _OVERDUE_S for wait_s in self._early_waits_s())
+
+    def _early_waits_s(self) -> Iterator[float]:
+        now = self.now()
+        return (now - step.since for step in self._window if step.kind == STORE)
 
     def keeps_event_plain(self) -> bool:
         """Return True if the current PUBLISH must not enter the log, because a later one is there (rule 109)."""
@@ -589,8 +600,8 @@ class Pipelines(Part):
             del self._all[pipeline]
 
     def has_passed_events(self) -> bool:
-        """Return True if a plain event may be waiting before an early one (protocol rule 109)."""
-        return any(pipeline.has(EVENT) and pipeline.has_early_events() for pipeline in self._all)
+        """Return True if a declaration must wait for plain events that early ones have passed (protocol rule 109)."""
+        return any(pipeline.delays_declaration() for pipeline in self._all)
 
     def on_postponed(self, step: Step) -> None:
         if step.kind in (ADD, FORCE):

@@ -10,7 +10,7 @@ from wampha.messages.model import NotRetained, Options, Publish
 from wampha.routing import replies
 from wampha.routing.order.kinds import STORE
 from wampha.routing.order.parts import OrderParts
-from wampha.routing.order.pipeline import Step
+from wampha.routing.order.pipeline import Pipeline, Step
 from wampha.routing.ports import Ports
 from wampha.routing.sessions.receiver_filter import ReceiverFilter
 from wampha.routing.sessions.session import Session
@@ -80,7 +80,7 @@ class LatePublications:
             self._gathering.end()
         queue = self.queues.get(publisher)
         pipeline = publisher.pipeline
-        if pipeline is not None and pipeline.messages and pipeline.keeps_event_plain():
+        if pipeline is not None and pipeline.messages and self._stays_plain(pipeline, publish):
             specs = ()  # a reload may have added some
         elif self._retention.holds:
             raise NodeBehind(self._ledger.incarnation)
@@ -123,6 +123,12 @@ class LatePublications:
         if publication.outcome is None and queue.step is not None and queue.step.pipeline is None:
             queue.renew_wait()  # later messages have stopped waiting for the earlier events, but not for this one
         self._advance(publisher, queue)
+
+    def _stays_plain(self, pipeline: Pipeline, publish: Publish) -> bool:
+        """Return True if an early event has passed this one, and no complete history could lack it (rule 109)."""
+        if not pipeline.keeps_event_plain():
+            return False
+        return not (self._retention.is_ordered(publish.topic) and pipeline.has_overdue_event())
 
     def _may_exceed(self, publisher: Session, queue: PublisherQueue) -> bool:
         """Return True if a full queue may take another publication, because the log has room (protocol rule 266)."""

@@ -15,6 +15,7 @@ from tests.support import mqtt
 from tests.support.wampclient import CALL, EVENT, INVOCATION, PUBLISH, PUBLISHED, REGISTER, RESULT, SUBSCRIBE, YIELD
 from wampha.errors import RetryLater
 from wampha.routing.realms.realm import Realm
+from wampha.routing.storage.declarations import Declarations
 
 pytestmark = pytest.mark.slow
 
@@ -108,6 +109,36 @@ def test_an_event_stays_plain_if_a_reload_adds_its_history_while_it_waits(site: 
     site.run(1)
     assert topics(seen) == ["t.first", "t.plain", "t.last"]
     assert (len(kept.ordering.since) > complete) == ordered
+
+
+def test_an_event_that_none_has_passed_enters_a_new_ordered_history(site: DiskSite) -> None:
+    line, _ = site.session("v0")
+    seen = watch(site)
+    with delayed("slow"):
+        queue_plain_event(line)
+        site.run(0.1)
+        add_history(site, ordered=True)
+    site.run(1)
+    assert topics(seen) == ["t.first", "t.plain"]
+    assert "_publication" in seen[-1][3]
+
+
+def test_a_refused_event_lets_none_pass_a_pending_declaration(site: DiskSite) -> None:
+    line, _ = site.session("v0")
+    seen = watch(site)
+    with patch.object(Declarations, "_propose"):
+        with delayed("slow"):
+            line.send([PUBLISH, 1, STORED, "t.first"])
+            line.send([CALL, 2, {}, "slow"])
+            site.run(0.1)
+            add_history(site, ordered=True)
+            line.send([PUBLISH, 3, PLAIN, "t.other"])
+            line.send([PUBLISH, 4, STORED, "no topic"])
+            site.run(0.1)
+        site.run(1)
+        assert topics(seen) == ["t.first"]
+    site.run(1)
+    assert topics(seen) == ["t.first", "t.other"]
 
 
 def test_no_event_passes_one_that_has_become_a_stored_one(site: DiskSite) -> None:

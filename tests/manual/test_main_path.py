@@ -65,8 +65,7 @@ def in_language(language: str, but: tuple[str, ...] = ()) -> list[Any]:
 def test_each_example_has_a_check() -> None:
     checked = ("yaml", "sh", "console")  # below, and in test_main_path_commands.py
     unchecked = [(page, code) for page, language, code in BLOCKS if language not in checked and page not in RUN_BY]
-    assert [page for page, _ in unchecked] == ["start/cluster", "start/develop"]
-    assert unchecked[1][1].replace(" --nodes 3", "") in PAGES["start/quickstart"]  # the first one is a diagram
+    assert [page for page, _ in unchecked] == ["start/cluster"]  # this block is a diagram
 
 
 @pytest.mark.parametrize(("page", "file"), RUN_BY.items())

@@ -273,12 +273,12 @@ def test_the_commands_and_names_in_sentences(page: str) -> None:
 
 
 def test_the_pytest_settings_name_the_real_plugin_and_valid_arguments() -> None:
-    for page in ("docs/start/quickstart.md", "docs/start/develop.md"):
-        (code,) = (code for language, code in BLOCK.findall(PAGES[page]) if language == "ini")
-        (settings := ConfigParser()).read_string(code)
-        plugin = importlib.import_module(settings["pytest"]["addopts"].split()[1])
-        assert '"wampha_dev"' in inspect.getsource(plugin)
-        check(f"wampha dev {settings['pytest']['wampha_dev']}", page)
+    page = "docs/start/quickstart.md"
+    (code,) = (code for language, code in BLOCK.findall(PAGES[page]) if language == "ini")
+    (settings := ConfigParser()).read_string(code)
+    plugin = importlib.import_module(settings["pytest"]["addopts"].split()[1])
+    assert '"wampha_dev"' in inspect.getsource(plugin)
+    check(f"wampha dev {settings['pytest']['wampha_dev']}", page)
 
 
 @pytest.mark.parametrize(

@@ -221,8 +221,8 @@ def test_the_voters_say_whose_crash_they_would_notice_at_once() -> None:
         node("d", role="observer", links=links(a="NAT")),
     )
     assert lines(status, None)[-4:] == [
-        "a crash of a, b, c is noticed at once",
-        "a crash of d is noticed only after a wait: NAT",
+        "a crash of a, b, c would be noticed at once",
+        "a crash of d would be noticed only after a wait: NAT",
         "",
         "All is well.",
     ]

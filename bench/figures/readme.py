@@ -13,7 +13,13 @@ from bench.figures.tables import number
 Medians = dict[tuple[str, str], float]  # (`FAILURE: SETUP`, case) -> its rounded median
 
 _FAILURES: Final = ("Planned restart", "Crash", "Power failure")
-_WAITS: Final = ("Slowest call, s", "Slowest stored event, s")
+# The failures and cases whose times the table shows. Only in a crash do stored events wait much longer than calls.
+_WAITS: Final = (
+    ("Planned restart", "Slowest call"),
+    ("Crash", "Slowest call"),
+    ("Crash", "Slowest stored event"),
+    ("Power failure", "Slowest call"),
+)
 # Recorded name -> its label.
 _SETUPS: Final = {
     "Wampha, own client": "Wampha, own client",
@@ -51,9 +57,9 @@ def _medians(figures: Sequence[Figure]) -> Medians:
 def _table(medians: Medians) -> Iterator[str]:
     yield _row("Median of three rounds", list(_SETUPS.values()))
     yield "|---" + "|--:" * len(_SETUPS) + "|"
-    for failure in _FAILURES:
-        waits_s = [max(medians[f"{failure}: {setup}", case] for case in _WAITS) for setup in _SETUPS]
-        yield _row(f"{failure}: wait", [f"{number(each)}&nbsp;s" for each in waits_s])
+    for failure, case in _WAITS:
+        waits_s = [medians[f"{failure}: {setup}", f"{case}, s"] for setup in _SETUPS]
+        yield _row(f"{failure}: {case.lower()}", [f"{number(each)}&nbsp;s" for each in waits_s])
     for case, label in _LOSSES.items():
         yield _row(f"Power failure: {label}", [number(medians[f"Power failure: {setup}", case]) for setup in _SETUPS])
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 from functools import cache
+from typing import Final
 
 from wampha.limits import Limits
 from wampha.names.patterns import common
@@ -11,6 +12,8 @@ from wampha.names.uri import EXACT
 from wampha.routing.rules.procedure_rules import ProcedureRule, ProcedureRules
 from wampha.state.commands import Incarnation
 from wampha.state.tables import Registration, Tables
+
+JUDGED_REGISTRATIONS_MAX: Final = 10_000  # they block the leader for about 0.1 s
 
 
 def would_miss_calls(
@@ -25,9 +28,12 @@ def would_miss_calls(
     """Return True if a procedure of `dead` has only `absent` callees, and its calls would stop waiting at the death.
 
     A pattern would take those calls, or they are repeatable and have a failover wait below `within_s`.
+    Also return True if there are too many procedures to judge.
     """
     indexed_rules = cache(lambda realm: ProcedureRules(rules_of(realm), limits))
-    for realm, row in tables.registrations_of(dead):
+    for count, (realm, row) in enumerate(tables.registrations_of(dead), start=1):
+        if count > JUDGED_REGISTRATIONS_MAX:
+            return True
         if _survives(row, absent):
             continue
         rules = indexed_rules(realm)

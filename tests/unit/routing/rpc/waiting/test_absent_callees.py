@@ -49,3 +49,10 @@ def test_empty_components_do_not_multiply_the_work() -> None:
     with patch.object(absent_callees, "_survives", return_value=False) as survives:
         assert not would_miss_calls("wildcard", "deep" + "." * 10)
     assert 0 < survives.call_count < 10
+
+
+@pytest.mark.limit("JUDGED_REGISTRATIONS_MAX")
+@pytest.mark.parametrize(("limit", "waits"), [(1, False), (0, True)])
+def test_too_many_registrations_get_the_usual_wait(limit: int, waits: bool) -> None:
+    with patch.object(absent_callees, "JUDGED_REGISTRATIONS_MAX", limit):
+        assert would_miss_calls("exact", "patient.get") == waits

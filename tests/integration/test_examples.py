@@ -9,6 +9,7 @@ import signal
 import socket
 import subprocess
 import sys
+import tempfile
 import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -102,15 +103,20 @@ def test_javascript_in_pages_and_examples_survives_sending_on_a_closed_connectio
 
 
 @pytest.fixture
-def target(tmp_path: Path) -> Iterator[Callable[..., tuple[subprocess.Popen[bytes], Path]]]:
+def target(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[Callable[..., tuple[subprocess.Popen[bytes], Path]]]:
     """Yield a runner for the last command of a make target that uses fixed ports."""
     with ExitStack() as stack:
+        short = Path(stack.enter_context(tempfile.TemporaryDirectory()), "t")  # a long path allows no admin socket
+        short.symlink_to(tmp_path)
+        monkeypatch.setenv("TMPDIR", str(short))
 
         def start(name: str) -> tuple[subprocess.Popen[bytes], Path]:
             output = tmp_path / f"{name}.out"
             recipe = re.search(rf"^{name}:.*\n(?:\t@echo .*\n)*\t@(.*)", (ROOT / "Makefile").read_text(), re.MULTILINE)
             command = [word.replace("$(BIN)", str(Path(sys.executable).parent)) for word in recipe[1].split()]
-            process = stack.enter_context(running(command, output, TMPDIR=str(tmp_path)))
+            process = stack.enter_context(running(command, output, TMPDIR=str(short)))
             return process, output
 
         stack.enter_context(fixed_ports())
@@ -158,6 +164,8 @@ def test_cluster_example_serves_on_three_ports_and_a_second_run_reports_them_in_
     process, output = target("cluster")
     pids = processes_of(wait_for(output, "Ctrl-C stops everything"))
     assert len(pids) == 3
+    (log,) = tmp_path.glob("wampha-*/node1.log")
+    assert not re.search(r"(starting on|Port) 8081", log.read_text().partition("node1 serves")[0]), "a trial binding"
     with ExitStack() as stack:
         sessions = [stack.enter_context(Session(port)) for port in (8081, 8082, 8083)]
         sessions[2].subscribe("test.topic")
@@ -175,6 +183,8 @@ def test_cluster_example_serves_on_three_ports_and_a_second_run_reports_them_in_
     assert done.stderr.startswith("wampha: node1 cannot use port 9181: Address already in use")
     os.kill(pids[0], signal.SIGKILL)
     wait_for(output, "node1 was killed by signal 9; to start it again, type: start node1")
+    publish = [sys.executable, "-m", "wampha", "pub", "test.topic"]
+    eventually(lambda: subprocess.call(publish, cwd=ROOT, timeout=LIMIT_S) == 0, LIMIT_S, "a command finds a node")
     check_logs(tmp_path)
     process.send_signal(signal.SIGINT)
     assert process.wait(LIMIT_S) == 0

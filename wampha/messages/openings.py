@@ -46,6 +46,7 @@ def read(message: list[Any]) -> Any:
     for element in present:
         if type(element) is dict and "roles" in element:
             element["roles"] = _known_roles(_without_absent(element["roles"], 3))
+            _restore_empty_maps(element)
     try:
         parsed = CLASSES[message[0]].parse(present)
         if message[0] == _HELLO:
@@ -81,6 +82,20 @@ def _known_roles(roles: Any) -> Any:
     """Drop unknown client roles from a HELLO (basic profile, "Extensibility"), unless no role would remain."""
     known = {role: roles[role] for role in roles if role in _ROLES} if type(roles) is dict else {}
     return known or roles
+
+
+def _restore_empty_maps(details: dict[str, Any]) -> None:
+    """Replace `[]` in the maps of a HELLO, because PHP writes an empty map so."""
+    if details.get("authextra") == []:
+        details["authextra"] = {}
+    roles = details["roles"]
+    if type(roles) is not dict:
+        return
+    for name, role in roles.items():
+        if role == []:
+            roles[name] = {}
+        elif type(role) is dict and role.get("features") == []:
+            role["features"] = {}
 
 
 def _without_absent(value: Any, levels: int) -> Any:

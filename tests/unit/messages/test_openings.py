@@ -88,3 +88,17 @@ def test_an_invalid_realm_uri_has_its_own_error(message: list[Any], reason: str)
     with pytest.raises(ProtocolViolation, match="HELLO cannot be read") as refused:
         Wire()[Family.JSON].parse(json.dumps(message).encode())
     assert refused.value.uri == reason
+
+
+def test_a_hello_may_have_the_empty_maps_of_php() -> None:
+    hello = openings.read([1, "realm1", {"roles": {"caller": [], "callee": {"features": []}}, "authextra": []}])
+    assert (set(hello.roles), hello.authextra) == ({"caller", "callee"}, {})
+
+
+@pytest.mark.parametrize(
+    "details",
+    [{"roles": []}, {"roles": {"caller": [1]}}, {"roles": {"caller": {"features": [1]}}}, {"authextra": [1]}],
+)
+def test_a_hello_with_another_list_for_a_map_is_refused(details) -> None:
+    with pytest.raises(ProtocolViolation):
+        openings.read([1, "realm1", {"roles": {"caller": {}}, **details}])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -17,6 +18,14 @@ from wampha.testing import Cluster
 
 MARKUP: Final = "<img src=x onerror=alert(1)> & <b>bold</b> 😀"
 ERROR: Final = "document.getElementById('error').textContent"
+DRAFTS: Final = "[...document.querySelectorAll('li.draft')].map(li => li.textContent).join('; ')"
+# Start the next call late, like one that the client repeats.
+DELAY_NEXT_CALL: Final = """import('./chat.js').then(({ client }) => {
+    client.call = (...given) => {
+        delete client.call;
+        return new Promise(resolve => window.proceed = resolve).then(() => client.call(...given));
+    };
+})"""
 
 
 @pytest.fixture
@@ -57,6 +66,12 @@ def test_one_node_checks_passwords_and_roles_and_shows_text_as_text(tmp_path: Pa
             assert refusal(alice, "'key', 'retried'") is None
         alice.say("last")
         assert guest.messages("last") == [f"alice: {MARKUP}", "alice: retried", "alice: last"]
+
+        alice.page.value(DELAY_NEXT_CALL)
+        for text in ("delayed", "x" * 501, "next"):  # the backend refuses the second one
+            alice.say(text)
+        alice.page.value("proceed()")
+        assert guest.messages("next")[-2:] == ["alice: delayed", "alice: next"]
     assert [request for request in alice.page.requests if not request.startswith((url, "data:"))] == []
     assert [complaint for complaint in alice.page.complaints if "WebSocket connection" not in complaint] == []
 
@@ -69,11 +84,14 @@ def refusal(user: User, arguments: str) -> str | None:
 
 @pytest.mark.parametrize("fault", ["kill", *(["pause"] if os.environ.get("FREEZE") else [])])
 def test_no_message_is_lost_or_doubled_when_the_node_of_two_users_and_the_backend_dies(
-    users: list[User], fault: str
+    tmp_path: Path, users: list[User], fault: str
 ) -> None:
     """With FREEZE=1, the test also freezes the node, which closes no connection, like a power failure."""
     alice, bob, guest = users
-    with Cluster(CHAT / "config.yaml", "--isolated") as cluster:
+    config = shutil.copytree(CHAT, tmp_path / "chat") / "config.yaml"
+    with config.open("a") as file:  # on a busy machine, the backend's start can outlast the default wait
+        file.write("limits: {call_wait_s: 30}\n")
+    with Cluster(config, "--isolated") as cluster:
         victim = backend_node(cluster)
         survivor = min({"node1", "node2", "node3"} - {victim})
         for user, name, node in ((alice, "alice", victim), (bob, "bob", victim), (guest, "guest", survivor)):
@@ -95,5 +113,5 @@ def test_no_message_is_lost_or_doubled_when_the_node_of_two_users_and_the_backen
             shown = user.messages("b29")
             for author in ("alice", "bob"):
                 sent = [f"{author}: {author[0]}{number}" for number in range(30)]
-                assert [line for line in shown if line.startswith(author)] == sent
+                assert [line for line in shown if line.startswith(author)] == sent, user.page.value(DRAFTS)
         assert backend_node(cluster) != victim

@@ -4,6 +4,7 @@ const $ = (id) => document.getElementById(id);
 const { user, password } = $("login").elements;
 const input = $("compose").elements.text;
 const rows = new Map(); // message id -> list item
+let sending = Promise.resolve(); // ends with the last message's call
 export let client;
 
 $("login").onsubmit = (event) => {
@@ -56,7 +57,9 @@ $("compose").onsubmit = (event) => {
   const draft = { id: `${user.value}/${key}`, author: user.value, text: input.value, time: Infinity };
   input.value = "";
   show(draft);
-  client.call("chat.say", [key, draft.text], { repeatable: true })
+  // A repeated call can arrive after a later one, so wait for the previous answer.
+  sending = sending
+    .then(() => client.call("chat.say", [key, draft.text], { repeatable: true }))
     .catch((error) => show({ ...draft, note: `Not confirmed: ${error.message}` }));
 };
 

@@ -20,5 +20,5 @@ def test_with_faults_each_testament_comes_once_and_before_the_next_holder(seed: 
 def test_testaments_that_are_meta_events_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(apply_testaments, "_takes_log", lambda _: False)
     with pytest.raises(AssertionError, match="before a testament"):
-        for seed in search(3, range(20)):
+        for seed in search(1, range(20)):
             run(seed)

@@ -15,18 +15,17 @@ from tests.simulation.nodes.run import Setting, first_found, run
 
 JOBS = Setting(jobs=True)
 SEEDS = range(60)  # searched if a change to the router's timing makes the named seed miss its mutant
-# Few seeds notice the other mutant, so it gets a scene.
+# Few seeds notice the other mutants, so they get scenes.
 FIRST_SEEDS = {
     "deleted-job-is-repeated": 5,
-    "old-settings-stay": 3,
+    "old-settings-stay": 0,
     "delay-is-ignored": 0,
     "later-is-an-error": 0,
     "error-finishes-the-job": 0,
     "failure-has-no-event": 0,
     "stop-forgets-pauses": 4,
     "paused-job-still-runs": 0,
-    "no-node-adopts": 20,
-    "named-runs-are-ignored": 17,
+    "named-runs-are-ignored": 2,
 }
 QUEUE = Queue("mail", timeout_s=8.0)
 
@@ -115,3 +114,30 @@ def test_that_scene_notices_an_unknown_outcome_that_counts_as_stored(
     mutant = MUTANTS["unknown-is-stored"]
     monkeypatch.setattr(mutant.owner, mutant.name, mutant.value)
     assert not has_left_after_a_lost_entry(world)
+
+
+def run_a_job_across_a_crash(world: JobCluster) -> int:
+    """Kill the dispatcher while a worker on another node runs a job. Return the number of the job's runs."""
+    oracle = Oracle(world, Scope.EVERYTHING)
+    worker = Worker(world, oracle, "worker", QUEUE, Traits(HEALTHY, None, can_join=False, cancels=False))
+    publisher = Publisher(world, "publisher")
+    worker.node = publisher.node = world.leader.name
+    world.run(0.5)
+    job = Job(0, QUEUE, world.timeline.time, delay_s=None, seconds=6.0, answers=(SUCCESS,), reports_progress=False)
+    oracle.jobs.append(job)
+    publisher.publish(job)
+    assert world.run(5.0, lambda: bool(job.runs))
+    world.kill(world.dispatcher())
+    assert world.run(20.0, lambda: not oracle.waiting)
+    return len(job.runs)
+
+
+def test_the_node_of_a_worker_adopts_the_job_of_a_dead_dispatcher(world: JobCluster) -> None:
+    assert run_a_job_across_a_crash(world) == 1
+
+
+@pytest.mark.release
+def test_that_scene_notices_that_no_node_adopts(world: JobCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    mutant = MUTANTS["no-node-adopts"]
+    monkeypatch.setattr(mutant.owner, mutant.name, mutant.value)
+    assert run_a_job_across_a_crash(world) == 2

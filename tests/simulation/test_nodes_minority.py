@@ -33,7 +33,7 @@ def test_the_other_nodes_serve_beside_a_sick_minority(seed: int) -> None:
 @pytest.mark.release
 def test_the_seeds_notice_a_slow_leader_that_stays() -> None:
     with patch.object(slow_leader.SlowLeader, "tick", lambda *_: None):
-        found = first_found(MINORITY, 118, range(100))
+        found = first_found(MINORITY, 20, range(100))
     assert {violation.rule for violation in found.world.violations} == {"G1f"}
 
 

@@ -148,15 +148,15 @@ def is_ready_while_it_stops(patch: Patch) -> None:
 @pytest.mark.parametrize(
     ("broken", "rule", "setting", "first"),
     [
-        (takes_nothing_away, "rights", BRIEF, 1),
-        (judges_by_what_was, "rights", BRIEF, 1),
+        (takes_nothing_away, "rights", BRIEF, 2),
+        (judges_by_what_was, "rights", BRIEF, 2),
         (ends_all_sessions, "P7", BRIEF, 3),
-        (lets_all_pass_at_once, "P10", BRIEF, 1),
-        (loses_what_comes_too_fast, "P2/P5", BRIEF, 1),
-        (lets_others_overtake_what_comes_too_fast, "P3", BRIEF, 1),
+        (lets_all_pass_at_once, "P10", BRIEF, 2),
+        (loses_what_comes_too_fast, "P2/P5", BRIEF, 3),
+        (lets_others_overtake_what_comes_too_fast, "P3", BRIEF, 2),
         (keeps_empty_realms, "left over", BRIEF, 3),
-        (keeps_its_first_fingerprint, "P9", BRIEF, 1),
-        (drops_clients_without_a_word, "P7", DRAINED, 1),
+        (keeps_its_first_fingerprint, "P9", BRIEF, 2),
+        (drops_clients_without_a_word, "P7", DRAINED, 2),
         (is_ready_while_it_stops, "P7", DRAINED, 1),
     ],
 )

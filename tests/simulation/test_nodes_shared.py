@@ -81,7 +81,7 @@ def test_a_broken_node_is_noticed(
     broken: Callable[[Patch], None], rule: str, setting: Setting, monkeypatch: Patch
 ) -> None:
     broken(monkeypatch)
-    found = first_found(setting, 1, range(6))
+    found = first_found(setting, 0, range(6))
     assert found is not None, "nobody noticed"
     seen = {violation.rule for violation in found.world.violations}
     assert rule in seen and "log" not in seen, str(found)

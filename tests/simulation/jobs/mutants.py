@@ -59,6 +59,6 @@ MUTANTS = {
     "failure-has-no-event": Mutant(FailedJobs, "add", _skips_the_event, ("unreported",)),
     "stop-forgets-pauses": Mutant(Dispatcher, "hand_over", _forgets_pauses, ("attempts", "early")),
     "paused-job-still-runs": Mutant(Job, "pause", lambda *_: None, ("transition",)),
-    "no-node-adopts": Mutant(Keeper, "_adopt", lambda *_: False, ("repeated", "concurrency")),
+    "no-node-adopts": Mutant(Keeper, "_adopt", lambda *_: False, ("repeated", "concurrency", "attempts")),
     "named-runs-are-ignored": Mutant(named_runs, "marks_in", lambda _: [], ("repeated", "failed early")),
 }

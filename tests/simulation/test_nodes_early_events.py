@@ -111,6 +111,18 @@ def test_an_event_stays_plain_if_a_reload_adds_its_history_while_it_waits(site: 
     assert (len(kept.ordering.since) > complete) == ordered
 
 
+def test_an_overdue_event_stays_out_of_a_new_history_that_is_not_ordered(site: DiskSite) -> None:
+    line, _ = site.session("v0")
+    seen = watch(site)
+    with delayed("slow"):
+        queue_plain_event(line)
+        line.send([PUBLISH, 4, STORED, "t.last"])
+        site.run(2)
+        add_history(site, ordered=False)
+    site.run(1)
+    assert topics(seen) == ["t.first", "t.plain", "t.last"]
+
+
 def test_an_event_that_none_has_passed_enters_a_new_ordered_history(site: DiskSite) -> None:
     line, _ = site.session("v0")
     seen = watch(site)

@@ -105,8 +105,12 @@ def _read(directory: Path) -> DevCluster | None:
 def _running_sockets(directory: Path) -> list[Path]:
     cluster = _read(directory)
     paused = [node.name for node in cluster.nodes if node.is_paused] if cluster else []
+    try:
+        paths = sorted(directory.glob("node?/admin.sock"))
+    except FileNotFoundError:  # `wampha dev` is just deleting its directory
+        return []
     found = []
-    for path in sorted(directory.glob("node?/admin.sock")):
+    for path in paths:
         if path.parent.name not in paused:
             with suppress(OSError), socket.socket(socket.AF_UNIX) as probe:
                 probe.setblocking(False)

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import socket
 import tempfile
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock, patch
 
 import click
 import pytest
@@ -16,8 +18,10 @@ from tests.support.ports import free_ports
 from wampha.cli.client.target import Target, router_options
 from wampha.cli.dev_clusters import DevCluster, DevNode
 from wampha.cli.exit_status import Exit
+from wampha.cli.launch import child, dev
 from wampha.cli.operate import admin
 from wampha.cli.operate.admin_client import NotListening
+from wampha.config.local_cluster import LocalCluster
 
 LOGIN = ("--authid", "ann", "--ticket", "secret")
 MONITORING = "http://127.0.0.1:9180"  # never contacted
@@ -35,7 +39,11 @@ class Machine(ExitStack):
         """Return the directory of a new cluster, whose node2 runs."""
         directory = Path(tempfile.mkdtemp(prefix="wampha-"))
         url, dashboard = (self.default, f"{MONITORING}/") if has_defaults else ("ws://node1/ws", "")
-        nodes = [DevNode("node1", [url], dashboard, node1 == "paused"), DevNode("node2", ["ws://node2/ws"], "", False)]
+        earlier = ["ws://another-listener/ws"] if has_defaults else []
+        nodes = [
+            DevNode("node1", [*earlier, url], dashboard, node1 == "paused"),
+            DevNode("node2", [*earlier, "ws://node2/ws"], "", False),
+        ]
         DevCluster(str(directory), started_in or str(Path.cwd()), nodes).save()
         for name in ("node1", "node2"):
             (directory / name).mkdir()
@@ -93,6 +101,7 @@ def test_a_cluster_on_other_ports_gets_no_credentials(machine: Machine) -> None:
     machine.start_dev()
     assert further_hosts(machine.target()) == ["node2"]
     assert further_hosts(machine.target(*LOGIN)) == []
+    assert further_hosts(machine.target("--private-key", "ab" * 32)) == [], "this login needs no authid"
 
 
 @pytest.mark.parametrize("has_defaults", [False, True])
@@ -108,6 +117,36 @@ def test_operators_commands_find_the_cluster_of_their_directory(machine: Machine
     assert admin.socket_path(None, None) == status_source().ask(only_sockets) == node2
     admin.DEFAULT_SOCKET.touch()
     assert admin.socket_path(None, None) == admin.DEFAULT_SOCKET
+
+
+def test_a_command_for_a_stopped_node_does_not_act_on_another_files_cluster(machine: Machine, tmp_path: Path) -> None:
+    machine.start_dev()
+    config = tmp_path / "node.yaml"
+    config.write_text(f"node: {{run_dir: '{tmp_path}/run'}}")
+    assert admin.socket_path(None, config) == tmp_path / "run/admin.sock"
+
+
+@pytest.mark.parametrize("isolated", [False, True])
+def test_the_console_records_a_pause_unless_it_is_isolated(machine: Machine, isolated: bool) -> None:
+    directory = machine.start_dev(node1="running")
+    next(directory.glob("*.json")).unlink()
+    with (
+        closing(LocalCluster(None, directory, count=2, isolated=True, timeout_s=1)) as files,
+        patch.dict(os.environ),
+        patch.object(child.subprocess, "Popen", return_value=Mock(poll=lambda: None)),
+        patch.object(child, "signal_group"),
+        patch.object(dev, "_why_unready", return_value=None),
+        patch.object(dev.Console, "_input", return_value=["pause node1"]),
+    ):
+        dev.Console(files, directory, as_json=False, isolated=isolated).run([])
+    assert admin.socket_path(None, None) == (admin.DEFAULT_SOCKET if isolated else directory / "node2/admin.sock")
+
+
+def test_a_cluster_may_stop_during_the_search(machine: Machine) -> None:
+    machine.start_dev()
+    target = machine.target()
+    with patch.object(Path, "glob", side_effect=FileNotFoundError):  # Python 3.11 raises it for a vanishing directory
+        assert further_hosts(target) == []
 
 
 def test_the_status_finds_the_cluster_at_the_default_url_from_anywhere(machine: Machine) -> None:

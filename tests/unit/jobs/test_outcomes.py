@@ -14,6 +14,7 @@ from wampha.jobs.job import Job, QueueId
 from wampha.jobs.outcomes import OutcomeKey, Outcomes
 from wampha.metrics import Counters
 from wampha.state.commands import FAILED_JOBS, JOB_KEYS, JOBS, Incarnation, MoveJobs, Outcome
+from wampha.state.job_notes import JobNote
 
 MAIL = QueueId("app", "mail")
 SMS = QueueId("app", "sms")
@@ -21,7 +22,7 @@ SMS = QueueId("app", "sms")
 
 class NotedJob(Job):
     def note(self, now: float, now_ms: int) -> Any:
-        return SimpleNamespace(text=lambda: "note")
+        return JobNote(attempts=1)
 
 
 class Log:
@@ -81,7 +82,7 @@ def test_unconfirmed_outcomes_are_repeated_and_the_targets_take_turns(log: Log, 
     log.move(2, JOBS)
     assert log.decide(outcome) == [{1: "error"}]
     assert log.written == [] and MAIL in log.outcomes and SMS not in log.outcomes
-    assert log.decide() == [{2: "note"}]
+    assert log.decide() == [{2: ' {"attempts":1}'}]
     assert log.decide() == [{1: "error"}]
     assert log.written == [2, 1] and MAIL not in log.outcomes
 

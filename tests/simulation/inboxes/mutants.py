@@ -95,7 +95,7 @@ MUTANTS: Final[dict[str, tuple[str, Callable[[], Any] | None]]] = {
     "no-expiry": ("calm", _returns(Inbox, "has_expired", False)),
     "clean-start-ignored": ("deaths", _wrap(InboxTable, "apply", _ignores_clean)),
     "user-not-checked": ("calm", _returns(User, "may_replace", True)),
-    "no-notice-after-snapshot": ("calm", _returns(Inboxes, "installed", None)),
+    "no-notice-after-snapshot": ("calm", _returns(Inboxes, "adopt_tables", None)),
 }
 
 

@@ -15,7 +15,7 @@ _PROBE_S: Final = 1.0
 
 @dataclass(frozen=True, slots=True)
 class DevNodes:
-    """One WebSocket path at all nodes of a cluster."""
+    """The nodes to which a command can fail over. It uses the same listener and path at each of them."""
 
     cluster: DevCluster
     url_index: int

@@ -59,7 +59,7 @@ def _options(*sorts: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
 def sessions(search: str, **options: Any) -> None:
     """List the sessions in the cluster, with their user, address, age and node.
 
-    SEARCH selects sessions whose authid, role, address, transport, client ID or ID contains it. The column QUEUED shows
+    SEARCH selects sessions whose authid, role, address, transport, client ID or ID contains it. The column WAITS shows
     the data queued for a slow or offline client. `--sort since` puts the newest sessions first, and `--sort waits` the
     slowest. The columns CLIENT ID and TRANSPORT appear if the list has an MQTT client, or a session with a key.
 
@@ -68,7 +68,7 @@ def sessions(search: str, **options: Any) -> None:
         wampha sessions alice --realm realm1 -c config.yaml
         wampha sessions --sort waits --limit 10 -c config.yaml
     """
-    head = ("SESSION", "AUTHID", "ROLE", "REALM", "FROM", "SINCE", "QUEUED", "NODE")
+    head = ("SESSION", "AUTHID", "ROLE", "REALM", "FROM", "SINCE", "WAITS", "NODE")
     _show("sessions", search, head, _session_row, options)
 
 

@@ -53,7 +53,7 @@ def test_sessions_have_a_line_each(monkeypatch: pytest.MonkeyPatch) -> None:
     done, asked = run(monkeypatch, answer, "sessions", "a&b=ü", "--realm", "r 1", "--sort", "waits", "--limit", "2")
     assert asked == "/sessions?search=a%26b%3D%C3%BC&sort=waits&limit=2&realm=r+1"
     head, alice, other = done.stdout.splitlines()
-    assert head.split() == ["SESSION", "AUTHID", "ROLE", "REALM", "FROM", "SINCE", "QUEUED", "NODE"]
+    assert head.split() == ["SESSION", "AUTHID", "ROLE", "REALM", "FROM", "SINCE", "WAITS", "NODE"]
     assert alice.split() == ["7", "alice", "user", "realm1", "192.0.2.1:5", "2", "min", "2", "KiB", "b"]
     assert other.split() == ["7", "\\u001b[2J<script>", "user", "realm1", "(away)", "?", "?", "b"]
     assert "4998 more not shown" in done.stderr and "no response from c." in done.stderr

@@ -29,8 +29,8 @@ def test_on_a_narrow_terminal_no_row_takes_two_lines() -> None:
     for width in (len(columns), 80, 60):
         _, _, header, *rows, _, _ = lines(cluster(), None, width)
         assert max(map(len, (header, *rows))) <= width
-    assert header.split() == ["NODE", "STAGE", "LAG", "SESSIONS", "MESSAGES/S", "DROPPED"]
-    assert rows[1].split() == ["b", "(leads)", "serving", "0", "3", "6"]
+    assert header.split() == ["NODE", "STAGE", "LAG", "SESSIONS", "MESSAGES/S", "DROPPED", "CUT"]
+    assert rows[1].split() == ["b", "(leads)", "serving", "0", "3", "6", "7"]
     assert lines(cluster(), None, len(columns)) == lines(cluster(), None)
 
 

@@ -24,6 +24,7 @@ class Excuses:
         self.faults = sorted(history.faults, key=lambda fault: fault.begin)
         self.endings = {ending.session: ending for ending in history.endings}
         self.rights = Rights(history)
+        self._foundings = history.foundings
         self._over = {
             **dict(self._kills(history)),
             **dict(self._expulsions(history)),
@@ -168,6 +169,7 @@ class Excuses:
         """Return the earliest time after `since` at which the cluster may have considered the session ended.
 
         A client of a paused or partitioned node cannot know that the cluster declared that node dead long ago.
+        A new cluster ends the old one's sessions too, before their suspended nodes hear of it (protocol rule 55).
         """
         ending = self.endings.get(session)
         if ending is None:
@@ -175,6 +177,7 @@ class Excuses:
         earliest = ending.time - (BLAME_S if self.involuntary(session) else RECOVERY_S)
         blamed = [self._began(fault) for fault in self.touching(node, client) if fault.end >= earliest]
         blamed += [fault.begin for fault in self.faults if fault.end >= earliest and _on_a_link_of(fault, node)]
+        blamed += [founding.time for founding in self._foundings if founding.time > since]
         return max(since, min([self.over(session), *(begin for begin in blamed if begin <= ending.time)]))
 
     def _began(self, fault: Fault) -> float:

@@ -9,6 +9,7 @@ All times are seconds on one clock, which is virtual in a simulation. Only diffe
     Ending      the end of a session
     Fault       a fault injected into nodes, links or clients, from `begin` to `end`
     Gap         a node's announcement that messages between two nodes may be lost (P5)
+    Founding    the time at which a new cluster began to serve; only simulations record it
     Sample      a measurement of a limited quantity
     Reload      a configuration reload, and the permissions that it removes
     Revocation  a subscription or registration that the router revoked
@@ -162,6 +163,13 @@ class Gap:
 
 
 @dataclass(slots=True)
+class Founding:
+    """A new cluster granted its first lease just after `time`."""
+
+    time: float
+
+
+@dataclass(slots=True)
 class Sample:
     """A measurement of a quantity that has a limit."""
 
@@ -212,6 +220,7 @@ class History:
     endings: list[Ending] = field(default_factory=list)
     faults: list[Fault] = field(default_factory=list)
     gaps: list[Gap] = field(default_factory=list)
+    foundings: list[Founding] = field(default_factory=list)
     samples: list[Sample] = field(default_factory=list)
     reloads: list[Reload] = field(default_factory=list)
     revocations: list[Revocation] = field(default_factory=list)
@@ -254,13 +263,14 @@ _LISTS = {
     "Ending": "endings",
     "Fault": "faults",
     "Gap": "gaps",
+    "Founding": "foundings",
     "Sample": "samples",
     "Reload": "reloads",
     "Revocation": "revocations",
 }
 _CLASSES = {
     each.__name__: each
-    for each in (Operation, Event, Invocation, Notice, Ending, Fault, Gap, Sample, Reload, Revocation)
+    for each in (Operation, Event, Invocation, Notice, Ending, Fault, Gap, Founding, Sample, Reload, Revocation)
 }
 
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.checkers import history as h
+from tests.checkers.excuses import Excuses
+from tests.checkers.registrations import check_registrations
 from tests.simulation.nodes.wire import SPEECHES, Speech
 from tests.simulation.nodes.world import World
 
@@ -52,3 +54,38 @@ def test_clients_of_every_kind_reach_one_another_on_four_nodes_and_nothing_is_le
 def test_the_same_seed_gives_the_same_run(seed: int) -> None:
     speeches = list(SPEECHES[:4])
     assert serve_and_stop(seed, speeches).digest() == serve_and_stop(seed, speeches).digest()
+
+
+def test_a_new_cluster_gives_away_the_procedure_of_a_suspended_observer() -> None:
+    """Rules 54 and 55: the former owner is still connected, but gets no call."""
+    voters = ["v0", "v1", "v2"]
+    with World(1) as world:
+        world.start_all()
+        world.until_serving()
+        former, successor = (world.client(node=name, reconnects=False) for name in ("w0", "v0"))
+        former.connect()
+        assert world.run(1.0, lambda: bool(former.session))
+        former.register("com.procedure")
+        world.run(0.5)
+        world.network.cut("late news", [(name, "w0") for name in voters])
+        for name in voters:
+            world.kill(name)
+        for name in voters:
+            world.start(name)
+        world.until_serving(voters)
+        successor.connect()
+        assert world.run(1.0, lambda: bool(successor.session))
+        successor.register("com.procedure")
+        world.run(0.1)
+        assert former.session
+        former.call("com.procedure")
+        successor.call("com.procedure")
+        world.run(0.1)
+        world.network.heal("late news")
+        assert world.run(10.0, lambda: not former.session)
+        world.check()
+    history = world.history
+    assert [operation.outcome for operation in history.of("register")] == [h.OK, h.OK]
+    assert [invocation.client for invocation in history.invocations] == [successor.name]
+    assert len(history.foundings) == 2
+    assert list(check_registrations(history, Excuses(history))) == []

@@ -80,6 +80,8 @@ class Watch:
             tuple[str, str], float
         ] = {}  # (reporting node, peer) -> time since which their data link is down
         self._looks = 0
+        self._last_look = world.timeline.time
+        self._served: set[int | None] = set()  # the clusters that have ever served
         self.before_snapshot: dict[str, int] = {}  # node -> the last entry that it applied before its last snapshot
         self.on_stored: Callable[[int | None, EventsStored], None] = lambda *_: None  # gets the cluster's id
         self.on_applied: Callable[[int | None, int, bytes, Tables], None] = lambda *_: None  # follows `on_stored`
@@ -120,6 +122,7 @@ class Watch:
         served = {status["cluster"] for _, status in statuses if status["serving"]}
         if len(served) > 1:
             world.violated("state", f"{len(served)} clusters are served at once")
+        self._record_founding(served)
         for host in world.hosts.values():
             if host.stopping and host.process.alive and host.node.lifecycle.ready:
                 world.violated("P7", f"{host.name} stops, and says that it is ready for clients")
@@ -135,6 +138,12 @@ class Watch:
         self._looks += 1
         if self._looks % BOUNDS_EVERY == 0:
             self._look_at_bounds()
+
+    def _record_founding(self, served: set[int | None]) -> None:
+        if served - self._served:
+            self._world.history.add(h.Founding(self._last_look))
+        self._served |= served
+        self._last_look = self._world.timeline.time
 
     def _look_at_leader(self, host: Host, status: dict[str, Any]) -> None:
         cluster = status["cluster"]

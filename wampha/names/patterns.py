@@ -137,6 +137,9 @@ class PatternIndex(Generic[T]):
         """Iterate over all values, grouped by match policy and then in insertion order."""
         return chain.from_iterable(table.values() for table in self._tables.values())
 
+    def wildcards(self) -> Iterator[T]:
+        return iter(self._tables[WILDCARD].values())
+
     def get(self, match: str, uri: str) -> T | None:
         return self._tables[match].get(uri)
 

@@ -7,13 +7,16 @@ from functools import cache
 from typing import Final
 
 from wampha.limits import Limits
-from wampha.names.patterns import common
+from wampha.names.patterns import PatternIndex, common
 from wampha.names.uri import EXACT
 from wampha.routing.rules.procedure_rules import ProcedureRule, ProcedureRules
 from wampha.state.commands import Incarnation
 from wampha.state.tables import Registration, Tables
 
 JUDGED_REGISTRATIONS_MAX: Final = 10_000  # they block the leader for about 0.1 s
+COMPARISONS_MAX: Final = 2_000  # of one pattern with another; they take about as long
+
+_Pattern = tuple[str, str]  # a match policy and a URI
 
 
 def would_miss_calls(
@@ -28,16 +31,22 @@ def would_miss_calls(
     """Return True if a procedure of `dead` has only `absent` callees, and its calls would stop waiting at the death.
 
     A pattern would take those calls, or they are repeatable and have a failover wait below `within_s`.
-    Also return True if there are too many procedures to judge.
+    Also return True if there are too many procedures or patterns to judge.
     """
     indexed_rules = cache(lambda realm: ProcedureRules(rules_of(realm), limits))
+    patterns_of = cache(lambda realm: _deciding_patterns(tables.registrations[realm], rules_of(realm), absent))
+    comparisons = 0
     for count, (realm, row) in enumerate(tables.registrations_of(dead), start=1):
         if count > JUDGED_REGISTRATIONS_MAX:
             return True
         if _survives(row, absent):
             continue
         rules = indexed_rules(realm)
-        for uri in _example_uris(row, rules):
+        patterns = [] if row.match == EXACT else patterns_of(realm)
+        comparisons += len(patterns)
+        if comparisons > COMPARISONS_MAX:
+            return True
+        for uri in _example_uris(row, patterns):
             matches = tables.registrations[realm].matching(uri)
             if _survives(matches[0], absent):  # a more specific registration serves this URI
                 continue
@@ -47,15 +56,25 @@ def would_miss_calls(
     return False
 
 
-def _example_uris(row: Registration, rules: ProcedureRules) -> set[str]:
-    """Return a URI that the registration serves, and one for each entry of `procedures` that can apply to it.
+def _deciding_patterns(
+    registrations: PatternIndex[Registration], rules: Sequence[ProcedureRule], absent: Collection[Incarnation]
+) -> list[_Pattern]:
+    """Return the patterns that can end the wait for only some of a lost pattern's URIs.
+
+    A surviving prefix cannot: it either serves the common URIs already, or matches all those of the lost pattern.
+    """
+    wildcards = [(row.match, row.procedure) for row in registrations.wildcards() if _survives(row, absent)]
+    return wildcards + [(rule.match, rule.uri) for rule in rules]
+
+
+def _example_uris(row: Registration, others: Sequence[_Pattern]) -> set[str]:
+    """Return a URI that the registration serves, and one for each of the other patterns that overlaps it.
 
     A pattern cannot stand for its URIs, because each empty component would double the time of a search.
     """
     if row.match == EXACT:
         return {row.procedure}
-    patterns = [(row.match, row.procedure)]
-    patterns += [(rule.match, rule.uri) for rule in rules.of_registration(row.match, row.procedure)]
+    patterns = [(row.match, row.procedure), *others]
     return {uri for pattern in patterns if (uri := common(row.match, row.procedure, *pattern))}
 
 

@@ -18,11 +18,13 @@ RULES = (
 )
 
 
-def would_miss_calls(match: str, uri: str) -> bool:
+def would_miss_calls(match: str, *uris: str) -> bool:
     cluster = Cluster("a", "b")
-    cluster["a"].join().register(uri, match=match)
+    for uri in uris:
+        cluster["a"].join().register(uri, match=match)
     cluster["b"].join().register("api.", match="prefix")
     cluster["b"].join().register("own.get")
+    cluster["b"].join().register("shop..get", match="wildcard")
     cluster.settle()
     ledger = cluster["a"].ledger
     dead = ledger.incarnation
@@ -39,6 +41,10 @@ def would_miss_calls(match: str, uri: str) -> bool:
         ("wildcard", "hasty.", True),
         ("prefix", "api.users.", True),
         ("prefix", "own.", False),
+        ("prefix", "shop.users.", True),
+        ("wildcard", "shop.users.", True),
+        ("wildcard", "shop..put", False),
+        ("wildcard", ".users.get", False),
     ],
 )
 def test_a_registration_counts_with_the_uris_that_it_serves(match: str, uri: str, waits: bool) -> None:
@@ -56,3 +62,12 @@ def test_empty_components_do_not_multiply_the_work() -> None:
 def test_too_many_registrations_get_the_usual_wait(limit: int, waits: bool) -> None:
     with patch.object(absent_callees, "JUDGED_REGISTRATIONS_MAX", limit):
         assert would_miss_calls("exact", "patient.get") == waits
+
+
+@pytest.mark.limit("COMPARISONS_MAX")
+@pytest.mark.parametrize(("limit", "waits"), [(8, False), (7, True)])
+def test_too_many_comparisons_get_the_usual_wait(limit: int, waits: bool) -> None:
+    """Each lost pattern meets three entries and one surviving wildcard. An exact URI needs no comparison."""
+    with patch.object(absent_callees, "COMPARISONS_MAX", limit):
+        assert would_miss_calls("wildcard", "one.", "two.") == waits
+        assert not would_miss_calls("exact", "one.get", "two.get", "three.get")

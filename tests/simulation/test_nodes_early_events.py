@@ -4,16 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
 import pytest
 
 from tests.simulation.acknowledged import DiskSite
+from tests.simulation.file_site import ALLOW_ALL
 from tests.simulation.mqtt_site import KEPT
 from tests.support import mqtt
+from tests.support.plugins import Module
 from tests.support.wampclient import CALL, EVENT, INVOCATION, PUBLISH, PUBLISHED, REGISTER, RESULT, SUBSCRIBE, YIELD
+from wampha.auth.steps import ProcedureResult
+from wampha.config.schema import Settings
 from wampha.errors import RetryLater
+from wampha.routing.access.local_procedures import LocalProcedures
 from wampha.routing.realms.realm import Realm
 from wampha.routing.storage.declarations import Declarations
 
@@ -228,3 +234,40 @@ def test_a_reload_does_not_wait_for_a_paused_call_whose_callee_publishes(topic: 
         assert site.run(wait_s, lambda: topics(seen) == [topic])
         is_numbered = "_publication" in seen[-1][3]
         assert is_numbered == (topic == "t.plain"), "a complete history must not lack the event"
+
+
+class CheckingSite(DiskSite):
+    """A plug-in checks the payloads for `t.checked`, and nobody may use `denied`."""
+
+    def settings(self, name: str, certified: bool) -> Settings:
+        module, file = Module(), Path(self._folder.name, "check.wasm")
+        file.write_bytes(module.build({"check": module.answers(True)}))
+        given = super().settings(name, certified).model_dump(exclude_unset=True, by_alias=True)
+        given["plugins"] = [{"name": "slow", "module": str(file)}]
+        role = given["realms"][0]["roles"][0]
+        checked = {"uri": "t.checked", "allow": ALLOW_ALL, "payload": "wampha.plugin.slow.check"}
+        role["permissions"] = [*role["permissions"], checked, {"uri": "denied", "allow": {}}]
+        return Settings.model_validate(given)
+
+
+@pytest.mark.parametrize(("kind", "checked_topics"), [(CALL, []), (PUBLISH, ["t.checked"])])
+def test_a_slow_payload_check_delays_no_other_publisher(kind: int, checked_topics: list[str]) -> None:
+    checks = []
+    with CheckingSite(only_answers=True) as site:
+        site.serve()
+        line, _ = site.session("v0", resumable=False)
+        other, _ = site.session("v2")
+        seen = watch(site)
+        with patch.object(LocalProcedures, "find", return_value=lambda _, answer: checks.append(answer)):
+            line.send([PUBLISH, 1, STORED, "t.first"])
+            line.send([CALL, 2, {}, "denied"])
+            line.send([kind, 3, {}, "t.checked"])
+            line.send([kind, 4, {}, "denied"])
+            line.send([PUBLISH, 5, STORED, "t.last"])
+            site.run(0.2)
+            other.send([PUBLISH, 1, STORED, "t.unrelated"])
+            site.run(0.5)
+        assert topics(seen) == ["t.first", "t.unrelated"]
+        site.hosts["v0"].process.enter(lambda: checks.pop()(ProcedureResult(value=True)))
+        site.run(0.5)
+        assert topics(seen)[2:] == [*checked_topics, "t.last"]

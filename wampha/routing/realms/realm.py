@@ -380,10 +380,22 @@ class Realm:
     def may_store_early(self, session: Session) -> bool:
         return self.broker.may_start_early(session)
 
-    def may_store_before(self, call: Call) -> bool:
-        """Return True if a stored event may enter the log while this earlier call waits (protocol rule 258)."""
-        may_be_paced = self._full_callees or is_large(call)
-        return not (may_be_paced and self._limits.acknowledge_on_disk)
+    def may_store_before(self, session: Session, message: Call | Publish) -> bool:
+        """Return True if a stored event may enter the log while this earlier message waits (protocol rule 258)."""
+        if not self._limits.acknowledge_on_disk:
+            return True
+        if isinstance(message, Publish):
+            return not self._has_payload_check(session, "publish", message.topic)
+        may_be_paced = self._full_callees or is_large(message)
+        return not (may_be_paced or self._has_payload_check(session, "call", message.procedure))
+
+    def _has_payload_check(self, session: Session, action: str, uri: str) -> bool:
+        fixed = session.permissions.fixed
+        try:
+            self.uris.check(uri)
+            return fixed is not None and bool(fixed.require(action, uri).checks)
+        except WampError:  # the message is refused in its turn
+            return False
 
     def handle(self, session: Session, message: Any) -> None:
         """Handle a message from the session's pipeline. Raises WampError, ProtocolViolation or RetryLater."""

@@ -39,7 +39,7 @@ class Handlers(Protocol):
 
     def may_store_early(self, session: Session) -> bool: ...
 
-    def may_store_before(self, call: Call) -> bool: ...
+    def may_store_before(self, session: Session, message: Call | Publish) -> bool: ...
 
     def handle(self, session: Session, message: Any) -> None: ...
 
@@ -138,7 +138,8 @@ class MessageStep(Step):
         if self.kind != kinds.EVENT:
             return True
         has_receipt = self._message.request in (self._session.receipts or ())  # it takes the log (protocol rule 222)
-        return not has_receipt and self._handlers.kind_of(self._message) == kinds.EVENT
+        is_plain = not has_receipt and self._handlers.kind_of(self._message) == kinds.EVENT
+        return is_plain and self._handlers.may_store_before(self._session, self._message)
 
     def start(self) -> bool:
         has_changed = self.size and self._handlers.kind_of(self._message) != self.kind  # after a reload
@@ -190,7 +191,7 @@ class CallStep(MessageStep):
         return self._is_later_part or MessageStep.ask_ahead(self, is_settled=is_settled)
 
     def may_be_passed(self) -> bool:
-        return self._handlers.may_store_before(self._message)
+        return self._handlers.may_store_before(self._session, self._message)
 
     def on_waiting(self, pipeline: Pipeline) -> None:
         call = self._message

@@ -11,7 +11,6 @@ from unittest.mock import patch
 import pytest
 
 from tests.simulation.acknowledged import DiskSite
-from tests.simulation.file_site import ALLOW_ALL
 from tests.simulation.mqtt_site import KEPT
 from tests.support import mqtt
 from tests.support.plugins import Module
@@ -239,13 +238,16 @@ def test_a_reload_does_not_wait_for_a_paused_call_whose_callee_publishes(topic: 
 class CheckingSite(DiskSite):
     """A plug-in checks the payloads for `t.checked`, and nobody may use `denied`."""
 
+    action = "call"  # the only one that `t.checked` allows, besides subscribing
+
     def settings(self, name: str, certified: bool) -> Settings:
         module, file = Module(), Path(self._folder.name, "check.wasm")
         file.write_bytes(module.build({"check": module.answers(True)}))
         given = super().settings(name, certified).model_dump(exclude_unset=True, by_alias=True)
         given["plugins"] = [{"name": "slow", "module": str(file)}]
         role = given["realms"][0]["roles"][0]
-        checked = {"uri": "t.checked", "allow": ALLOW_ALL, "payload": "wampha.plugin.slow.check"}
+        allow = {self.action: True, "subscribe": True}
+        checked = {"uri": "t.checked", "allow": allow, "payload": "wampha.plugin.slow.check"}
         role["permissions"] = [*role["permissions"], checked, {"uri": "denied", "allow": {}}]
         return Settings.model_validate(given)
 
@@ -254,6 +256,7 @@ class CheckingSite(DiskSite):
 def test_a_slow_payload_check_delays_no_other_publisher(kind: int, checked_topics: list[str]) -> None:
     checks = []
     with CheckingSite(only_answers=True) as site:
+        site.action = "call" if kind == CALL else "publish"
         site.serve()
         line, _ = site.session("v0", resumable=False)
         other, _ = site.session("v2")

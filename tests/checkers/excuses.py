@@ -177,7 +177,7 @@ class Excuses:
         earliest = ending.time - (BLAME_S if self.involuntary(session) else RECOVERY_S)
         blamed = [self._began(fault) for fault in self.touching(node, client) if fault.end >= earliest]
         blamed += [fault.begin for fault in self.faults if fault.end >= earliest and _on_a_link_of(fault, node)]
-        blamed += [founding.time for founding in self._foundings if founding.time > since]
+        blamed += [founding.time for founding in self._foundings if founding.time > max(since, earliest)]
         return max(since, min([self.over(session), *(begin for begin in blamed if begin <= ending.time)]))
 
     def _began(self, fault: Fault) -> float:

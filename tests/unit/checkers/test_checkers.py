@@ -74,20 +74,24 @@ def test_p1_a_call_to_a_stale_owner() -> None:
     assert story.found() == ["P1"]
 
 
-def followed_before_her_end(founded_at: float) -> Story:
-    """Let Bob take Alice's procedure just before her node, which has no fault, disconnects her."""
+def followed_before_her_end(founded_at: float, ends_at: float = 6.0) -> Story:
+    """Let Bob take Alice's procedure before her node, which has no fault, disconnects her."""
     story = owned_by_alice()
     story.fault("kill", 2.0, 3.0, nodes=("v1",))
     story.fault("kill", 2.0, 3.0, nodes=("v2",))
     story.history.add(Founding(founded_at))
     story.register(BOB, 5.0)
-    story.ended(ALICE, 6.0, LOST)
+    story.ended(ALICE, ends_at, LOST)
     return story
 
 
 @pytest.mark.parametrize(("founded_at", "found"), [(0.5, ["P1"]), (4.0, []), (5.5, ["P1"])])
 def test_p1_a_new_cluster_ends_only_the_earlier_owners(founded_at: float, found: list[str]) -> None:
     assert followed_before_her_end(founded_at).found() == found
+
+
+def test_p1_an_owner_that_long_outlives_its_cluster() -> None:
+    assert "P1" in followed_before_her_end(founded_at=4.0, ends_at=100.0).found()
 
 
 def test_p1_a_call_to_the_owner_of_a_replaced_cluster() -> None:

@@ -13,8 +13,7 @@ from wampha.routing.rules.procedure_rules import ProcedureRule, ProcedureRules
 from wampha.state.commands import Incarnation
 from wampha.state.tables import Registration, Tables
 
-JUDGED_REGISTRATIONS_MAX: Final = 10_000  # they block the leader for about 0.1 s
-COMPARISONS_MAX: Final = 2_000  # of one pattern with another; they take about as long
+SEARCH_S: Final = 0.1  # the search blocks the leader, so a longer one could cost an election
 
 _Pattern = tuple[str, str]  # a match policy and a URI
 
@@ -27,25 +26,23 @@ def would_miss_calls(
     rules_of: Callable[[str], Sequence[ProcedureRule]],
     limits: Limits,
     within_s: float,
+    now: Callable[[], float],
 ) -> bool:
     """Return True if a procedure of `dead` has only `absent` callees, and its calls would stop waiting at the death.
 
     A pattern would take those calls, or they are repeatable and have a failover wait below `within_s`.
-    Also return True if there are too many procedures or patterns to judge.
+    Also return True if the search takes too long.
     """
+    deadline = now() + SEARCH_S
     indexed_rules = cache(lambda realm: ProcedureRules(rules_of(realm), limits))
     patterns_of = cache(lambda realm: _deciding_patterns(tables.registrations[realm], rules_of(realm), absent))
-    comparisons = 0
-    for count, (realm, row) in enumerate(tables.registrations_of(dead), start=1):
-        if count > JUDGED_REGISTRATIONS_MAX:
+    for realm, row in tables.registrations_of(dead):
+        if now() > deadline:
             return True
         if _survives(row, absent):
             continue
         rules = indexed_rules(realm)
         patterns = [] if row.match == EXACT else patterns_of(realm)
-        comparisons += len(patterns)
-        if comparisons > COMPARISONS_MAX:
-            return True
         for uri in _example_uris(row, patterns):
             matches = tables.registrations[realm].matching(uri)
             if _survives(matches[0], absent):  # a more specific registration serves this URI

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import count
 from unittest.mock import patch
 
 import pytest
@@ -18,7 +19,7 @@ RULES = (
 )
 
 
-def would_miss_calls(match: str, *uris: str) -> bool:
+def would_miss_calls(match: str, *uris: str, step_s: float = 0.0) -> bool:
     cluster = Cluster("a", "b")
     for uri in uris:
         cluster["a"].join().register(uri, match=match)
@@ -28,8 +29,9 @@ def would_miss_calls(match: str, *uris: str) -> bool:
     cluster.settle()
     ledger = cluster["a"].ledger
     dead = ledger.incarnation
+    times = count(1000, step_s)
     return absent_callees.would_miss_calls(
-        ledger.tables, dead, {dead}, rules_of=lambda _: RULES, limits=Limits(), within_s=1.5
+        ledger.tables, dead, {dead}, rules_of=lambda _: RULES, limits=Limits(), within_s=1.5, now=lambda: next(times)
     )
 
 
@@ -57,17 +59,6 @@ def test_empty_components_do_not_multiply_the_work() -> None:
     assert 0 < survives.call_count < 10
 
 
-@pytest.mark.limit("JUDGED_REGISTRATIONS_MAX")
-@pytest.mark.parametrize(("limit", "waits"), [(1, False), (0, True)])
-def test_too_many_registrations_get_the_usual_wait(limit: int, waits: bool) -> None:
-    with patch.object(absent_callees, "JUDGED_REGISTRATIONS_MAX", limit):
-        assert would_miss_calls("exact", "patient.get") == waits
-
-
-@pytest.mark.limit("COMPARISONS_MAX")
-@pytest.mark.parametrize(("limit", "waits"), [(8, False), (7, True)])
-def test_too_many_comparisons_get_the_usual_wait(limit: int, waits: bool) -> None:
-    """Each lost pattern meets three entries and one surviving wildcard. An exact URI needs no comparison."""
-    with patch.object(absent_callees, "COMPARISONS_MAX", limit):
-        assert would_miss_calls("wildcard", "one.", "two.") == waits
-        assert not would_miss_calls("exact", "one.get", "two.get", "three.get")
+@pytest.mark.parametrize(("step_s", "waits"), [(0.03, False), (0.04, True)])
+def test_a_search_of_over_a_tenth_of_a_second_gets_the_usual_wait(step_s: float, waits: bool) -> None:
+    assert would_miss_calls("exact", "one.get", "two.get", "three.get", step_s=step_s) == waits

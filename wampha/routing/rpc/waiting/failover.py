@@ -87,7 +87,7 @@ class Failovers(Part):
         self._tables.vacancies.on_left = restarts.note_left
         self._asking_since: float | None = None  # set while `VacantProcedures` is pending
         self._served_as: Incarnation | None = None  # the last incarnation of this node that had a lease
-        self._serving_since = -math.inf  # when this node last regained its lease
+        self._serving_since = -math.inf  # when this node last regained its lease; infinity while it is suspended
         self._announcing: Final[dict[int, float]] = {}  # local session id -> time until which its drain waits
         self._leaving: Final[dict[int, Callable[[], None]]] = {}  # component's session id -> removes its callees
         self._batch: list[int] = []  # sessions for the next `CalleesDrained`
@@ -326,6 +326,10 @@ class Failovers(Part):
             elif peer not in self.unlinked and not outage.is_asked:
                 self._ask_for_lease(peer, outage)
 
+    def on_suspended(self) -> None:
+        """Begin a lapse that lasts until `on_serving`. The lease itself returns a little earlier (rule 128)."""
+        self._serving_since = math.inf
+
     def on_serving(self) -> None:
         """Ask for the vacancies of the drains that were announced before this node joined."""
         former = self._served_as
@@ -334,6 +338,7 @@ class Failovers(Part):
             self._serving_since = self._clock.now()
             self._remove_announced()
             return
+        self._serving_since = -math.inf
         self._leaving.clear()
         self.restarts.note_unseen()
         if self.linked_nodes():

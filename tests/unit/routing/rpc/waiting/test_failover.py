@@ -395,7 +395,9 @@ def test_calls_wait_for_a_drained_callee(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("caller", ["a", "b"])
-@pytest.mark.parametrize(("lapse", "waits"), [("lasts", True), ("has ended", True), ("is long over", False)])
+@pytest.mark.parametrize(
+    ("lapse", "waits"), [("lasts", True), ("ends unreported", True), ("has ended", True), ("is long over", False)]
+)
 def test_rule_128_calls_wait_for_a_component_that_ends_for_lack_of_a_lease(
     scene: Scene, lapse: str, waits: bool, caller: str
 ) -> None:
@@ -407,7 +409,9 @@ def test_rule_128_calls_wait_for_a_component_that_ends_for_lack_of_a_lease(
     ledger.serve(True)
     scene.run(2)
     ledger.serve(False)
-    if lapse != "lasts":
+    if lapse == "ends unreported":
+        ledger.is_serving = True
+    elif lapse != "lasts":
         ledger.serve(True)
         scene.run(0.1 if waits else 2)
     component.client_handler.lost()
@@ -838,6 +842,18 @@ def test_rule_128_a_components_callees_are_removed_without_waiting_for_a_tick(sc
     node.clock.advance(0)
     scene.settle()
     assert not node.ledger.tables.registration("realm1", "exact", "p")
+
+
+def test_rule_128_an_incarnations_first_lease_ends_no_lapse(scene: Scene) -> None:
+    component, node = scene.backend("b", "p"), scene["b"]
+    session = node.router.session_manager.sessions[component.session]
+    session.grant = structs.replace(session.grant, authmethod=COMPONENT)
+    node.ledger.serve(False)
+    node.ledger.serve(True)  # the first one that this router hears of
+    component.client_handler.lost()
+    scene.run(0.2)
+    scene.call("p", 1)
+    assert scene.errors() == [MISSING]
 
 
 def test_rule_128_a_component_is_announced_to_a_node_whose_link_returns_late(scene: Scene) -> None:

@@ -44,6 +44,8 @@ def would_miss_calls(
         rules = indexed_rules(realm)
         patterns = [] if row.match == EXACT else patterns_of(realm)
         for uri in _example_uris(row, patterns):
+            if now() > deadline:
+                return True
             matches = tables.registrations[realm].matching(uri)
             if _survives(matches[0], absent):  # a more specific registration serves this URI
                 continue

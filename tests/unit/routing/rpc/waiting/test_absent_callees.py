@@ -59,6 +59,14 @@ def test_empty_components_do_not_multiply_the_work() -> None:
     assert 0 < survives.call_count < 10
 
 
-@pytest.mark.parametrize(("step_s", "waits"), [(0.03, False), (0.04, True)])
+@pytest.mark.parametrize(("step_s", "waits"), [(0.016, False), (0.017, True)])
 def test_a_search_of_over_a_tenth_of_a_second_gets_the_usual_wait(step_s: float, waits: bool) -> None:
+    """The clock advances before each registration, and before each of its URIs."""
     assert would_miss_calls("exact", "one.get", "two.get", "three.get", step_s=step_s) == waits
+
+
+def test_the_router_times_the_search_with_its_monotonic_clock() -> None:
+    node = Cluster("a")["a"]
+    with patch.object(absent_callees, "would_miss_calls") as search:
+        node.router.would_miss_calls(node.ledger.incarnation, (), 1.5)
+    assert search.call_args.kwargs["now"] == node.clock.now

@@ -410,6 +410,7 @@ def test_rule_128_calls_wait_for_a_component_that_ends_for_lack_of_a_lease(
     scene.run(2)
     ledger.serve(False)
     if lapse == "ends unreported":
+        scene.run(2)
         ledger.is_serving = True
     elif lapse != "lasts":
         ledger.serve(True)

@@ -26,6 +26,7 @@ from tests.unit.routing.steps import number, numbers, registered, run, subscribe
 from wampha.messages.model import Error, Goodbye, Invocation, Published, Result, Welcome
 from wampha.messages.payload import Payload
 from wampha.messages.relayed import Forward
+from wampha.routing.cluster_queries import LINK_DECIDED_S
 from wampha.routing.pubsub.subscriptions import Subscriptions
 from wampha.routing.rules.realm_rules import ResumptionRules
 from wampha.routing.rules.slow_policy import SlowPolicy
@@ -571,6 +572,16 @@ def test_the_number_of_remembered_moves_is_limited(cluster: Cluster, monkeypatch
         moved(cluster, "b", peer).client_handler.lost()
     assert refusal(moved(cluster, "c", first)) == "wamp.error.no_such_session"
     assert moved(cluster, "c", second).session == second.session
+
+
+def test_the_check_of_a_sessions_arrival_leaves_nothing_behind(cluster: Cluster) -> None:
+    checks = cluster["a"].router.session_manager.resumes._hand_offs._loss_checks
+    peer = joined(cluster["a"])
+    peer.client_handler.lost()
+    moved(cluster, "b", peer)
+    assert list(checks) == [peer.session]
+    cluster["a"].clock.advance(LINK_DECIDED_S)
+    assert not checks
 
 
 @pytest.mark.limit("_HOPS_MAX")

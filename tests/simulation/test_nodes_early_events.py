@@ -205,8 +205,10 @@ def test_an_upload_to_a_stalled_callee_delays_no_other_publisher(site: DiskSite,
     assert site.run(1, lambda: got[-1][0] == PUBLISHED)
 
 
-@pytest.mark.parametrize(("topic", "wait_s"), [("t.other", 1), ("t.plain", 25)])
-def test_a_reload_does_not_wait_for_a_paused_call_whose_callee_publishes(topic: str, wait_s: float) -> None:
+@pytest.mark.parametrize(("topic", "pause_s", "wait_s"), [("t.other", 0.1, 1), ("t.plain", 2, 25)])
+def test_a_reload_does_not_wait_for_a_paused_call_whose_callee_publishes(
+    topic: str, pause_s: float, wait_s: float
+) -> None:
     with DiskSite(on_disk=False) as site:
         site.limits.update(calls_bytes_max=1 << 20, message_bytes_max=1 << 17)
         site.realm["call_queue_max"] = 100
@@ -229,7 +231,7 @@ def test_a_reload_does_not_wait_for_a_paused_call_whose_callee_publishes(topic: 
         callee.send([PUBLISH, 2, {}, "written"])
         for invocation in [each for each in got if each[0] == INVOCATION]:
             callee.send([YIELD, invocation[1], {}])
-        assert site.run(2, lambda: any(each[0] == RESULT for each in answers))
+        assert site.run(pause_s, lambda: any(each[0] == RESULT for each in answers))
         assert site.run(wait_s, lambda: topics(seen) == [topic])
         is_numbered = "_publication" in seen[-1][3]
         assert is_numbered == (topic == "t.plain"), "a complete history must not lack the event"

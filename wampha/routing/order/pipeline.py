@@ -119,6 +119,10 @@ class Step:
         """
         raise NotImplementedError
 
+    def has_changed_kind(self) -> bool:
+        """Return True if this waiting message would have another kind if it arrived now, as after a reload."""
+        return False
+
     def may_be_passed(self) -> bool:
         """Return True if a later stored event may enter the log while this step waits (protocol rule 109)."""
         return True
@@ -180,8 +184,9 @@ class Pipeline:
         return any(wait_s >= _OVERDUE_S for wait_s in self._early_waits_s())
 
     def delays_declaration(self) -> bool:
-        """Return True if a plain event may be waiting before an early one that is not overdue."""
-        return self.has(EVENT) and any(wait_s < _OVERDUE_S for wait_s in self._early_waits_s())
+        """Return True if a plain event's topic is now a stored one, and an early event is not overdue."""
+        is_affected = any(step.kind == EVENT and step.has_changed_kind() for step in self._window)
+        return is_affected and any(wait_s < _OVERDUE_S for wait_s in self._early_waits_s())
 
     def _early_waits_s(self) -> Iterator[float]:
         now = self.now()

@@ -141,8 +141,11 @@ class MessageStep(Step):
         is_plain = not has_receipt and self._handlers.kind_of(self._message) == kinds.EVENT
         return is_plain and self._handlers.may_store_before(self._session, self._message)
 
+    def has_changed_kind(self) -> bool:
+        return self._handlers.kind_of(self._message) != self.kind
+
     def start(self) -> bool:
-        has_changed = self.size and self._handlers.kind_of(self._message) != self.kind  # after a reload
+        has_changed = self.size and self.has_changed_kind()
         if has_changed or (self.kind == STORE and self.pipeline and not self.pipeline.lets_store_early()):
             self._in_turn_only = True
             return False

@@ -138,7 +138,7 @@ class MessageStep(Step):
         if self.kind != kinds.EVENT:
             return True
         has_receipt = self._message.request in (self._session.receipts or ())  # it takes the log (protocol rule 222)
-        is_plain = not has_receipt and self._handlers.kind_of(self._message) == kinds.EVENT
+        is_plain = not has_receipt and not self.has_changed_kind()
         return is_plain and self._handlers.may_store_before(self._session, self._message)
 
     def has_changed_kind(self) -> bool:

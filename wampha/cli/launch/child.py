@@ -19,6 +19,9 @@ from wampha.supervisor import guard, launch
 from wampha.system.process_groups import has_members, signal_group
 from wampha.system.supported import CAN_DIE_WITH_PARENT
 
+# Both client packages log this once per outage, with their URLs. The nodes often need longer to start than they allow.
+_OUTAGE_WARNING: Final = "The Wampha client cannot connect, and keeps trying."
+
 
 class Child:
     """A restartable process that writes to a log file. It is killed when this process dies."""
@@ -75,14 +78,17 @@ class Child:
         self.wait(0)
         return f"{self.name} " + (f"was killed by signal {-status}" if status < 0 else f"exited with status {status}")
 
-    def new_lines(self) -> Iterator[str]:
-        """Yield the new lines of the log. Of a node's, yield only problems, reloads and its components' output."""
+    def new_lines(self, starting_urls: Sequence[str]) -> Iterator[str]:
+        """Yield the new lines of the log. Of a node's, yield only problems, reloads and its components' output.
+
+        `starting_urls` belong to nodes that are still starting. A client's warning about them is replaced by its cause.
+        """
         with self.log.open("rb") as log:
             log.seek(self._read)
             whole, newline, _ = log.read().rpartition(b"\n")
         self._read += len(whole + newline)
         for line in re.sub(rb"\x1b\[[\d;]*m", b"", whole).decode(errors="replace").splitlines():  # without colours
-            text = _important(line) if self.is_node else line
+            text = _important(line) if self.is_node else _explained(line, starting_urls)
             for shown in text.splitlines():
                 self.last_lines.append(shown)
                 yield f"{self.name}: {shown}"
@@ -94,6 +100,12 @@ def _start_guard(group: int) -> subprocess.Popen[bytes]:
     assert process.stdin is not None
     process.stdin.write(f"+{group}\n".encode())
     return process
+
+
+def _explained(line: str, starting_urls: Sequence[str]) -> str:
+    if _OUTAGE_WARNING in line and any(f"{url}: " in line for url in starting_urls):
+        return "waiting for the nodes to start"
+    return line
 
 
 def _important(line: str) -> str:

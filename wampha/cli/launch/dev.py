@@ -30,7 +30,7 @@ from wampha.errors import ConfigError
 from wampha.node.twistd_files import pass_to_workers
 from wampha.system.filewatch import stat_fingerprints
 
-READY_S: Final = 90.0  # a start takes two seconds on an idle machine
+READY_S: Final = 90.0  # a start takes a few seconds on an idle machine
 _STOP_S: Final = 30.0  # above the default of node.drain.deadline_s
 _POLL_S: Final = 0.1
 _COMMANDS: Final = ("kill", "stop", "pause", "start", "restart")
@@ -160,13 +160,15 @@ class Console:
 
     def _start(self, children: list[Child]) -> None:
         """Start or continue the children. If all voters then run, wait until all running nodes serve."""
+        starting = [child.name for child in children if child.is_node and child.state == "ended"]
+        starting_urls = [url for name in starting for url in self._files.nodes[name]["urls"]]
         for child in children:
             child.start()
         self._describe()
         deadline = time.monotonic() + READY_S
         while waiting := self._unready():
             time.sleep(_POLL_S)
-            for child, cause in self._watch():
+            for child, cause in self._watch(starting_urls):
                 if child in children and (child.is_node or child.process.returncode):
                     raise CommandFailed(Exit.FAILED, "\n  ".join((cause, *child.last_lines)))
             if time.monotonic() > deadline:
@@ -193,12 +195,12 @@ class Console:
                 yield from (line.decode(errors="replace") for line in lines)
                 sources = [0] if data else []
 
-    def _watch(self) -> list[tuple[Child, str]]:
+    def _watch(self, starting_urls: Sequence[str] = ()) -> list[tuple[Child, str]]:
         """Print the children's new output, and return those that have just exited, each with the cause."""
         if self._as_json and os.getppid() != self._parent:  # a fork of the dead parent may keep standard input open
             sys.exit()
         exits = [(child, cause) for child in self._children.values() if (cause := child.exit_cause())]
-        for line in (line for child in self._children.values() for line in child.new_lines()):
+        for line in (line for child in self._children.values() for line in child.new_lines(starting_urls)):
             print_note(line)
         for child, cause in exits:
             print_note(f"{cause}; to start it again, type: start {child.name}")

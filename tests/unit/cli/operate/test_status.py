@@ -27,11 +27,17 @@ def test_a_healthy_cluster_has_a_row_per_node_and_no_problem() -> None:
 def test_on_a_narrow_terminal_no_row_takes_two_lines() -> None:
     _, _, columns, *_ = lines(cluster(), None)
     for width in (len(columns), 80, 60):
-        _, _, header, *rows, _, _ = lines(cluster(), None, width)
+        header, *rows = lines(cluster(), None, width)[2:6]
         assert max(map(len, (header, *rows))) <= width
     assert header.split() == ["NODE", "STAGE", "LAG", "SESSIONS", "MESSAGES/S", "DROPPED", "CUT"]
     assert rows[1].split() == ["b", "(leads)", "serving", "0", "3", "6", "7"]
-    assert lines(cluster(), None, len(columns)) == lines(cluster(), None)
+    assert lines(cluster(), None, len(columns))[:7] == lines(cluster(), None)[:7]
+
+
+@pytest.mark.parametrize(("width", "legend"), [(None, []), (200, ["ROUTES", "CUT", ""]), (80, ["CUT", ""]), (40, [])])
+def test_only_a_terminal_explains_the_unclear_columns_that_it_shows(width: int | None, legend: list[str]) -> None:
+    below_table = lines(cluster(), None, width)[6:]
+    assert [line.partition(":")[0] for line in below_table] == ["", *legend, "All is well."]
 
 
 def test_components_are_listed_with_their_nodes() -> None:

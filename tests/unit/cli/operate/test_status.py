@@ -38,6 +38,7 @@ def test_on_a_narrow_terminal_no_row_takes_two_lines() -> None:
 def test_only_a_terminal_explains_the_unclear_columns_that_it_shows(width: int | None, legend: list[str]) -> None:
     below_table = lines(cluster(), None, width)[6:]
     assert [line.partition(":")[0] for line in below_table] == ["", *legend, "All is well."]
+    assert all("disconnected" in line for line in below_table if line.startswith("CUT"))
 
 
 def test_components_are_listed_with_their_nodes() -> None:

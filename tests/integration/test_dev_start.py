@@ -14,7 +14,7 @@ from tests.support.commands import LIMIT_S, environment
 from tests.support.nodes import eventually
 from tests.support.releases import ROOT
 
-WAITING: Final = "waiting for the nodes to start"
+WAITING: Final = "cannot connect yet, because the nodes are starting"
 WARNING: Final = "The Wampha client cannot connect"
 # Python imports this as sitecustomize, so the test decides how long a node needs to start.
 SLOW_START: Final = """

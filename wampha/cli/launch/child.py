@@ -19,8 +19,9 @@ from wampha.supervisor import guard, launch
 from wampha.system.process_groups import has_members, signal_group
 from wampha.system.supported import CAN_DIE_WITH_PARENT
 
-# Both client packages log this once per outage, with their URLs. The nodes often need longer to start than they allow.
-_OUTAGE_WARNING: Final = "The Wampha client cannot connect, and keeps trying."
+# Both client packages log this after 3 s, and nodes often need longer to start. "URL: reason; URL: reason" follows.
+_OUTAGE_WARNING: Final = "The Wampha client cannot connect, and keeps trying. "
+_CLOSED_PORT: Final = re.compile(r"Connect call failed|Connection (was )?refused|ECONNREFUSED")
 
 
 class Child:
@@ -81,7 +82,7 @@ class Child:
     def new_lines(self, starting_urls: Sequence[str]) -> Iterator[str]:
         """Yield the new lines of the log. Of a node's, yield only problems, reloads and its components' output.
 
-        `starting_urls` belong to nodes that are still starting. A client's warning about them is replaced by its cause.
+        `starting_urls` belong to nodes that are still starting.
         """
         with self.log.open("rb") as log:
             log.seek(self._read)
@@ -103,9 +104,15 @@ def _start_guard(group: int) -> subprocess.Popen[bytes]:
 
 
 def _explained(line: str, starting_urls: Sequence[str]) -> str:
-    if _OUTAGE_WARNING in line and any(f"{url}: " in line for url in starting_urls):
-        return "waiting for the nodes to start"
-    return line
+    """Shorten a client's warning if it only lists the closed ports of starting nodes. Keep any other line."""
+    _, warning, failures = line.partition(_OUTAGE_WARNING)
+    if not warning:
+        return line
+    for failure in failures.split("; "):
+        url, _, reason = failure.partition(": ")
+        if url not in starting_urls or not _CLOSED_PORT.search(reason):
+            return line
+    return "cannot connect yet, because the nodes are starting"
 
 
 def _important(line: str) -> str:

@@ -69,6 +69,12 @@ def cluster_at(url: str) -> DevCluster | None:
     return None
 
 
+def cluster_paused_at(url: str) -> DevCluster | None:
+    """Return the cluster whose first node has this URL and is paused. That node accepts connections, but is silent."""
+    cluster = cluster_at(url)
+    return cluster if cluster and cluster.nodes[0].is_paused else None
+
+
 def cluster_started_here() -> DevCluster | None:
     """Return the cluster that was started in the working directory, unless there are several."""
     with suppress(FileNotFoundError):  # the working directory was deleted
@@ -76,6 +82,14 @@ def cluster_started_here() -> DevCluster | None:
         if len(found) == 1:
             return found[0]
     return None
+
+
+def mention_clusters() -> None:
+    """Say where each cluster was started, for a command that has found no node and must not guess."""
+    for cluster in _clusters():
+        print_note(
+            f"a cluster of `wampha dev` was started in {cluster.started_in}; to use it, give its configuration with -c"
+        )
 
 
 def _clusters() -> list[DevCluster]:

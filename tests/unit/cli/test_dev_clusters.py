@@ -16,7 +16,7 @@ import pytest
 
 from tests.support.ports import free_ports
 from wampha.cli.client.target import Target, router_options
-from wampha.cli.dev_clusters import DevCluster, DevNode
+from wampha.cli.dev_clusters import DevCluster, DevNode, cluster_paused_at
 from wampha.cli.exit_status import Exit
 from wampha.cli.launch import child, dev
 from wampha.cli.operate import admin
@@ -91,7 +91,8 @@ def test_a_login_fails_over_within_the_cluster_at_the_default_url(machine: Machi
     if node1 != "ended":
         machine.use_default_port()
     target = machine.target(*LOGIN)
-    assert further_hosts(target) == ["node2"]
+    hosts = [url.host for url in target.urls_to_try()]
+    assert hosts == (["node2", "127.0.0.1"] if node1 == "paused" else ["127.0.0.1", "node2"])
     assert further_hosts(machine.target("--url", machine.default)) == []
     machine.close()
     assert further_hosts(target) == [], "another program may have the ports now"
@@ -142,6 +143,28 @@ def test_the_console_records_a_pause_unless_it_is_isolated(machine: Machine, iso
     assert admin.socket_path(None, None) == (admin.DEFAULT_SOCKET if isolated else directory / "node2/admin.sock")
 
 
+def test_the_console_forgets_the_pause_of_a_node_that_has_died(machine: Machine) -> None:
+    directory = machine.start_dev()
+    node1 = Mock(poll=lambda: None)
+
+    def commands(console: dev.Console) -> Iterator[str]:
+        yield "pause node1"
+        assert cluster_paused_at(files.nodes["node1"]["urls"][0])
+        node1.poll = lambda: -9
+        console._watch()
+
+    with (
+        closing(LocalCluster(None, directory, count=2, isolated=True, timeout_s=1)) as files,
+        patch.dict(os.environ),
+        patch.object(child.subprocess, "Popen", side_effect=[node1, Mock(poll=lambda: None)]),
+        patch.object(child, "signal_group"),
+        patch.object(dev, "_why_unready", return_value=None),
+        patch.object(dev.Console, "_input", commands),
+    ):
+        dev.Console(files, directory, as_json=False, isolated=False).run([])
+        assert cluster_paused_at(files.nodes["node1"]["urls"][0]) is None
+
+
 def test_a_cluster_may_stop_during_the_search(machine: Machine) -> None:
     machine.start_dev()
     target = machine.target()
@@ -152,6 +175,27 @@ def test_a_cluster_may_stop_during_the_search(machine: Machine) -> None:
 def test_the_status_finds_the_cluster_at_the_default_url_from_anywhere(machine: Machine) -> None:
     directory = machine.start_dev(has_defaults=True, started_in="/elsewhere")
     assert status_source().ask(only_sockets) == directory / "node2/admin.sock"
+
+
+@pytest.mark.parametrize("node1", ["running", "paused"])
+def test_the_status_skips_a_paused_node_unless_its_url_is_given(machine: Machine, tmp_path: Path, node1: str) -> None:
+    directory = machine.start_dev(has_defaults=True, node1=node1)
+    config = tmp_path / "node.yaml"
+    config.write_text("node: {name: a}")
+    expected = str(directory / "node2/admin.sock") if node1 == "paused" else MONITORING
+    assert status_source().ask(str) == status_source("-c", str(config)).ask(str) == expected
+    assert status_source("--url", MONITORING).ask(str) == MONITORING
+
+
+def test_a_command_that_finds_no_node_names_other_clusters_once(machine: Machine, capsys) -> None:
+    machine.start_dev(started_in="/elsewhere")
+    admin.socket_path(None, None)
+    assert capsys.readouterr().err.count("/elsewhere") == 1
+    watching = status_source()
+    for _ in range(2):
+        with pytest.raises(NotListening):
+            watching.ask(only_sockets)
+    assert capsys.readouterr().err.count("/elsewhere") == 1
 
 
 def test_the_check_of_one_dead_node_fails(machine: Machine, tmp_path: Path) -> None:

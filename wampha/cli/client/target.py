@@ -16,6 +16,7 @@ import click
 from click.core import ParameterSource
 
 from wampha.cli.client.dev_nodes import DevNodes, choose_dev_nodes
+from wampha.cli.dev_clusters import cluster_paused_at
 from wampha.cli.values import print_note
 from wampha.config.text import decoded
 from wampha.names.urls import shown_url
@@ -111,7 +112,11 @@ class Target:
     dev_nodes: DevNodes | None = None
 
     def urls_to_try(self) -> Iterator[Url]:
-        """Yield `urls`, and then those of the other running nodes of `wampha dev`."""
+        """Yield `urls`, and then those of the other running nodes of `wampha dev`. A paused node comes last."""
+        if self.dev_nodes and cluster_paused_at(self.urls[0].text):
+            yield from map(Url.read, self.dev_nodes.urls())
+            yield from self.urls
+            return
         yield from self.urls
         if self.dev_nodes:
             yield from (url for url in map(Url.read, self.dev_nodes.urls()) if url not in self.urls)

@@ -204,6 +204,8 @@ class Console:
             print_note(line)
         for child, cause in exits:
             print_note(f"{cause}; to start it again, type: start {child.name}")
+        if exits:  # a paused node that was killed no longer holds its ports
+            self._describe()
         return exits
 
     def _reload(self) -> None:

@@ -253,7 +253,7 @@ def _why_no_lease(status: NodeStatus) -> str:
     if status.get("leading"):
         return "this node leads, but waits for a majority of the voters to answer in time"
     if not (status.get("has_leader") and (leader := status.get("leader"))):
-        return "the voters have no leader yet"
+        return "this node knows of no leader yet"
     if status.get("late"):
         return f"the leader {leader} responds after {status['late_s']:.2f} s; check the network and the nodes' load"
     return f"it is catching up with the leader {leader}"

@@ -158,7 +158,7 @@ def test_the_node_reports_why_it_does_not_serve(node: FakeNode) -> None:
     node.refusal = "is refused by b: the secrets differ"
     assert node.lifecycle.waits_for() == "no link to b, c; it is refused by b: the secrets differ"
     node.linked = {"b", "c"}
-    assert node.lifecycle.condition() == "joining: the voters have no leader yet"
+    assert node.lifecycle.condition() == "joining: this node knows of no leader yet"
     node.fault = "the control link to c connects, but broke 3 times in a row"
     assert node.lifecycle.waits_for() == node.fault
     assert FakeNode(voters=()).lifecycle.waits_for() is None

@@ -98,7 +98,11 @@ class ReactorLag:
         self._began = self._counters.turn_began = now = self._now()
         if now - self._due > LONG_S:
             self._counters.add("standstills")
-            self._warn("this process got no CPU time for {took:.2f} s; the machine may be overloaded", now - self._due)
+            self._warn(
+                "this process got no CPU time for {took:.2f} s; the machine may be overloaded, "
+                "or the process was paused",
+                now - self._due,
+            )
 
     def _record(self, took: float) -> None:
         self._buckets[bisect_left(_BOUNDS_S, took)] += 1

@@ -46,7 +46,7 @@ new Client({{ urls: [url], realm: "realm1" }}).onState(console.log);
         pytest.param(["node", "--input-type=module", "-e", JAVASCRIPT], id="javascript", marks=pytest.mark.javascript),
     ],
 )
-def test_a_client_s_warning_is_replaced_only_while_its_node_starts(tmp_path: Path, program: list[str]) -> None:
+def test_a_client_s_warning_is_shortened_only_while_its_node_starts(tmp_path: Path, program: list[str]) -> None:
     (tmp_path / "sitecustomize.py").write_text(SLOW_START)
     output = tmp_path / "output.txt"
     variables = environment(PYTHONPATH=f"{tmp_path}:{ROOT}:{ROOT / 'clients/python/src'}", TMPDIR=str(tmp_path))

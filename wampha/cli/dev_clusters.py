@@ -75,6 +75,14 @@ def cluster_paused_at(url: str) -> DevCluster | None:
     return cluster if cluster and cluster.nodes[0].is_paused else None
 
 
+def cluster_paused_for(config: Path) -> DevCluster | None:
+    """Return the cluster that runs this file, if its first node is paused."""
+    for cluster in _clusters(directory_prefix(config)):
+        if cluster.nodes[0].is_paused:
+            return cluster
+    return None
+
+
 def cluster_started_here() -> DevCluster | None:
     """Return the cluster that was started in the working directory, unless there are several."""
     with suppress(FileNotFoundError):  # the working directory was deleted
@@ -92,9 +100,9 @@ def mention_clusters() -> None:
         )
 
 
-def _clusters() -> list[DevCluster]:
+def _clusters(prefix: str = "wampha-") -> list[DevCluster]:
     """Return the clusters with a running node. A killed `wampha dev` leaves its directory behind."""
-    return [cluster for cluster in map(_read, _directories("wampha-")) if cluster and cluster.running()]
+    return [cluster for cluster in map(_read, _directories(prefix)) if cluster and cluster.running()]
 
 
 def _directories(prefix: str) -> list[Path]:

@@ -16,7 +16,7 @@ import pytest
 
 from tests.support.ports import free_ports
 from wampha.cli.client.target import Target, router_options
-from wampha.cli.dev_clusters import DevCluster, DevNode, cluster_paused_at
+from wampha.cli.dev_clusters import DevCluster, DevNode, cluster_paused_at, directory_prefix
 from wampha.cli.exit_status import Exit
 from wampha.cli.launch import child, dev
 from wampha.cli.operate import admin
@@ -35,14 +35,17 @@ class Machine(ExitStack):
         (self.port,) = free_ports(1)
         self.default = f"ws://127.0.0.1:{self.port}/ws"
 
-    def start_dev(self, *, has_defaults: bool = False, started_in: str = "", node1: str = "ended") -> Path:
-        """Return the directory of a new cluster, whose node2 runs."""
-        directory = Path(tempfile.mkdtemp(prefix="wampha-"))
+    def start_dev(
+        self, *, has_defaults: bool = False, started_in: str = "", node1: str = "ended", prefix: str = "wampha-"
+    ) -> Path:
+        """Return the directory of a new cluster, whose node2 runs and whose node3 is paused."""
+        directory = Path(tempfile.mkdtemp(prefix=prefix))
         url, dashboard = (self.default, f"{MONITORING}/") if has_defaults else ("ws://node1/ws", "")
         earlier = ["ws://another-listener/ws"] if has_defaults else []
         nodes = [
             DevNode("node1", [*earlier, url], dashboard, node1 == "paused"),
             DevNode("node2", [*earlier, "ws://node2/ws"], "", False),
+            DevNode("node3", [*earlier, "ws://node3/ws"], "", True),
         ]
         DevCluster(str(directory), started_in or str(Path.cwd()), nodes).save()
         for name in ("node1", "node2"):
@@ -179,11 +182,15 @@ def test_the_status_finds_the_cluster_at_the_default_url_from_anywhere(machine: 
 
 @pytest.mark.parametrize("node1", ["running", "paused"])
 def test_the_status_skips_a_paused_node_unless_its_url_is_given(machine: Machine, tmp_path: Path, node1: str) -> None:
-    directory = machine.start_dev(has_defaults=True, node1=node1)
     config = tmp_path / "node.yaml"
-    config.write_text("node: {name: a}")
-    expected = str(directory / "node2/admin.sock") if node1 == "paused" else MONITORING
-    assert status_source().ask(str) == status_source("-c", str(config)).ask(str) == expected
+    config.write_text("monitoring: {endpoint: 'tcp:9180:interface=0.0.0.0'}")
+    directory = machine.start_dev(has_defaults=True, node1=node1, prefix=directory_prefix(config))
+    node2 = str(directory / "node2/admin.sock")
+    asked = [status_source().ask(str), status_source("-c", str(config)).ask(str)]
+    assert asked == ([node2, node2] if node1 == "paused" else [MONITORING, "http://0.0.0.0:9180"])
+    other = tmp_path / "other.yaml"
+    other.write_text("node: {name: a}")
+    assert status_source("-c", str(other)).ask(str) == MONITORING
     assert status_source("--url", MONITORING).ask(str) == MONITORING
 
 
@@ -196,6 +203,18 @@ def test_a_command_that_finds_no_node_names_other_clusters_once(machine: Machine
         with pytest.raises(NotListening):
             watching.ask(only_sockets)
     assert capsys.readouterr().err.count("/elsewhere") == 1
+
+
+def test_a_command_for_a_known_node_names_no_other_cluster(machine: Machine, tmp_path: Path, capsys) -> None:
+    machine.start_dev(started_in="/elsewhere")
+    config = tmp_path / "node.yaml"
+    config.write_text(f"node: {{run_dir: '{tmp_path}/run'}}")
+    admin.socket_path(None, config)
+    watching = status_source()
+    watching.ask(str)
+    with pytest.raises(NotListening):
+        watching.ask(only_sockets)
+    assert capsys.readouterr().err == ""
 
 
 def test_the_check_of_one_dead_node_fails(machine: Machine, tmp_path: Path) -> None:

@@ -26,8 +26,8 @@ def problems(url: str, config: Path | None, as_json: bool, login: OperatorLogin)
     """List the cluster's problems of the last 24 hours, newest first, and the nodes that died.
 
     These are the problems that `wampha status` would have shown. Times are local. A node checks for problems every ten
-    seconds (every minute in a large cluster), and one second after any node joins, leaves or dies. So a normal start
-    can appear too, as nodes that were not ready for a moment.
+    seconds (every minute in a large cluster), and one second after any node joins, leaves or dies. After a normal
+    start, the list can show nodes that were briefly not ready.
 
     \b
         wampha problems

@@ -22,6 +22,7 @@ from wampha.config.local_cluster import LocalCluster
         (["restart"], "{0}: ECONNREFUSED; ws://elsewhere/ws: ECONNREFUSED", False),
         (["kill node2", "start"], "{1}: ECONNREFUSED", True),
         (["kill node2", "start"], "{0}: ECONNREFUSED", False),
+        (["pause node2", "start"], "{1}: ECONNREFUSED", False),
     ],
 )
 def test_a_warning_during_a_start(

@@ -11,6 +11,7 @@ import zlib
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
+from urllib.parse import urlsplit
 
 import msgspec
 
@@ -75,10 +76,14 @@ def cluster_paused_at(url: str) -> DevCluster | None:
     return cluster if cluster and cluster.nodes[0].is_paused else None
 
 
-def cluster_paused_for(config: Path) -> DevCluster | None:
-    """Return the cluster that runs this file, if its first node is paused."""
+def cluster_paused_for(config: Path, url: str) -> DevCluster | None:
+    """Return the cluster that runs this file, if its first node is paused and has the port of this monitoring URL.
+
+    Another node may run the same file with other variables. The hosts may differ, as with 0.0.0.0.
+    """
     for cluster in _clusters(directory_prefix(config)):
-        if cluster.nodes[0].is_paused:
+        first = cluster.nodes[0]
+        if first.is_paused and url.endswith(f":{urlsplit(first.dashboard).port}"):
             return cluster
     return None
 

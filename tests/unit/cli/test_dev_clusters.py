@@ -194,6 +194,16 @@ def test_the_status_skips_a_paused_node_unless_its_url_is_given(machine: Machine
     assert status_source("--url", MONITORING).ask(str) == MONITORING
 
 
+def test_a_pause_does_not_divert_the_status_from_another_node_of_the_file(machine: Machine, tmp_path: Path) -> None:
+    config = tmp_path / "node.yaml"
+    machine.start_dev(has_defaults=True, node1="paused", prefix=directory_prefix(config))
+    config.write_text("monitoring: {endpoint: 'tcp:19180'}")
+    assert status_source("-c", str(config)).ask(str) == "http://127.0.0.1:19180"
+    config.write_text(f"{{monitoring: null, node: {{run_dir: '{tmp_path}'}}}}")
+    (tmp_path / "admin.sock").touch()
+    assert status_source("-c", str(config)).ask(Path) == tmp_path / "admin.sock"
+
+
 def test_a_command_that_finds_no_node_names_other_clusters_once(machine: Machine, capsys) -> None:
     machine.start_dev(started_in="/elsewhere")
     admin.socket_path(None, None)

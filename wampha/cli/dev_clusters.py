@@ -11,7 +11,6 @@ import zlib
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
-from urllib.parse import urlsplit
 
 import msgspec
 
@@ -72,20 +71,8 @@ def cluster_at(url: str) -> DevCluster | None:
 
 def cluster_paused_at(url: str) -> DevCluster | None:
     """Return the cluster whose first node has this URL and is paused. That node accepts connections, but is silent."""
-    cluster = cluster_at(url)
+    cluster = cluster_at(url.replace("//0.0.0.0:", "//127.0.0.1:"))  # a connection to either reaches the same node
     return cluster if cluster and cluster.nodes[0].is_paused else None
-
-
-def cluster_paused_for(config: Path, url: str) -> DevCluster | None:
-    """Return the cluster that runs this file, if its first node is paused and has the port of this monitoring URL.
-
-    Another node may run the same file with other variables. The hosts may differ, as with 0.0.0.0.
-    """
-    for cluster in _clusters(directory_prefix(config)):
-        first = cluster.nodes[0]
-        if first.is_paused and url.endswith(f":{urlsplit(first.dashboard).port}"):
-            return cluster
-    return None
 
 
 def cluster_started_here() -> DevCluster | None:
@@ -105,9 +92,9 @@ def mention_clusters() -> None:
         )
 
 
-def _clusters(prefix: str = "wampha-") -> list[DevCluster]:
+def _clusters() -> list[DevCluster]:
     """Return the clusters with a running node. A killed `wampha dev` leaves its directory behind."""
-    return [cluster for cluster in map(_read, _directories(prefix)) if cluster and cluster.running()]
+    return [cluster for cluster in map(_read, _directories("wampha-")) if cluster and cluster.running()]
 
 
 def _directories(prefix: str) -> list[Path]:

@@ -188,9 +188,6 @@ def test_the_status_skips_a_paused_node_unless_its_url_is_given(machine: Machine
     node2 = str(directory / "node2/admin.sock")
     asked = [status_source().ask(str), status_source("-c", str(config)).ask(str)]
     assert asked == ([node2, node2] if node1 == "paused" else [MONITORING, "http://0.0.0.0:9180"])
-    other = tmp_path / "other.yaml"
-    other.write_text("node: {name: a}")
-    assert status_source("-c", str(other)).ask(str) == MONITORING
     assert status_source("--url", MONITORING).ask(str) == MONITORING
 
 
@@ -199,6 +196,8 @@ def test_a_pause_does_not_divert_the_status_from_another_node_of_the_file(machin
     machine.start_dev(has_defaults=True, node1="paused", prefix=directory_prefix(config))
     config.write_text("monitoring: {endpoint: 'tcp:19180'}")
     assert status_source("-c", str(config)).ask(str) == "http://127.0.0.1:19180"
+    config.write_text("monitoring: {endpoint: 'tcp:9180:interface=127.0.0.2'}")
+    assert status_source("-c", str(config)).ask(str) == "http://127.0.0.2:9180"
     config.write_text(f"{{monitoring: null, node: {{run_dir: '{tmp_path}'}}}}")
     (tmp_path / "admin.sock").touch()
     assert status_source("-c", str(config)).ask(Path) == tmp_path / "admin.sock"

@@ -1,4 +1,4 @@
-/*! @wampha/client 0.13.0
+/*! @wampha/client 0.14.0
 
 MIT License
 

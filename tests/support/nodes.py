@@ -5,6 +5,7 @@ After each test, an unexpected error or traceback in a node's log fails the test
 
 from __future__ import annotations
 
+from tests.support.profiles import with_profile
 import json
 import os
 import re
@@ -128,12 +129,13 @@ class NodeProcess:
         """`port` is the client port. `settings` is the whole configuration except the node's name.
 
         Monitoring is off unless `settings` enables it, because all test nodes would use the same default port.
+        The file states the current profile, unless `settings` has the key `defaults`.
         """
         self.name: Final = name
         self.port: Final = port
         self.url: Final = f"ws://127.0.0.1:{port}/ws"
         self.log_path: Final = folder / f"{name}.log"
-        self.settings: Final = {"node": {"name": name}, "monitoring": None, **settings}
+        self.settings: Final = with_profile({"node": {"name": name}, "monitoring": None, **settings})
         self.settings["log"] = {"format": "text", **settings.get("log", {})}
         self.environment: Final[dict[str, str]] = {}  # extra environment variables for the process
         self.prefix: Final[list[str]] = []  # arguments before `twistd` on the command line

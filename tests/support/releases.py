@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from wampha.config.defaults import TABLES
 import re
 import shutil
 import subprocess
@@ -41,6 +42,18 @@ def since(version: str) -> dict[str, str]:
     """Return the part of `COMMITS` that begins with this release."""
     start = list(COMMITS).index(version)
     return dict(list(COMMITS.items())[start:])
+
+
+def newest_profile(commit: str) -> str | None:
+    """Return the newest value of `defaults` that a release accepts, or None if it refuses the key."""
+    newest = None
+    for version, released in COMMITS.items():
+        profile, _, _ = version.rpartition(".")
+        if profile in TABLES:
+            newest = profile
+        if released == commit:
+            return newest
+    raise ValueError(f"{commit} is no commit of a release")
 
 
 def marks_for(*commits: str) -> list[pytest.MarkDecorator]:

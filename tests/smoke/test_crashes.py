@@ -60,6 +60,7 @@ def test_calls_to_a_callee_on_a_killed_node(fresh_cluster: Callable[[], Cluster]
         assert caller.answer(request)[3] == ["next"]
 
 
+@pytest.mark.defaults(None)  # so the node has no disk, and no lifeline proves its death
 def test_restarted_node_serves_again(
     fresh_cluster: Callable[[], Cluster], tmp_path_factory: pytest.TempPathFactory
 ) -> None:

@@ -34,7 +34,6 @@ def test_a_session_moves_with_its_subscription_and_procedure(
 ) -> None:
     cluster = fresh_cluster()
     for node in cluster:
-        node.settings["node"]["drain"] = {"move_sessions": True}
         node.settings["listeners"][0]["auth"] = AUTH
     cluster.start()
     urls = [cluster["a"].url, cluster["b"].url]

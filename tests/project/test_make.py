@@ -55,6 +55,13 @@ def test_make_test_installs_only_the_first_tiers_packages(tmp_path: Path) -> Non
     assert "npm" not in plan
 
 
+@pytest.mark.parametrize("target", ["test", "lint"])
+def test_the_lint_includes_the_pages(target: str) -> None:
+    command = ["make", "--dry-run", target, "PYTHON=true"]
+    plan = subprocess.check_output(command, cwd=ROOT, env={"PATH": os.environ["PATH"]}, text=True)
+    assert "-m tools.docs.lint\n" in plan
+
+
 def test_ci_runs_the_first_tier_and_then_the_steps_of_the_second_in_parallel() -> None:
     environment = {"PATH": os.environ["PATH"], "MAKEFLAGS": "--dry-run", "PYTHON": "python3"}
     plan = subprocess.check_output(["bash", ".ci/run"], cwd=ROOT, env=environment, text=True)

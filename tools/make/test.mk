@@ -70,6 +70,7 @@ others-together:
 .PHONY: lint-python lint-backend lint-js
 lint-python: $(TESTABLE)
 	$(BIN)/ruff check .
+	$(BIN)/python -m tools.docs.lint
 	$(BIN)/mypy
 
 lint-backend: $(READY) .venv-inbox/.ready

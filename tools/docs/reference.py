@@ -12,8 +12,9 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple, get_args
 
 from tools.docs.guide_settings import keys_in_guides
-from wampha.config.defaults import NEWEST, TABLES, Computed
+from wampha.config.defaults import TABLES
 from wampha.config.paths import AnyPath
+from wampha.config.profiles import RECOMMENDED, Computed
 from wampha.config.schema import Settings
 
 PAGE: Final = Path(__file__).parents[2] / "docs" / "reference" / "configuration.md"
@@ -128,9 +129,9 @@ class _Reference:
         yield "\n".join(lines)
 
     def _recommended(self, section: Schema, key: str) -> str:
-        """Return the default that the newest table of `defaults` gives a key, or an empty string."""
+        """Return the default that the recommended table of `defaults` gives a key, or an empty string."""
         place = self._anchors.get(section["title"], "").replace("realm_templates", "realms")
-        value = TABLES[NEWEST].get(f"{place}.{key}")
+        value = TABLES[RECOMMENDED].get(f"{place}.{key}")
         if value is None:
             return ""
         shown = value.description if isinstance(value, Computed) else _default(value)
@@ -163,7 +164,9 @@ class _Reference:
         self._described[place] = {row.content for row in rows}
         if name == "Limits":
             yield from _common_limits(section)
-        yield from _tables(rows, _LIMIT_GROUPS if name == "Limits" else {})
+            yield from _limits_and_switches(section, rows)
+        else:
+            yield from _tables(rows)
         yield from self._links(section)
 
     def _links(self, section: Schema) -> Iterator[str]:
@@ -203,6 +206,17 @@ def _common_limits(section: Schema) -> Iterator[str]:
     yield "Most deployments need at most these ten. The tables below describe them and all others."
     rows = (f"| {purpose} | `{key}` |" for key, purpose in _COMMON_LIMITS.items())
     yield "\n".join(["| to | set |", "| --- | --- |", *rows])
+
+
+def _limits_and_switches(section: Schema, rows: list[_Row]) -> Iterator[str]:
+    switches = [row for row in rows if section["properties"][row.key].get("type") == "boolean"]
+    yield from _tables([row for row in rows if row not in switches], _LIMIT_GROUPS)
+    yield "### Switches"
+    yield (
+        "These keys under `limits` choose a behavior, and limit nothing. You can skip them if your file has "
+        "[`defaults`](defaults.md), which turns on those that we recommend."
+    )
+    yield from _tables(switches)
 
 
 def _places(schema: Schema, definitions: dict[str, Schema]) -> dict[str, list[str]]:

@@ -1,7 +1,7 @@
 """The key `defaults`: a release's recommended values for the settings that a file omits.
 
-They enter the file's data before it is validated, so all other code sees ordinary settings. Never change a released
-table or a function that it uses. A new recommendation needs a new table.
+They enter the file's data before it is validated, so all other code sees ordinary settings. `profiles.py` declares
+the values.
 
 The key also turns some notes of the status into advice; see `problems.separate_kinds`.
 """
@@ -10,81 +10,26 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from wampha import __version__
+from wampha.config.profiles import PROFILES, RECOMMENDED, Computed, table_of
 from wampha.config.yaml_document import Document
 
 KEY: Final = "defaults"
-_SYSTEM_DIRECTORY: Final = Path("/etc/wampha")  # of the systemd unit, the image and the chart
-_RUN_DIR_BYTES_MAX: Final = 92  # with "/admin.sock", the longest path of a Unix socket on macOS
+TABLES: Final = {profile: table_of(profile) for profile in PROFILES}
+NEWEST: Final = PROFILES[-1]
 _REALM_SECTIONS: Final = ("realms", "realm_templates")
 _NEVER_ADDED: Final = ("cluster", "monitoring", "auth")  # a default must start no cluster and no login
-
-
-class Computed(NamedTuple):
-    """A value that depends on the file's path or data. The function returns None to leave the setting alone."""
-
-    function: Callable[[Path, Mapping[str, Any]], object]
-    description: str  # for the reference
-
-
-def _is_system_file(file: Path) -> bool:
-    return file.is_relative_to(os.path.realpath(_SYSTEM_DIRECTORY))
-
-
-def _data_dir(file: Path, _: Mapping[str, Any]) -> str:
-    """The environment plays no part, because a service and an operator's shell must find the same directory."""
-    return "/var/lib/wampha" if _is_system_file(file) else str(file.with_suffix(".data"))
-
-
-def _run_dir(file: Path, _: Mapping[str, Any]) -> str | None:
-    directory = "/run/wampha" if _is_system_file(file) else str(file.with_suffix(".run"))
-    return directory if len(os.fsencode(directory)) <= _RUN_DIR_BYTES_MAX else None
-
-
-def _acknowledge_on_disk(_: Path, data: Mapping[str, Any]) -> bool | None:
-    node = data.get("node")
-    return True if isinstance(node, dict) and node.get("data_dir") else None
-
-
-# Setting -> value. `realms[]` includes the templates, and `mqtt` means only the listeners that accept MQTT.
-_TABLE_0_12: Final[Mapping[str, object]] = {
-    "node.data_dir": Computed(_data_dir, "`/var/lib/wampha`, or `NAME.data` beside the file"),
-    "node.run_dir": Computed(_run_dir, "`/run/wampha`, or `NAME.run` beside the file"),
-    "node.drain.move_sessions": True,
-    "limits.acknowledge_on_disk": Computed(_acknowledge_on_disk, "`true`, unless `node.data_dir` is null"),
-    "limits.expire_leftovers": True,
-    "limits.keep_reading_callees": True,
-    "listeners[].mqtt.durable_sessions": True,
-    "listeners[].mqtt.extended_queues": True,
-    "monitoring.auth.confine_operators": True,
-    "realms[].call_queue_max": 100,
-    "realms[].procedures[].balance": "least_busy",
-    "realms[].retained_testaments": True,
-}
-_TABLE_0_13: Final[Mapping[str, object]] = {
-    **_TABLE_0_12,
-    "node.protect_data_dir": True,
-    "cluster.lifelines": True,
-    "cluster.wait_for_direct_links": True,
-    "limits.only_acknowledgements_wait": True,
-    "limits.ordered_drains": True,
-    "limits.pace_moves": True,
-    "limits.report_unqueued_events": True,
-    "limits.trust_survivors": True,
-}
-TABLES: Final = {"0.12": _TABLE_0_12, "0.13": _TABLE_0_13}
-NEWEST: Final = "0.13"
 
 
 class Defaults(NamedTuple):
     """The effect of the key on a file. The settings have their names in the tables."""
 
     values: Mapping[str, object]  # that the key has added
-    missing: Mapping[str, object]  # that the newest table would add to those
+    missing: Mapping[str, object]  # that the recommended table would add to those
     are_applied: bool
 
 
@@ -98,16 +43,16 @@ def apply_defaults(document: Document) -> Defaults:
     release = data.get(KEY)
     if isinstance(release, str) and release in TABLES:
         document.data, values = _completed(data, TABLES[release], file)
-        _, missing = _completed(document.data, TABLES[NEWEST], file)
+        _, missing = _completed(document.data, TABLES[RECOMMENDED], file)
         return Defaults(values, missing, are_applied=True)
     if release is not None:
         document.report((KEY,), _mistake(release))
-    _, missing = _completed(data, TABLES[NEWEST], file)
+    _, missing = _completed(data, TABLES[RECOMMENDED], file)
     return Defaults({}, missing, are_applied=False)
 
 
 def _mistake(release: object) -> str:
-    remedy = f'write {KEY}: "{NEWEST}"'
+    remedy = f'write {KEY}: "{RECOMMENDED}"'
     if isinstance(release, float):
         return f"needs quotes, because YAML cannot tell the numbers 0.2 and 0.20 apart; {remedy}"
     if isinstance(release, str) and _numbers(release) > _numbers(__version__):

@@ -16,6 +16,7 @@ from wampha.cli.operate.admin import socket_path
 from wampha.config.defaults import NEWEST, TABLES, apply_defaults
 from wampha.config.difference import differences
 from wampha.config.load import load
+from wampha.config.profiles import RECOMMENDED
 from wampha.config.yaml_document import Document
 from wampha.errors import ConfigError
 
@@ -48,11 +49,10 @@ def spelled_out(*, balance: str, call_queue_max: int, is_on: bool, **node: str |
     }
 
 
-def test_the_table_of_0_12_never_changes(file: Path) -> None:
+def test_0_12_has_the_effect_of_its_spelled_out_values(file: Path) -> None:
     directories = {"data_dir": str(file.parent / "a.data"), "run_dir": str(file.parent / "a.run")}
     expected = load(written(file, **spelled_out(balance="least_busy", call_queue_max=100, is_on=True, **directories)))
     assert [each.path for each in differences(expected, load(written(file, defaults="0.12")))] == [("defaults",)]
-    assert len(TABLES["0.12"]) == 12
 
 
 def test_0_13_only_adds_to_0_12(file: Path) -> None:
@@ -167,7 +167,7 @@ def test_check_names_the_lower_limit_of_a_cluster_with_one_worker(file: Path) ->
 
 def test_the_examples_have_the_key_but_no_file_that_an_upgrade_replaces() -> None:
     examples = [*ROOT.glob("config/*.yaml"), *ROOT.glob("examples/*.yaml"), *ROOT.glob("examples/*/config.yaml")]
-    assert {yaml.safe_load(each.read_text())["defaults"] for each in examples} == {NEWEST}
+    assert {yaml.safe_load(each.read_text())["defaults"] for each in examples} == {RECOMMENDED}
     for name in ("packaging/compose/node.yaml", "packaging/image/config.yaml"):
         assert "defaults" not in yaml.safe_load((ROOT / name).read_text())
 

@@ -6,8 +6,9 @@ import json
 from collections.abc import Iterator
 from typing import Final
 
-from wampha.config.defaults import KEY, NEWEST
+from wampha.config.defaults import KEY
 from wampha.config.load import Loaded
+from wampha.config.profiles import RECOMMENDED
 from wampha.config.schema import Settings
 from wampha.node.memory_only import keeping_mqtt
 
@@ -16,12 +17,12 @@ _CHANGING: Final = 'docs/reference/defaults.md, "Change to newer defaults"'
 
 
 def defaults_notes(loaded: Loaded) -> Iterator[str]:
-    """Yield notes on what the newest defaults would change in a file, and on the limits of those that it has."""
+    """Yield notes on what the recommended defaults would change in a file, and on the limits of those that it has."""
     defaults = loaded.defaults
     if defaults.missing:
         listed = ", ".join(f"{setting}: {_shown(value)}" for setting, value in defaults.missing.items())
         guide = _CHANGING if defaults.are_applied else _ADDING
-        yield f'note: the recommended line `{KEY}: "{NEWEST}"` would set {listed}. First read {guide}'
+        yield f'note: the recommended line `{KEY}: "{RECOMMENDED}"` would set {listed}. First read {guide}'
     if defaults.are_applied and "run_dir" not in loaded.settings.node.model_fields_set:
         yield "note: this file's path is too long for an admin socket beside it; to get one, set node.run_dir"
     if note := _large_messages_note(loaded.settings):

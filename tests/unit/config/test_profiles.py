@@ -1,0 +1,91 @@
+"""A released profile never changes, and the manual describes each of its settings."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.releases import since
+from tools.docs import defaults as page
+from tools.docs import reference
+from wampha.config.defaults import TABLES, apply_defaults
+from wampha.config.profiles import ENTRIES, PROFILES, RECOMMENDED
+from wampha.config.yaml_document import Document
+from wampha.limits import Limits
+
+# Never edit these tables. Add one for each release.
+V0_12 = {
+    "node.data_dir": "/application/node.data",
+    "node.run_dir": "/application/node.run",
+    "node.drain.move_sessions": True,
+    "limits.acknowledge_on_disk": True,
+    "limits.expire_leftovers": True,
+    "limits.keep_reading_callees": True,
+    "listeners[].mqtt.durable_sessions": True,
+    "listeners[].mqtt.extended_queues": True,
+    "monitoring.auth.confine_operators": True,
+    "realms[].call_queue_max": 100,
+    "realms[].procedures[].balance": "least_busy",
+    "realms[].retained_testaments": True,
+}
+V0_13 = {
+    **V0_12,
+    "node.protect_data_dir": True,
+    "cluster.lifelines": True,
+    "cluster.wait_for_direct_links": True,
+    "limits.only_acknowledgements_wait": True,
+    "limits.ordered_drains": True,
+    "limits.pace_moves": True,
+    "limits.report_unqueued_events": True,
+    "limits.trust_survivors": True,
+}
+FROZEN = {"0.12": V0_12, "0.13": V0_13}
+EVERY_SECTION = {
+    "cluster": {},
+    "listeners": ({"protocols": ("mqtt",)},),
+    "monitoring": {"auth": {}},
+    "realms": ({"procedures": ({},)},),
+}
+
+
+def added_by(profile):
+    return apply_defaults(Document("/application/node.yaml", {"defaults": profile, **EVERY_SECTION})).values
+
+
+@pytest.mark.parametrize("profile", FROZEN)
+def test_a_released_profile_never_changes(profile):
+    assert added_by(profile) == FROZEN[profile]
+    assert TABLES[profile].keys() == FROZEN[profile].keys()
+
+
+def test_each_released_or_recommended_profile_is_frozen():
+    released = {version.rpartition(".")[0] for version in since("0.12.0")}
+    assert released.intersection(PROFILES) <= FROZEN.keys()
+    assert list(FROZEN)[-1] == RECOMMENDED
+
+
+def test_0_14_has_the_values_of_0_13():
+    assert added_by("0.14") == V0_13
+
+
+def test_each_setting_is_declared_once_and_differs_from_the_schemas_default():
+    assert len({entry.setting for entry in ENTRIES}) == len(ENTRIES)
+    for entry in ENTRIES:
+        assert added_by(entry.release)[entry.setting] != page.schema_default(entry.setting)
+        assert entry.former and entry.price
+
+
+def test_the_page_has_the_declared_tables():
+    text = page.PAGE.read_text()
+    assert page.written(text) == text, "run make reference"
+    for entry in ENTRIES:
+        assert entry.former in text and entry.price in text
+
+
+def test_the_reference_lists_the_switches_apart_from_the_limits():
+    chapter = reference.page().partition("## `limits`")[2].partition("\n## ")[0]
+    limits, switches = chapter.split("### Switches")
+    for key, field in Limits.model_fields.items():
+        is_switch = field.annotation is bool
+        assert (f"\n| `{key}` |" in switches) is is_switch
+        assert (f"\n| `{key}` |" in limits) is not is_switch
+    assert switches.count("| boolean |") == 9, "put a new switch into the section of its feature"

@@ -1,4 +1,4 @@
-// The checks of test_choice.py for JavaScript.
+// The checks of tests/unit/python_client/test_choice.py for JavaScript.
 import assert from "node:assert/strict";
 
 import { Client } from "../../../clients/js/dist/readable.js";

@@ -72,6 +72,7 @@ def test_the_command_line_and_python(monkeypatch: pytest.MonkeyPatch, url: str, 
     assert (route.next(url) is None) is is_direct
 
 
+@pytest.mark.javascript
 def test_javascript() -> None:
     command = ["node", "--input-type=module", "--eval", JAVASCRIPT, json.dumps(CASES)]
     assert subprocess.check_output(command, cwd=ROOT, text=True, timeout=START_S) == ""

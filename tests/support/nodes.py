@@ -5,7 +5,6 @@ After each test, an unexpected error or traceback in a node's log fails the test
 
 from __future__ import annotations
 
-from tests.support.profiles import with_profile
 import json
 import os
 import re
@@ -22,6 +21,7 @@ from typing import IO, Any, Final, Generic, Self, TypeVar
 
 from tests.support import warm
 from tests.support.ports import free_ports
+from tests.support.profiles import with_profile
 from tests.support.wampclient import ConnectionEndedError, Session
 
 START_S: Final = 45.0  # a node needs about one second; two cores may be shared by several test runs
@@ -35,7 +35,7 @@ RESUMABLE_REALM: Final = "resumable"  # its sessions may outlive their connectio
 GRACE_S: Final = 3.0  # seconds that such a session outlives its connection
 META_REALM: Final = "meta"  # its sessions may change state through the meta API
 QUEUED_REALM: Final = "queued"  # its calls may wait for callees
-TELLING_REALM: Final = "telling"  # it discloses callers to callees
+TELLING_REALM: Final = "telling"  # it discloses callers to callees, and its calls never wait for a busy callee
 
 # Forbidden in any log: Python's and Twisted's markers for unhandled errors, and lines of level error or critical.
 _BAD_LINE: Final = re.compile(
@@ -113,7 +113,7 @@ def client_settings(port: int) -> dict[str, Any]:
             {"name": REALM, "roles": [ALL_RIGHTS], "history": [HISTORY]},
             {"name": META_REALM, "roles": [MEANT], "history": [HISTORY]},
             {"name": QUEUED_REALM, "roles": [ALL_RIGHTS], "call_queue_max": 10},
-            {"name": TELLING_REALM, "roles": [TELLING], "history": [HISTORY]},
+            {"name": TELLING_REALM, "roles": [TELLING], "history": [HISTORY], "call_queue_max": 0},
             {"name": RESUMABLE_REALM, "roles": [MEANT], "resumable_sessions": {"grace_s": GRACE_S}},
         ],
         "listeners": [
@@ -158,6 +158,9 @@ class NodeProcess:
 
     def launch(self) -> NodeProcess:
         """Start the process and return at once."""
+        has_workers = self.settings["node"].get("workers", 1) != 1
+        if has_workers and "defaults" in self.settings and "cluster" not in self.settings:
+            self.settings["node"].setdefault("data_dir", None)  # such a node would refuse the profile's directory
         config = self._folder / f"{self.name}.yaml"
         config.write_text(json.dumps(self.settings, indent=1))  # JSON is YAML
         self._launched = self.log_path.stat().st_size if self.log_path.exists() else 0

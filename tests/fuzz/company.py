@@ -18,6 +18,7 @@ from twisted.internet.task import Clock
 from tests.fuzz.grammar import ROLES
 from tests.fuzz.seats import Seat, Socket
 from tests.support.core import ALL, MEANT, Log, Node, Trusting
+from tests.support.profile_rules import rules_with
 from tests.support.scram import verifier
 from tests.support.transports import websocket_request
 from tests.support.wire import FAMILIES, Wire
@@ -36,7 +37,7 @@ from wampha.messages.relayed import CallEnd, Invoke, Query, QueryReply, Reply
 from wampha.metrics import Counters
 from wampha.routing.rules.client_features import Undeclared
 from wampha.routing.rules.permissions import Authorizer, Permission, Permissions
-from wampha.routing.rules.realm_rules import RealmRules, ResumptionRules
+from wampha.routing.rules.realm_rules import ResumptionRules
 from wampha.state.commands import (
     VERSION,
     AddRegistration,
@@ -179,7 +180,7 @@ class Company:
             resumption=ResumptionRules(_GRACE_S, 4096, 10_000),
             call_queue_max=3,
             realms=[
-                RealmRules(
+                rules_with(
                     "realm3",
                     {"meant": Permissions((ALL, MEANT)), "user": Permissions((ALL,))},
                     strict_uris=True,

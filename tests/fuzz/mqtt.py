@@ -14,10 +14,11 @@ from typing import Any, Final
 from tests.fuzz.chunks import pieces
 from tests.fuzz.company import ALL_ROLES, ShortLog, reachable
 from tests.fuzz.seats import Seat
-from tests.support import mqtt
+from tests.support import mqtt, profiles
 from tests.support.mqtt import Client, Message, Reply, connect_packet, field, packet, properties, publish_packet
 from tests.support.mqtt_node import MqttNode
 from tests.support.wire import ENCODE, FAMILIES
+from wampha.config.defaults import NEWEST
 from wampha.limits import KIB, Limits
 from wampha.messages.values import Family, dump
 from wampha.mqtt.wire.packets import Violation
@@ -35,6 +36,7 @@ _EXPIRY_S: Final = 5
 _CENSUS_INPUTS: Final = 500  # inputs between two checks for leftovers
 _OBJECTS_MORE_MAX: Final = 400_000  # allowed growth, for the limited caches
 _WEBSOCKET, _SLOW, _RETAIN = 1, 2, 8  # flags in an input's first byte
+_IN_MEMORY: Final = 32  # a flag: the node has no `defaults`, so its sessions are not durable
 _PROPERTIES: Final = {
     "payload_format": 0,
     "message_expiry": 3,
@@ -127,7 +129,11 @@ class Fleet:
         assert objects - self._objects < _OBJECTS_MORE_MAX, f"{objects} objects, after {self._objects}"
 
 
-_fleet: Final = cache(lambda _: Fleet())  # one for each target, so that its inputs can be replayed
+@cache
+def _fleet(target: str, profile: str | None = NEWEST) -> Fleet:
+    """Return a separate fleet for each target, so that its inputs can be replayed."""
+    with profiles.using(profile):
+        return Fleet()
 
 
 # ---- one packet
@@ -194,7 +200,9 @@ def connection(data: bytes) -> bool:
     """Fuzz a connection with a session. The input has flags, the chunk size, and records for `_stream`."""
     if len(data) < 3:
         return False
-    fleet, flags, stream = _fleet("connection"), data[0], _stream(data[2:])
+    flags = data[0]
+    stream = _stream(data[2:])
+    fleet = _fleet("connection", None if flags & _IN_MEMORY else NEWEST)
     client = _client(fleet, stream, flags)
     transport = client.socket.transport
     if flags & _SLOW:
@@ -217,8 +225,9 @@ def connection(data: bytes) -> bool:
 def connection_seeds() -> list[bytes]:
     talks = [talk for version in _VERSIONS[:3] for talk in _talks(version)]
     return [
-        bytes((8 | number % 8, number % 3 * 7)) + b"\xfe".join(each[:1] + _body(each) for each in talk)
+        bytes((sessions | 8 | number % 8, number % 3 * 7)) + b"\xfe".join(each[:1] + _body(each) for each in talk)
         for number, talk in enumerate(talks)
+        for sessions in (0, _IN_MEMORY)
     ]
 
 

@@ -13,6 +13,8 @@ import pytest
 
 from tests.scripts.player import Player
 
+pytestmark = pytest.mark.usefixtures("with_and_without_defaults")
+
 SCRIPTS = sorted(Path(__file__).parent.glob("*.script"))
 
 

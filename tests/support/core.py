@@ -12,12 +12,13 @@ from typing import Any, NamedTuple
 from autobahn.wamp import message as autobahn
 from autobahn.wamp.role import RoleCalleeFeatures, RoleCallerFeatures, RolePublisherFeatures, RoleSubscriberFeatures
 
+from tests.support.profile_rules import completed_limits, moves_sessions, rules_with
 from wampha.auth.anonymous import Anonymous
 from wampha.auth.digests import DigestMatcher
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.steps import Proved, RandomSource, no_channel
 from wampha.ledger.cluster_time import ClusterTime
-from wampha.limits import Limits, LiveLimits, RoleLimits
+from wampha.limits import Limits, RoleLimits
 from wampha.messages.model import (
     NO_OPTIONS,
     Call,
@@ -202,6 +203,25 @@ class Log:
     def append(self, command: Command) -> int:
         self.entries.append(encode(command))
         return len(self.entries)
+
+
+class FakeDisk:
+    """A journal that syncs as soon as it is asked to. The simulations have slow and failing ones."""
+
+    failure = None
+    is_slow = False
+    needs_pause = False
+    stopped_ms = 0
+
+    def __init__(self, ledger: FakeLedger) -> None:
+        self._ledger = ledger
+
+    @property
+    def tables(self) -> Tables:
+        return self._ledger.tables
+
+    def sync(self, index: int) -> bool:
+        return True
 
 
 class FakeLedger:
@@ -493,6 +513,7 @@ class Peer:
         **details: Any,
     ) -> None:
         """`after`: the last request id that the session has used; `details` are those of HELLO."""
+        self.node = node
         self.client = RecorderClient()
         self.client_handler = node.router.connected(self.client, auth_for(role))
         self._request = after
@@ -510,6 +531,8 @@ class Peer:
         return self._request
 
     def take(self) -> list[Any]:
+        """Return the new messages, including the acknowledgements that only waited for a sync."""
+        start_syncs(self.node.router)
         return self.client.take()
 
     def one(self) -> Any:
@@ -603,9 +626,7 @@ class Node:
         slow_clients: SlowPolicy = SlowPolicy.DISCONNECT,
         histories: Iterable[HistorySpec] = (),
         history_as_list: bool = False,
-        retained_testaments: bool = False,
         resumption: ResumptionRules | None = None,
-        call_queue_max: int = 0,
         roles: Mapping[str, Authorizer] | None = None,
         role_limits: Mapping[str, RoleLimits] | None = None,
         realms: Iterable[RealmRules] = (),
@@ -614,12 +635,16 @@ class Node:
         reports_sessions: bool = False,
         clock: Any = None,
         outbox: Any = None,
+        **rules: Any,
     ) -> None:
-        """See `FakeLedger` for `reports_sessions`. `realms` are added to realm1 and realm2."""
+        """See `FakeLedger` for `reports_sessions`. `realms` are added to realm1 and realm2.
+
+        `rules` are further fields of realm1's `RealmRules`. The current profile completes them and the limits.
+        """
         self.counters = Counters()
         self.clock = clock or FakeClock()
         self.outbox = outbox or RecorderOutbox()
-        self.limits = limits or LiveLimits()
+        self.limits = completed_limits(limits)
         self.audit = RecordedAudit()
         self.local_node = FakeLocalNode()
         self.listener_auths: list[ListenerAuth] = [Trusting({})]  # for sessions that migrate here
@@ -627,6 +652,8 @@ class Node:
         self.incarnation = Incarnation(name, int.from_bytes(name.encode()[-7:]))
         self.ledger = FakeLedger(self.log, self.incarnation, None, self.counters, reports_sessions=reports_sessions)
         self.ledger.time = ClusterTime(self.clock)
+        if self.limits.acknowledge_on_disk:
+            self.ledger.journal = FakeDisk(self.ledger)
         self.step_clock = StepClock(self.clock)
         self.work = Work(self.step_clock, self.ledger)
         self.router = Router(
@@ -643,19 +670,18 @@ class Node:
                 stores=Stores(),
             ),
             realms=[
-                RealmRules(
+                rules_with(
                     "realm1",
                     {"user": Permissions(permissions), **(roles or {})},
-                    strict_uris,
-                    slow_clients,
+                    strict_uris=strict_uris,
+                    slow_clients=slow_clients,
                     timeout_unit_s=timeout_unit_s,
                     undeclared=undeclared,
                     histories=tuple(histories),
                     history_as_list=history_as_list,
-                    retained_testaments=retained_testaments,
                     resumption=resumption,
-                    call_queue_max=call_queue_max,
                     role_limits=role_limits or {},
+                    **rules,
                 ),
                 _open_realm("realm2"),
                 *realms,
@@ -675,6 +701,11 @@ class Node:
 
     def join(self, **options: Any) -> Peer:
         return Peer(self, **options)
+
+    def drain(self, **options: Any) -> None:
+        """Call `Router.drain`. Unless the test passes `moves`, the profile decides that."""
+        options.setdefault("moves", moves_sessions())
+        self.router.drain(**options)
 
     def use_up_slices(self) -> None:
         """Make each step of a job take a whole slice from now on."""
@@ -818,6 +849,8 @@ class Cluster:
         while moving:
             self.commit()
             moving = False
+            for node in self.nodes.values():
+                start_syncs(node.router)
             for source, target in list(self.wires):
                 if source in self.held or target in self.held:
                     continue
@@ -825,6 +858,11 @@ class Cluster:
                 self.carry(source, target)
             for node in self.nodes.values():
                 moving = node.advance_sessions() or moving
+
+
+def start_syncs(router: Router) -> None:
+    """Ask the disks now, as the next event-loop iteration would. The router's other timers still wait for the test."""
+    router.disk_waits._ask_voters()
 
 
 def hello(
@@ -847,4 +885,4 @@ def refusal(message: Any, code: int, request: int) -> str:
 
 
 def _open_realm(name: str) -> RealmRules:
-    return RealmRules(name, {"user": Permissions((ALL,))})
+    return rules_with(name, {"user": Permissions((ALL,))})

@@ -14,10 +14,11 @@ from twisted.internet.task import Clock
 from tests.fuzz.seats import Socket, masked_frame, websocket_messages
 from tests.support import mqtt
 from tests.support.core import Node, auth_for
+from tests.support.profile_rules import completed_limits
+from tests.support.profiles import settings_from
 from tests.support.transports import websocket_request
 from tests.support.wire import FAMILIES, Wire
 from wampha.auth.steps import RandomSource
-from wampha.config.schema import Settings
 from wampha.limits import Limits
 from wampha.metrics import Counters
 from wampha.mqtt.extension import MqttExtension
@@ -32,6 +33,13 @@ from wampha.transport.websocket.factory import WebSocketFactory
 _TICK_S: Final = 0.05
 
 
+class VirtualClock(ReactorClock):
+    """A clock whose wall time advances with the test's reactor. Durable sessions expire by that time."""
+
+    def wall_ms(self) -> int:
+        return 10**12 + round(1000 * self.now())
+
+
 class MqttNode:
     """A node whose anonymous clients may do everything in `realm1`. It is also its own listener."""
 
@@ -42,7 +50,7 @@ class MqttNode:
     ) -> None:
         """`options` is the listener's `mqtt` section. `given` goes to `Node`."""
         self.reactor: Final = Clock()
-        clock, limits = ReactorClock(self.reactor), limits or Limits()
+        clock, limits = VirtualClock(self.reactor), completed_limits(limits)
         delivery = Delivery(counters=Counters(), reactor=self.reactor)
         self.core: Final = Node(name, limits=limits, reports_sessions=True, clock=clock, outbox=delivery, **given)
         core, wire = self.core, Wire(limits=limits)
@@ -73,7 +81,7 @@ class MqttNode:
         listener = {"endpoint": "tcp:1883", "protocols": ["mqtt"], "mqtt": options or {}}
         core.counters.define(MqttExtension.COUNTERS)
         self.extension: Final = MqttExtension(host)
-        self.extension.prepare(Settings.model_validate({"realms": [{"name": "realm1"}], "listeners": [listener]}))()
+        self.extension.prepare(settings_from({"realms": [{"name": "realm1"}], "listeners": [listener]}))()
 
     def serve_other(self, factory: Any, subprotocols: Any) -> None:
         self.tcp, self.service.other_subprotocols = factory, subprotocols

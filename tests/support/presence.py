@@ -8,6 +8,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from tests.support.core import Cluster, FakeClock, Node, Peer, RecorderClient, Trusting, hello
+from tests.support.profiles import settings_from
 from wampha.auth.anonymous import Anonymous
 from wampha.auth.steps import Grant, LoginRequest, RandomSource, Steps
 from wampha.config.rules import rules_of
@@ -84,7 +85,7 @@ class Tab(Peer):
 
 
 def settings_of(realm: Mapping[str, Any], **more: Any) -> Settings:
-    return Settings.model_validate({"realms": [realm], "listeners": [], **more})
+    return settings_from({"realms": [realm], "listeners": [], **more})
 
 
 def extend(node: Node) -> PresenceExtension:

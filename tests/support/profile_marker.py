@@ -1,4 +1,4 @@
-"""A pytest plugin for the marker `defaults` and the fixture `each_profile`."""
+"""A pytest plugin for the marker `defaults` and the fixtures that repeat a test with several profiles."""
 
 from __future__ import annotations
 
@@ -10,7 +10,18 @@ from tests.support import profiles
 from wampha.config.defaults import NEWEST
 
 
-@pytest.fixture(params=[pytest.param(each, marks=pytest.mark.defaults(each)) for each in profiles.PROFILES])
+def _cases(*chosen: str | None) -> list[object]:
+    return [pytest.param(each, marks=pytest.mark.defaults(each)) for each in chosen]
+
+
+@pytest.fixture(params=_cases(None, NEWEST))
+def with_and_without_defaults(request: pytest.FixtureRequest) -> str | None:
+    """Run a test without the key and with the newest profile. The test must have no marker `defaults`."""
+    assert profiles.current() == request.param
+    return request.param
+
+
+@pytest.fixture(params=_cases(*profiles.PROFILES))
 def each_profile(request: pytest.FixtureRequest) -> str | None:
     """Run a test once with each profile, and once without the key. The test must have no marker `defaults`."""
     assert profiles.current() == request.param

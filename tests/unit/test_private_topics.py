@@ -66,6 +66,7 @@ class User(Peer):
 
     def __init__(self, node: Node, name: str, role: str = "user", *, verified: bool = True) -> None:
         login = GrantingLogin(Grant(name, role, "ticket", "static", verified=verified))
+        self.node = node
         self.client, self.authid, self.verified, self._request = RecorderClient(), name, verified, 0
         self.client_handler = node.router.connected(self.client, ListenerAuth({"anonymous": login}))
         self.receive(hello("app"))

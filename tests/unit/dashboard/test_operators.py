@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
+from tests.support.profile_rules import rules_with
 from tests.unit.observe.operator_port import ALICE, CAROL, PROXY, RULES, Port, statuses
 from wampha.auth.ticket import TicketHolder
 from wampha.dashboard import live, operators
 from wampha.messages.payload import Payload
 from wampha.routing.rules.permissions import Permissions
-from wampha.routing.rules.realm_rules import RealmRules
 
 
 @pytest.fixture
@@ -268,7 +268,7 @@ def test_a_watch_ends_when_its_role_loses_the_permission(port: Port) -> None:
     token = port.token("alice")
     events = start_watch(port, token)
     port.node.join().publish("open.a")
-    port.node.router.reconfigure([RealmRules("realm1", {"user": Permissions(())})])
+    port.node.router.reconfigure([rules_with("realm1", {"user": Permissions(())})])
     assert port.ask(events, token).status == 403
 
 

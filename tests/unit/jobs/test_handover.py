@@ -316,7 +316,7 @@ def test_a_draining_node_lets_its_only_worker_reconnect_at_once(has_substitute, 
     worker, running = start(world, "b", 1, _job_runs=[])
     if has_substitute:
         world.worker("a")
-    world["b"].router.drain(spread_s=0, answer_s=2, calls_s=15, done=lambda: None)
+    world["b"].drain(spread_s=0, answer_s=2, calls_s=15, done=lambda: None)
     world.run(0.5)
     assert (not world["b"].router.sessions()) == is_gone
     assert not any(isinstance(each, Interrupt) for each in worker.take())
@@ -329,7 +329,7 @@ def test_a_job_that_a_drain_has_let_go_begins_no_call_on_that_node():
     world = World("a", "b")
     worker, _ = start(world, "b", 1, _job_runs=[])
     worker.client.input_waits = True
-    world["b"].router.drain(spread_s=0, answer_s=2, calls_s=15, done=lambda: None)
+    world["b"].drain(spread_s=0, answer_s=2, calls_s=15, done=lambda: None)
     worker.call("mail.send")
     assert worker.one().details == {"x_undelivered": True}
 

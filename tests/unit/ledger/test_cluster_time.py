@@ -8,12 +8,11 @@ from typing import Any
 import pytest
 
 from tests.support.core import FakeClock
-from tests.support.mqtt_node import MqttNode
+from tests.support.mqtt_node import MqttNode, VirtualClock
 from tests.unit.mqtt.durable import ON, inboxes, publish, returned, subscriber
 from tests.unit.routing.meta.ordered import POSITION, Place, docs
 from wampha.ledger.cluster_time import LOWS_MAX, SETTLE_S, ClusterTime
 from wampha.observe.status.health import cluster_notes, cluster_problems
-from wampha.system.clock import ReactorClock
 
 WEEK_MS = 7 * 86_400_000
 
@@ -67,7 +66,7 @@ def test_a_wrong_clock_and_a_jump_are_only_notes() -> None:
 
 def test_sessions_and_messages_expire_on_time_after_a_jump(monkeypatch: pytest.MonkeyPatch) -> None:
     epoch_ms = 10**12
-    monkeypatch.setattr(ReactorClock, "wall_ms", lambda clock: epoch_ms + round(1000 * clock.now()))
+    monkeypatch.setattr(VirtualClock, "wall_ms", lambda clock: epoch_ms + round(1000 * clock.now()))
     node = MqttNode(None, ON)
 
     def run(seconds: int) -> None:

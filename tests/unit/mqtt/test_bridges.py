@@ -92,8 +92,8 @@ def test_prefixes_of_other_brokers_are_ordinary_topics_with_one_warning():
     node = MqttNode()
     filters = ("$queue/x", "$share/group/x", "$exclusive/x", "$queue", "$queues/x", "a/$queue/x")
     with capturedLogs() as logs:
-        assert node.connect().subscribe(*filters) == (0, 0x9E, 0, 0, 0, 0)
-        assert node.connect(version=4).subscribe(*filters) == (0, 0x80, 0, 0, 0, 0)
+        assert node.connect().subscribe(*filters) == (0, 0, 0, 0, 0, 0)
+        assert node.connect(version=4).subscribe(*filters) == (0, 0, 0, 0, 0, 0)
     assert [each["prefix"] for each in logs if "prefix" in each] == ["$queue/", "$exclusive/"]
 
 

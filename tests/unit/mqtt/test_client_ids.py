@@ -41,7 +41,8 @@ def test_an_empty_id_has_only_the_topics_of_the_assigned_one() -> None:
     assert client.subscribe(f"d/{assigned}/#", "d//#", "d/+/#") == (0, 0x87, 0x87)
 
 
-def test_a_kept_session_keeps_its_topics_through_a_reload_and_a_return() -> None:
+@pytest.mark.parametrize("is_durable", [True, pytest.param(False, marks=pytest.mark.defaults(None))])
+def test_a_kept_session_keeps_its_topics_through_a_reload_and_a_return(is_durable: bool) -> None:
     node, kept = permit(MqttNode(), "d.{client_id}.*"), {"clean": False, "session_expiry": 60}
     first = node.connect("lamp", **kept)
     assert first.subscribe("d/lamp/#", options=1) == (1,)
@@ -52,4 +53,5 @@ def test_a_kept_session_keeps_its_topics_through_a_reload_and_a_return() -> None
     assert again.connack.present and again.message().payload == b"on"
     again.disconnect()
     permit(node, "d.{authid}.*")
-    assert not node.connect("lamp", **kept).connack.present
+    forbidden = node.connect("lamp", **kept)
+    assert forbidden.connack.present is is_durable, "a session in memory ends with its permission"

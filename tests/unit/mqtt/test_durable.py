@@ -40,7 +40,8 @@ from wampha.limits import KIB, Limits
 from wampha.mqtt.outgoing import WINDOW_MAX
 from wampha.routing.sessions.end_reasons import LOGGED_OUT
 from wampha.state.commands import ExtendedHistorySpec
-from wampha.system.clock import ReactorClock
+
+pytestmark = pytest.mark.usefixtures("with_and_without_defaults")
 
 
 def is_silent(node, client):
@@ -266,8 +267,7 @@ def test_a_return_has_no_time_limit_while_its_filters_are_being_subscribed(monke
     assert (connack.reason, connack.present) == (0, True)
 
 
-def test_sessions_and_messages_expire(monkeypatch):
-    monkeypatch.setattr(ReactorClock, "wall_ms", lambda clock: 10**12 + round(1000 * clock.now()))
+def test_sessions_and_messages_expire():
     node = durable()
     subscriber(node).disconnect()
     subscriber(node, name="brief").disconnect(session_expiry=5)
@@ -333,7 +333,7 @@ def test_a_filter_without_room_is_refused():
 def test_a_node_without_the_switch_serves_existing_sessions_and_creates_none():
     node = durable()
     subscriber(node).disconnect()
-    publish(node := successor(node, options={}), 1)
+    publish(node := successor(node, options={"durable_sessions": False}), 1)
     subscriber(node, name="new")
     assert taken(node, returned(node)) == ["1"] and [*inboxes(node)] == ["device"]
 

@@ -87,7 +87,8 @@ def test_the_longest_uri_is_the_longest_topic_and_longer_properties_are_left_out
 
 
 @pytest.mark.limit("mqtt.kept_sessions_max")
-def test_sessions_above_the_limit_end_with_their_connection():
+@pytest.mark.defaults(None)
+def test_sessions_in_memory_above_the_limit_end_with_their_connection():
     node = MqttNode(options={"kept_sessions_max": 1})
     for name in "ab":
         node.connect(name, session_expiry=60).disconnect()
@@ -201,13 +202,15 @@ def test_a_message_that_is_too_large_for_the_client_defines_no_alias():
 
 
 @pytest.mark.limit("mqtt.session_expiry_max_s")
+@pytest.mark.usefixtures("with_and_without_defaults")
 def test_a_session_waits_no_longer_than_the_listener_allows():
     node = MqttNode(options={"session_expiry_max_s": 2})
-    node.connect("a", session_expiry=60).disconnect(session_expiry=600)
+    for name in "ab":
+        node.connect(name, session_expiry=60).disconnect(session_expiry=600)
     node.pass_time(1.5)
-    assert node.core.router.sessions() == 1
+    assert node.connect("a", clean=False).connack.present
     node.pass_time(1)
-    assert node.core.router.sessions() == 0
+    assert not node.connect("b", clean=False).connack.present
 
 
 @pytest.mark.limit("mqtt.client_queue_bytes_max")

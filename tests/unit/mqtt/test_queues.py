@@ -9,6 +9,7 @@ import pytest
 from tests.support.core import ALL
 from tests.support.mqtt import DISCONNECT, PUBACK, SUBACK, SUBSCRIBE, field, packet
 from tests.support.mqtt_node import MqttNode
+from tests.support.profile_rules import rules_with
 from tests.unit.mqtt.durable import (
     JOBS,
     KEPT,
@@ -27,22 +28,15 @@ from wampha.limits import KIB, MIB, Limits
 from wampha.routing.access.policy_reload import NO_PERMISSIONS
 from wampha.routing.rules.named_permissions import static_permissions
 from wampha.routing.rules.permissions import Permission
-from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.storage import posting
 from wampha.routing.storage.erasures import Target
 from wampha.state import inbox_requests
 from wampha.state.commands import InboxStoreBatch, Posted, decode, version_of
 from wampha.state.inbox_requests import Open, Trim
-from wampha.system.clock import ReactorClock
 
 SMALL = Limits(client_queue_bytes_max=64 * KIB)
 FLOOD = 40 * ["x" * 3000]  # twice as much as a small queue holds
 PUBLISH = Permission("", "prefix", frozenset(("publish",)))
-
-
-@pytest.fixture(autouse=True)
-def _virtual_wall_clock(monkeypatch):
-    monkeypatch.setattr(ReactorClock, "wall_ms", lambda clock: 10**12 + round(1000 * clock.now()))
 
 
 def extended(limits=SMALL):
@@ -51,7 +45,7 @@ def extended(limits=SMALL):
 
 def reload(node, *permissions, role="user", **more):
     roles = {role: static_permissions([PUBLISH, *permissions], filtered=True, any_pattern=True), **more}
-    node.core.router.reconfigure([RealmRules("realm1", roles, filtered=True)])
+    node.core.router.reconfigure([rules_with("realm1", roles, filtered=True)])
     node.rest()
 
 
@@ -147,7 +141,7 @@ def test_a_session_that_a_reload_ends_keeps_its_backlog_and_its_group(acknowledg
     if acknowledges:  # between the reload's slices, the session has no permissions
         session.permissions = NO_PERMISSIONS
         client.acknowledge(PUBACK, first.id)
-    node.core.router.reconfigure([RealmRules("realm1", {})])
+    node.core.router.reconfigure([rules_with("realm1", {})])
     node.pass_time(1)
     assert client.until_closed()[-1].kind == DISCONNECT
     reload(node, ALL)
@@ -160,7 +154,7 @@ def test_a_revoked_filter_closes_the_connection_and_returns_with_its_permission(
     client = subscriber(node, "cmd", "secret")
     publish(node, "kept")
     publish(node, "revoked", topic="secret")
-    node.core.router.reconfigure([RealmRules("realm1", {"user": static_permissions([PUBLISH, *allowing("cmd")])})])
+    node.core.router.reconfigure([rules_with("realm1", {"user": static_permissions([PUBLISH, *allowing("cmd")])})])
     assert client.until_closed()[-1].reason == 0x87
     client = returned(node)
     assert taken(node, client) == ["kept"] and causes(node) == {"forbidden": 1}
@@ -175,7 +169,7 @@ def test_a_revoked_filter_closes_the_connection_and_returns_with_its_permission(
 def test_a_client_that_has_reconnected_at_once_gets_its_filter_back_with_the_permission():
     node = durable()
     subscriber(node, "cmd", "secret").disconnect()
-    node.core.router.reconfigure([RealmRules("realm1", {"user": static_permissions([PUBLISH, *allowing("cmd")])})])
+    node.core.router.reconfigure([rules_with("realm1", {"user": static_permissions([PUBLISH, *allowing("cmd")])})])
     client, bystander = returned(node), subscriber(node, name="bystander")
     reload(node, ALL)
     assert client.until_closed()[-1].reason == 0x87
@@ -185,6 +179,7 @@ def test_a_client_that_has_reconnected_at_once_gets_its_filter_back_with_the_per
     assert (taken(node, client), taken(node, bystander)) == (["secret", "cmd"], ["cmd"])
 
 
+@pytest.mark.defaults(None)
 def test_a_session_in_memory_that_a_reload_ends_counts_its_messages():
     node = MqttNode()
     subscriber(node).disconnect()
@@ -295,6 +290,7 @@ def test_no_request_is_extended_while_release_0_9_may_share_the_log(has_old_node
     assert taken(node, returned(node)) == ["1"] and causes(node) == {"forbidden": 1, "expired": 1}
 
 
+@pytest.mark.defaults(None)
 def test_no_request_is_extended_without_the_setting_even_if_the_log_has_newer_commands():
     client = subscriber(node := durable())
     node.core.ledger.tables.newest = 6

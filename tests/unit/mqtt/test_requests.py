@@ -11,14 +11,8 @@ from tests.unit.mqtt.durable import KEPT, durable, publish, stalled, subscriber,
 from wampha.messages.payload import Payload
 from wampha.messages.relayed import THE_ROUTER, Forward
 from wampha.mqtt.moves import Moves
-from wampha.system.clock import ReactorClock
 
 REQUEST = {"response_topic": "cmd/reply"}
-
-
-@pytest.fixture(autouse=True)
-def _virtual_wall_clock(monkeypatch):
-    monkeypatch.setattr(ReactorClock, "wall_ms", lambda clock: 10**12 + round(1000 * clock.now()))
 
 
 @pytest.fixture(params=["in memory", "durable", "extended"])
@@ -107,6 +101,7 @@ def test_the_time_on_a_link_counts():
     assert [(each.payload, each.properties["message_expiry"]) for each in client.pending()] == [(b"60", 58)]
 
 
+@pytest.mark.defaults(None)  # only a session in memory moves
 def test_the_time_of_a_move_counts(monkeypatch):
     node, next_piece = MqttNode(), Moves._next_piece
 

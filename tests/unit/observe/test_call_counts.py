@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.support.core import ALL
+from tests.support.profile_rules import rules_with
 from tests.support.promlint import complaints, families
 from tests.unit.observe.readings import READY, monitor_of, reading, text
 from tests.unit.routing.backends import Shop
@@ -16,7 +17,7 @@ from wampha.observe.http.server import HttpRequest
 from wampha.observe.status.health import cluster_notes, cluster_problems
 from wampha.routing.rpc import call_counts
 from wampha.routing.rules.permissions import Permissions
-from wampha.routing.rules.realm_rules import RealmRules, RealmTemplate
+from wampha.routing.rules.realm_rules import RealmTemplate
 from wampha.status import NodeStatus, merged
 
 
@@ -136,7 +137,7 @@ def test_only_the_longest_queues_have_series(monkeypatch: pytest.MonkeyPatch) ->
 
 def test_the_metrics_name_no_dynamic_realm() -> None:
     shop = WatchedShop("")
-    rules = RealmRules("tenants", {"user": Permissions((ALL,))}, linger_s=5, call_queue_max=5)
+    rules = rules_with("tenants", {"user": Permissions((ALL,))}, linger_s=5, call_queue_max=5)
     shop.cluster["a"].router.reconfigure([], [RealmTemplate("prefix", "t.", rules)])
     for realm in ("t.one", "t.two"):
         shop.cluster["a"].join(realm=realm).register("p", concurrency=1)

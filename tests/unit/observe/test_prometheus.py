@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 from twisted.internet.task import Clock
 
+from tests.support.profile_rules import rules_with
 from wampha.config.realms import RealmTemplate
 from wampha.config.rules import realm_template
 from wampha.names.peer import ClientAddress
 from wampha.observe.prometheus import SessionCounts
-from wampha.routing.rules.realm_rules import RealmRules
 from wampha.system.clock import ReactorClock
 
 
@@ -24,7 +24,7 @@ def sessions(count: int, realm: str = "realm1", kind: tuple[str, str] = ("websoc
 
 def router(open_sessions: Any) -> Any:
     template = realm_template(RealmTemplate.model_validate({"name": "tenants.*"}))
-    rules = [RealmRules("realm1", {}), RealmRules("realm2", {}), *map(template.named, ("tenants.a", "tenants.b"))]
+    rules = [rules_with("realm1", {}), rules_with("realm2", {}), *map(template.named, ("tenants.a", "tenants.b"))]
     realms = {each.name: SimpleNamespace(rules=each) for each in rules}
     manager = SimpleNamespace(realm_of=lambda session: realms[session.realm])
     return SimpleNamespace(open_sessions=open_sessions, session_manager=manager)

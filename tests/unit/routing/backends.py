@@ -2,26 +2,29 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 from tests.support.core import ALL, EVERYTHING, Cluster, Peer
+from tests.support.profile_rules import limits_with, procedure_with, rules_with
 from wampha.config.section import parse_stars
-from wampha.limits import Limits, LiveLimits, RoleLimits
+from wampha.limits import Limits, RoleLimits
 from wampha.messages.model import Invocation, Registered
 from wampha.messages.payload import Payload
 from wampha.routing.rules.permissions import Permissions
-from wampha.routing.rules.procedure_rules import ProcedureRule
 from wampha.routing.rules.realm_rules import RealmRules
 
 WAIT_S = Limits().call_wait_s
-REALM = RealmRules("realm1", {"user": Permissions((ALL,))}, procedures=(ProcedureRule("prefix", "read.", True),))
+REALM = rules_with(
+    "realm1", {"user": Permissions((ALL,))}, procedures=(procedure_with("prefix", "read.", repeatable=True),)
+)
 MISSING, UNAVAILABLE, CANCELED = "wamp.error.no_such_procedure", "wamp.error.unavailable", "wamp.error.canceled"
 
 
 class Shop:
     """Three nodes with a caller on each, and copies of a backend on the nodes `homes`."""
 
-    def __init__(self, homes="abc", *, invoke="roundrobin", concurrency=None, queue=0, **rule):
+    def __init__(self, homes="abc", *, invoke="roundrobin", concurrency=None, queue=None, **rule):
         self.cluster = Cluster("a", "b", "c")
         self.configure(queue, **rule)
         self.options = {"invoke": invoke} | ({"concurrency": concurrency} if concurrency else {})
@@ -31,16 +34,17 @@ class Shop:
         for home in homes:
             self.add(home)
 
-    def configure(self, queue=0, procedures=(), turns=False, rest_after=(), **rule):
+    def configure(self, queue=None, procedures=(), turns=False, rest_after=(), **rule):
         """With `turns`, the role `user` takes turns. The role `gateway` never does."""
-        realm = RealmRules(
+        realm = rules_with(
             "realm1",
             dict.fromkeys(("user", "gateway"), Permissions((ALL,))),
-            call_queue_max=queue,
-            procedures=(ProcedureRule("exact", "p", **rule),) if rule else procedures,
+            procedures=(procedure_with("exact", "p", **rule),) if rule else procedures,
             role_limits={"user": RoleLimits(session_calls_max=10_000 if turns else None)},
             rest_after_errors=tuple(map(parse_stars, rest_after)),
         )
+        if queue is not None:
+            realm = replace(realm, call_queue_max=queue)
         for node in self.cluster.nodes.values():
             node.router.reconfigure([realm])
 
@@ -113,7 +117,7 @@ class Scene(Cluster):
     """Three nodes with a caller on node a. Procedures under `read.` are repeatable."""
 
     def __init__(self, **limits: Any) -> None:
-        self.limits = LiveLimits.of(Limits(**limits))
+        self.limits = limits_with(**limits)
         super().__init__("a", "b", "c", limits=self.limits)
         self.configure(REALM)
         self.caller = self["a"].join(features=EVERYTHING)

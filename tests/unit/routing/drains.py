@@ -12,7 +12,7 @@ ANSWER_S = 1.0
 
 
 def drain(node: Node) -> None:
-    node.router.drain(spread_s=0.0, answer_s=ANSWER_S, done=lambda: None)
+    node.drain(spread_s=0.0, answer_s=ANSWER_S, done=lambda: None)
 
 
 def serve(callee: Peer, messages: list[Any] | None = None) -> list[int]:

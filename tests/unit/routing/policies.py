@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from tests.support.core import ALL, Node
+from tests.support.profile_rules import rules_with
 from wampha.routing.rules.permissions import ACTIONS, Permission, Permissions
 from wampha.routing.rules.realm_rules import RealmRules
 
@@ -23,7 +24,7 @@ def realm1(user: Iterable[Permission] | None = (ALL,), **more: Any) -> RealmRule
     roles: dict[str, Any] = {"other": Permissions((ALL,)), **more.pop("roles", {})}
     if user is not None:
         roles["user"] = Permissions(user)
-    return RealmRules("realm1", roles, **more)
+    return rules_with("realm1", roles, **more)
 
 
 def rules(node: Node) -> list[RealmRules]:

@@ -12,9 +12,9 @@ from tests.support.core import (
     FakeLocalNode,
     RecorderOutbox,
 )
+from tests.support.profile_rules import limits_with, rules_with
 from wampha.auth.steps import RandomSource
 from wampha.ledger.local import LocalLedger
-from wampha.limits import Limits
 from wampha.metrics import Counters
 from wampha.names.uri import Ids
 from wampha.node.cluster import LedgerEventDispatcher
@@ -22,7 +22,6 @@ from wampha.node.lifecycle import Lifecycle
 from wampha.routing.ports import Ports
 from wampha.routing.router import Router
 from wampha.routing.rules.permissions import Permissions
-from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.runtime.work import Work
 from wampha.routing.storage.stores import Stores
 from wampha.state.commands import HistorySpec, Incarnation
@@ -30,7 +29,7 @@ from wampha.state.machine import Machine
 
 
 class Alone:
-    """A node without peers."""
+    """A node without peers, and without a data directory."""
 
     def __init__(self, *histories: HistorySpec, **limits: int) -> None:
         self.counters, self.clock = Counters(), FakeClock()
@@ -50,13 +49,13 @@ class Alone:
                 clock=self.clock,
                 work=Work(self.clock, self.ledger),
                 ids=Ids(random.Random(1)),
-                limits=Limits(**limits),
+                limits=limits_with(acknowledge_on_disk=False, **limits),
                 counters=self.counters,
                 node=FakeLocalNode(),
                 stores=Stores(),
                 standalone=True,
             ),
-            realms=[RealmRules("realm1", {"user": Permissions([ALL])}, histories=histories)],
+            realms=[rules_with("realm1", {"user": Permissions([ALL])}, histories=histories)],
             workers=AtOnce(),
             random_source=RandomSource(random.Random(1).randbytes, lambda: ""),
             listener_auths=(),

@@ -5,19 +5,20 @@ from __future__ import annotations
 from typing import Any
 
 from tests.support.core import ALL, Node
+from tests.support.profile_rules import rules_with
 from wampha.auth.steps import CallProcedure, ProcedureResult
 from wampha.routing.access.auth_calls import AuthCall
 from wampha.routing.rules.permissions import Permission, Permissions
-from wampha.routing.rules.realm_rules import RealmRules, RealmTemplate
+from wampha.routing.rules.realm_rules import RealmTemplate
 
 MEANT = Permission("wampha.", "prefix", frozenset(("call",)))
-STATIC = RealmRules("realm1", {"user": Permissions((ALL,))})
+STATIC = rules_with("realm1", {"user": Permissions((ALL,))})
 LINGER_S = 60.0
 
 
 def template(pattern: str = "tenants.", match: str = "prefix", **more: Any) -> RealmTemplate:
     roles = more.pop("roles", {"user": Permissions((ALL, MEANT))})
-    return RealmTemplate(match, pattern, RealmRules("", roles, linger_s=LINGER_S, **more))
+    return RealmTemplate(match, pattern, rules_with("", roles, linger_s=LINGER_S, **more))
 
 
 def templated(node: Node, *templates: RealmTemplate) -> Node:

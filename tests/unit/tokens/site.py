@@ -10,6 +10,7 @@ import pytest
 from autobahn.wamp import message as autobahn
 
 from tests.support.core import Node, RecorderClient, hello
+from tests.support.profiles import settings_from
 from tests.support.provider import Provider
 from wampha.auth.signed_tickets import CheckerSlot
 from wampha.auth.steps import BrowserCookie
@@ -58,7 +59,7 @@ class Identity(Provider):
 def settings_of(tokens: dict[str, Any], auth: dict[str, Any], **more: Any) -> Settings:
     listeners = [{"endpoint": "tcp:8080", "auth": auth}]
     realms = [{"name": "realm1", "roles": [{"name": "user"}]}]
-    return Settings.model_validate({"realms": realms, "listeners": listeners, "tokens": tokens, **more})
+    return settings_from({"realms": realms, "listeners": listeners, "tokens": tokens, **more})
 
 
 class Site:

@@ -15,7 +15,7 @@ from click.testing import CliRunner, Result
 
 from tests.released import devices
 from tests.support.mqtt import PINGREQ, PINGRESP, PUBCOMP, Message, packet, publish_packet
-from tests.support.mqtt_node import MqttNode
+from tests.support.mqtt_node import MqttNode, VirtualClock
 from tests.unit.ledger.backups import SAMPLES, backup_of, filled, origin, read
 from tests.unit.ledger.storing import NOW_MS, Process
 from tests.unit.mqtt.durable import inboxes, publish, returned, subscriber
@@ -24,7 +24,6 @@ from wampha.ledger.disk.backup_file import backup_parts
 from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.journal_file import HEADS
 from wampha.state.commands import SetTime
-from wampha.system.clock import ReactorClock
 
 OTHER_VOTER = '{"cluster": "test", "node": "b", "generation": 1}'
 
@@ -262,7 +261,7 @@ def test_a_restore_empties_seats_drops_receipts_and_starts_each_expiry_anew(
     source.pass_time(0.3)
     assert inboxes(source)["member"].receipts
     site.file.write_bytes(b"".join(backup_parts(source.core.ledger.tables, origin(source.core.ledger.applied))))
-    monkeypatch.setattr(ReactorClock, "wall_ms", lambda _: 2**42)  # long after the expiry
+    monkeypatch.setattr(VirtualClock, "wall_ms", lambda _: 2**42)  # long after the expiry
     node, _ = restored_node(site)
     assert not any(each.count or each.receipts for each in inboxes(node).values())
     assert inboxes(node)["device"].closed_ms == inboxes(node)["member"].closed_ms == 2**42

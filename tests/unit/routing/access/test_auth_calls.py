@@ -133,13 +133,17 @@ def test_such_an_authenticator_is_retried_soon(node: Node) -> None:
     assert node.counters["questions_waited"] == 1
 
 
-def test_a_queued_login_gets_the_next_free_slot(node: Node) -> None:
+@pytest.mark.parametrize(
+    "counter", ["calls_queued", pytest.param("questions_waited", marks=pytest.mark.defaults(None))]
+)
+def test_a_queued_login_gets_the_next_free_slot(node: Node, counter: str) -> None:
+    """If the realm has a queue for calls, the login waits there."""
     peer = authenticator(node, concurrency=1)
     guests = [Guest(node) for _ in range(3)]
     for guest in guests:
         let_in(guest, peer)
         node.tick()
-    assert node.counters["questions_waited"] == 2
+    assert node.counters[counter] == 2
 
 
 def test_a_client_that_leaves_during_the_call_frees_its_slot(node: Node) -> None:

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from tests.support.core import ALL, Cluster, Node, Peer
+from tests.support.profile_rules import rules_with
 from tests.unit.routing.policies import AUTHORIZE, REVOCABLE, allowed, realm1
 from wampha.messages.model import (
     Abort,
@@ -196,7 +197,7 @@ def test_a_session_whose_role_is_gone_ends_with_a_message() -> None:
 
 def test_a_realm_that_is_gone_closes_with_all_that_is_in_it() -> None:
     one = node()
-    one.router.reconfigure([realm1(), RealmRules("realm2", {"user": Permissions((ALL,))})])
+    one.router.reconfigure([realm1(), rules_with("realm2", {"user": Permissions((ALL,))})])
     stays, goes = one.join(), one.join(realm="realm2")
     stays.subscribed("com.x")
     goes.subscribed("com.x")
@@ -218,11 +219,11 @@ def test_a_realm_that_is_gone_closes_with_all_that_is_in_it() -> None:
 
 def test_a_detached_session_of_a_removed_realm_ends() -> None:
     one = node()
-    one.router.reconfigure([realm1(resumption=ResumptionRules(30.0, 100_000, 10)), RealmRules("realm2", {})])
+    one.router.reconfigure([realm1(resumption=ResumptionRules(30.0, 100_000, 10)), rules_with("realm2", {})])
     user = one.join(resumable=True)
     user.registered("com.y")
     user.client_leaves()
-    one.router.reconfigure([RealmRules("realm2", {})])
+    one.router.reconfigure([rules_with("realm2", {})])
     assert one.router.sessions() == 0
     assert list(one.ledger.tables.registrations) == []
 
@@ -230,14 +231,14 @@ def test_a_detached_session_of_a_removed_realm_ends() -> None:
 def test_a_realm_that_comes_back_is_open_again() -> None:
     one = node()
     one.join()
-    one.router.reconfigure([RealmRules("realm2", {})])
-    one.router.reconfigure([realm1(), RealmRules("realm2", {})])
+    one.router.reconfigure([rules_with("realm2", {})])
+    one.router.reconfigure([realm1(), rules_with("realm2", {})])
     assert one.join().subscribed("com.x")
 
 
 def test_a_new_realm_has_all_features() -> None:
     one = node()
-    one.router.reconfigure([realm1(), RealmRules("fresh", {"user": Permissions((ALL,))})])
+    one.router.reconfigure([realm1(), rules_with("fresh", {"user": Permissions((ALL,))})])
     user, other = one.join(realm="fresh"), one.join(realm="fresh")
     subscription = user.subscribed("com.x")
     other.publish("com.x")
@@ -298,7 +299,7 @@ def test_a_decision_does_not_outlive_a_change_of_the_configuration() -> None:
         asking.user.publish("com.x", acknowledge=True)
         asking.answer(True)
         asking.user.one()
-        asking.node.router.reconfigure([asking.rules, RealmRules("realm9", {})])
+        asking.node.router.reconfigure([asking.rules, rules_with("realm9", {})])
     asking.user.publish("com.x")
     assert asking.asked() == ["com.x"]
 

@@ -9,9 +9,9 @@ from unittest.mock import Mock
 import pytest
 
 from tests.support.core import ALL, Cluster, Peer
+from tests.support.profile_rules import limits_with
 from tests.unit.routing.steps import kinds, run
 from wampha.errors import RetryLater
-from wampha.limits import Limits
 from wampha.messages.model import (
     Error,
     Event,
@@ -533,11 +533,11 @@ def test_a_member_is_removed_while_it_moves_to_another_node() -> None:
 def moved_member(rooms: Rooms, *topics: str, is_paced: bool = True) -> tuple[Peer, list[int]]:
     """Let a package enter rooms and move to node c. Return its new connection and its subscriptions."""
     cluster = rooms.cluster
-    cluster["c"].limits.replace(Limits(pace_moves=is_paced))
+    cluster["c"].limits.replace(limits_with(pace_moves=is_paced))
     package = {**REVOCABLE, "caller": ("x_handover",)}
     old = rooms.member = cluster["b"].join(role="member", features=package)
     subscriptions = rooms.enter(*topics)
-    cluster["b"].router.drain(spread_s=0, answer_s=1, moves=True, done=lambda: None)
+    cluster["b"].drain(spread_s=0, answer_s=1, moves=True, done=lambda: None)
     run(cluster, 0.1)
     old.call(SESSION_MOVE)
     token = old.take()[-1].payload.args()[0]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.support.core import Cluster, Node, Peer, Reconnect
+from tests.support.profile_rules import limits_with
 from tests.unit.routing.drains import ANSWER_S, drain
 from tests.unit.routing.steps import kinds, number, numbers, registered, run
 from wampha.limits import Limits
@@ -71,7 +72,8 @@ def refused_package(cluster: Cluster) -> Peer:
 
 @pytest.mark.limit("ordered_drains")
 @pytest.mark.parametrize("is_stopped", [False, True])
-def test_by_default_nothing_waits_behind_a_refused_call(is_stopped: bool) -> None:
+@pytest.mark.defaults("0.12")
+def test_without_ordered_drains_nothing_waits_behind_a_refused_call(is_stopped: bool) -> None:
     cluster = Cluster("a", "b")
     user = refused_package(cluster)
     if is_stopped:
@@ -129,7 +131,7 @@ def test_a_drain_slows_only_the_events_that_it_may_leave_untaken(
     is_ordered: bool, is_package: bool, is_serving: bool, is_early: bool
 ) -> None:
     cluster = Cluster("a", "b", histories=(ExtendedHistorySpec("exact", "t", 100, 10**6, ordered=True),))
-    cluster["a"].limits.replace(Limits(ordered_drains=is_ordered))
+    cluster["a"].limits.replace(limits_with(ordered_drains=is_ordered))
     publisher = cluster["a"].join(features=PACKAGE if is_package else {})
     if is_serving:
         registered(cluster, publisher, "post")

@@ -11,6 +11,8 @@ from wampha.messages.model import Error, Event, Invocation, Registered, Result
 from wampha.routing.clients.drain import BEAT_S, RATE_MIN
 from wampha.routing.sessions.end_reasons import STOPPING
 
+pytestmark = pytest.mark.usefixtures("with_and_without_defaults")
+
 ANSWER_S = 2.0
 
 
@@ -20,7 +22,7 @@ class Drain:
     def __init__(self, node: Node, spread_s: float = 10.0) -> None:
         self.node = node
         self.done = 0
-        node.router.drain(spread_s=spread_s, answer_s=ANSWER_S, done=self._count)
+        node.drain(spread_s=spread_s, answer_s=ANSWER_S, done=self._count)
 
     def _count(self) -> None:
         self.done += 1

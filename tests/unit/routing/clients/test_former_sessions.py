@@ -21,6 +21,7 @@ class Client(Peer):
     """A client that has sent HELLO with `x_former`."""
 
     def __init__(self, node: Node, former: Any = "") -> None:
+        self.node = node
         self.client, self._request = RecorderClient(), 0
         self.client_handler = node.router.connected(self.client, auth_for("user"))
         roles: dict[str, Any] = {"publisher": {}, "caller": {}, "callee": {}}

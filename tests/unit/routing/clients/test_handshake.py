@@ -297,7 +297,7 @@ def test_a_connection_without_a_session_is_closed_when_the_node_stops(node: Node
     peer = node.join()
     peer.goodbye()
     peer.take()
-    node.router.drain(spread_s=0.0, answer_s=0.0, done=lambda: None)
+    node.drain(spread_s=0.0, answer_s=0.0, done=lambda: None)
     assert peer.take() == [] and peer.client.finished
     assert node.clock.pending() == 0
 

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.support.core import ALL, MEANT, Cluster, Peer
+from tests.support.profile_rules import rules_with
 from tests.unit.routing.resuming import GRACE_S, back
 from wampha.messages.model import Goodbye, Welcome
 from wampha.routing.access.authentication import Authentication
@@ -15,7 +16,7 @@ from wampha.routing.clients.session_manager import SessionManager
 from wampha.routing.pubsub.subscriptions import Subscriptions
 from wampha.routing.reconciler import Rows
 from wampha.routing.rules.permissions import Permissions
-from wampha.routing.rules.realm_rules import RealmRules, ResumptionRules
+from wampha.routing.rules.realm_rules import ResumptionRules
 
 COUNTED = (
     (SessionManager, "end_session"),
@@ -73,7 +74,7 @@ class Meter:
         return not (self.node.router.sessions() or any(tables.routes_of(owner)) or any(tables.registrations_of(owner)))
 
     def reload(self, **roles: Permissions) -> None:
-        self.node.router.reconfigure([RealmRules("realm1", roles, resumption=RESUMPTION)])
+        self.node.router.reconfigure([rules_with("realm1", roles, resumption=RESUMPTION)])
 
 
 @SHAPES
@@ -96,7 +97,7 @@ def test_a_reload_that_removes_their_role(monkeypatch: pytest.MonkeyPatch, sessi
 @SHAPES
 def test_a_drain(monkeypatch: pytest.MonkeyPatch, sessions: int, rows: int) -> None:
     meter = Meter(monkeypatch, sessions, rows)
-    meter.node.router.drain(spread_s=0, answer_s=0, done=lambda: None)
+    meter.node.drain(spread_s=0, answer_s=0, done=lambda: None)
     meter.run(until=meter.is_empty)
 
 

@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from tests.support.core import ALL, MEANT, Cluster, Node, Peer, Reconnect
+from tests.support.profile_rules import limits_with, rules_with
 from tests.unit.routing.drains import outcomes, serve
 from tests.unit.routing.resuming import RULES, arrived, at_rest, back, joined, refusal, token_of
 from tests.unit.routing.steps import kinds, number, numbers, registered, run, subscribed
@@ -19,7 +20,6 @@ from wampha.routing.clients import moves
 from wampha.routing.replies import notice
 from wampha.routing.resume.session_outbox import REPLAYS
 from wampha.routing.rpc.call_limit import UPKEEP_CALLS_MAX
-from wampha.routing.rules.realm_rules import RealmRules
 from wampha.state.apply_registrations import FORCED
 
 PACKAGE = {"caller": ("x_handover", "x_close_notice"), "callee": ("call_canceling", "registration_revocation")}
@@ -46,7 +46,7 @@ def old(cluster: Cluster) -> Peer:
 def stop(cluster: Cluster, name: str = "a", *, is_on: bool = True) -> list[bool]:
     """Begin a node's drain. The result gets an entry when that has ended."""
     ended: list[bool] = []
-    cluster[name].router.drain(spread_s=0, answer_s=1, calls_s=CALLS_S, moves=is_on, done=lambda: ended.append(True))
+    cluster[name].drain(spread_s=0, answer_s=1, calls_s=CALLS_S, moves=is_on, done=lambda: ended.append(True))
     run(cluster, 0.1)
     return ended
 
@@ -54,7 +54,7 @@ def stop(cluster: Cluster, name: str = "a", *, is_on: bool = True) -> list[bool]
 def set_pacing(cluster: Cluster, is_paced: bool) -> None:
     """Change the setting on the running nodes, as a reload does."""
     for node in cluster.nodes.values():
-        node.limits.replace(Limits(pace_moves=is_paced))
+        node.limits.replace(limits_with(pace_moves=is_paced))
 
 
 def accept(old: Peer) -> str:
@@ -258,7 +258,7 @@ def expire(node: Node, peer: Peer) -> None:
 
 
 def remove_role(node: Node, _: Peer) -> None:
-    node.router.reconfigure([RealmRules("realm1", {})])
+    node.router.reconfigure([rules_with("realm1", {})])
 
 
 @pytest.mark.parametrize("end", [kill, expire, remove_role])
@@ -336,7 +336,7 @@ def test_a_small_paced_crowd_may_wait_for_the_rest_of_the_drain_period(
     monkeypatch.setattr(moves, "WAIT_S", 0.1)
     for _ in range(2):
         cluster["a"].join(features=PACKAGE)
-    cluster["a"].router.drain(spread_s=0.5, answer_s=1, moves=True, done=lambda: None)
+    cluster["a"].drain(spread_s=0.5, answer_s=1, moves=True, done=lambda: None)
     for failed in failures:
         run(cluster, 0.4)
         assert cluster["a"].counters["moves_failed"] == failed
@@ -376,8 +376,8 @@ def test_one_large_queue_does_not_stop_the_other_moves(
 def test_offers_wait_for_the_replays_only_if_both_nodes_pace_moves(
     cluster: Cluster, old: Peer, monkeypatch: pytest.MonkeyPatch, paced: str, offers: int
 ) -> None:
-    for name in paced:
-        cluster[name].limits.replace(Limits(pace_moves=True))
+    for name in "ab":
+        cluster[name].limits.replace(limits_with(pace_moves=name in paced))
     monkeypatch.setattr(moves, "OFFERS_MAX", 1)
     cluster["a"].join(features=PACKAGE)
     cluster["b"].work.begin(REPLAYS, iter([1.0] * 50))  # each step uses up a slice

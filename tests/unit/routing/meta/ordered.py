@@ -7,10 +7,10 @@ from typing import Any
 import msgspec
 
 from tests.support.core import ALL, Cluster, Peer
+from tests.support.profile_rules import rules_with
 from wampha.messages.model import Error, Published, Result
 from wampha.messages.payload import Payload
 from wampha.routing.rules.permissions import Permissions
-from wampha.routing.rules.realm_rules import RealmRules
 from wampha.state.commands import ExtendedHistorySpec, HistorySpec
 
 RESUME, POSITION = "wampha.history.resume", "wampha.history.position"
@@ -37,7 +37,7 @@ class Place:
             self.cluster.settle()
 
     def configure(self, name: str, *specs: HistorySpec) -> None:
-        self.cluster[name].router.reconfigure([RealmRules("realm1", {"user": Permissions([ALL])}, histories=specs)])
+        self.cluster[name].router.reconfigure([rules_with("realm1", {"user": Permissions([ALL])}, histories=specs)])
         self.run()
 
     def publish(self, value: Any, topic: str = "doc.1", peer: Peer | None = None, **options: Any) -> Any:

@@ -18,6 +18,7 @@ from wampha.state.commands import ExtendedHistorySpec, HistorySpec
 from wampha.state.stored_event import weight
 
 MINUTE = {"age_ms": 60_000}
+KEEPS_LEFTOVERS = pytest.mark.defaults(None)  # the events of a removed history do not expire
 
 
 class Filled(Place):
@@ -64,11 +65,12 @@ class Filled(Place):
         ([docs(topic="do", **MINUTE)], 3),
         ([docs(topic="doc.eu.", **MINUTE)], 3),
         ([docs(match="wildcard", topic="doc..1", **MINUTE)], 3),
-        ([docs(topic="other.", **MINUTE)], 0),
+        ([docs(topic="other.", **MINUTE)], 3),
+        pytest.param([docs(topic="other.", **MINUTE)], 0, marks=KEEPS_LEFTOVERS),
         ([docs(topic="do", **MINUTE), docs(topic="doc.eu.")], 0),
         ([docs(topic="do", **MINUTE), docs(topic="doc.eu.", age_ms=600_000)], 0),
     ],
-    ids=["widened", "narrowed", "other match", "removed", "one has no age", "one has a longer age"],
+    ids=["widened", "narrowed", "other match", "removed", "left over", "one has no age", "one has a longer age"],
 )
 def test_a_former_history_follows_the_longest_matching_age(specs: list[HistorySpec], deleted: int) -> None:
     place = Filled(["doc.eu.1"] * 3, **MINUTE)
@@ -87,7 +89,7 @@ def test_a_former_history_follows_the_longest_matching_age(specs: list[HistorySp
     [
         (docs(topic="do", age_ms=600_000), docs(**MINUTE)),
         (docs(topic="doc.eu."), docs(**MINUTE)),
-        (docs(topic="other."), docs(topic="do", **MINUTE)),
+        pytest.param(docs(topic="other."), docs(topic="do", **MINUTE), marks=KEEPS_LEFTOVERS),
     ],
     ids=["widened", "narrowed", "removed"],
 )

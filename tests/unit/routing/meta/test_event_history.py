@@ -9,13 +9,13 @@ import cbor2
 import pytest
 
 from tests.support.core import Cluster, Peer
+from tests.support.profile_rules import rules_with
 from wampha.limits import Limits
 from wampha.messages.model import Error, Published, Result
 from wampha.messages.payload import Payload
 from wampha.messages.values import Family
 from wampha.routing.meta.history_search import Search
 from wampha.routing.rules.permissions import ACTIONS, Permission, Permissions
-from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.sessions.session import Session
 from wampha.state.commands import Down, HistorySpec
 from wampha.state.stored_event import StoredEvent
@@ -130,7 +130,7 @@ def test_events_of_a_removed_history_are_hidden_unless_their_topic_still_has_a_h
     wider = HistorySpec("prefix", "com.", 9, 10**6)
     for specs, of_prefix in [((last,), [1, 2]), ((LOG, audit), [1, 2, 3]), ((wider,), [1, 2, 3])]:
         for node in place.cluster.nodes.values():
-            node.router.reconfigure([RealmRules("realm1", {"user": Permissions((ALL,))}, histories=specs)])
+            node.router.reconfigure([rules_with("realm1", {"user": Permissions((ALL,))}, histories=specs)])
         place.cluster.settle()
         assert (place.events(exact), place.events(prefix)) == ([1, 2], of_prefix)
 

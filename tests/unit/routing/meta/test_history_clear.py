@@ -8,13 +8,13 @@ from unittest.mock import patch
 import pytest
 
 from tests.support.core import ALL, Cluster
+from tests.support.profile_rules import rules_with
 from wampha.errors import Unavailable
 from wampha.messages.model import Result
 from wampha.messages.payload import Payload
 from wampha.metrics import Counters
 from wampha.names.uri import ID_MAX
 from wampha.routing.rules.permissions import Permission, Permissions
-from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.storage import erasures
 from wampha.routing.storage.erasures import Target
 from wampha.state import apply_erasures
@@ -82,7 +82,7 @@ def test_a_topic_leaves_all_histories_in_several_commands(monkeypatch: pytest.Mo
 
 def test_a_history_that_is_no_longer_configured_can_be_deleted() -> None:
     place = Place()
-    place.node.router.reconfigure([RealmRules("realm1", {"user": Permissions([ALL, MEANT])})])
+    place.node.router.reconfigure([rules_with("realm1", {"user": Permissions([ALL, MEANT])})])
     assert isinstance(place.clear("..chat", {"match": "wildcard"}), Result)
     assert list(place.histories()) == ["com."]
 
@@ -299,7 +299,7 @@ def test_a_later_publication_waits_for_a_slow_deletion() -> None:
 def test_one_topic_of_a_history_that_no_node_configures_can_be_deleted() -> None:
     place = Place()
     for node in place.cluster.nodes.values():
-        node.router.reconfigure([RealmRules("realm1", {"user": Permissions([ALL, MEANT])})])
+        node.router.reconfigure([rules_with("realm1", {"user": Permissions([ALL, MEANT])})])
     for _ in range(3):
         for node in place.cluster.nodes.values():
             node.tick(1)

@@ -9,6 +9,7 @@ import cbor2
 import pytest
 
 from tests.support.core import ALL, Node, Reconnect
+from tests.support.profile_rules import rules_with
 from tests.unit.routing.meta.ordered import DOCS, PLAIN, POSITION, RESUME, Place, docs
 from wampha.auth.steps import Grant, Proved
 from wampha.errors import NodeBehind
@@ -18,7 +19,7 @@ from wampha.messages.payload import NOTHING, Payload
 from wampha.messages.values import Family
 from wampha.routing.meta import events, history_resume, history_search
 from wampha.routing.rules.permissions import Authorizer, Permission, Permissions
-from wampha.routing.rules.realm_rules import RealmRules, RealmTemplate
+from wampha.routing.rules.realm_rules import RealmTemplate
 from wampha.routing.storage import expiry, lowered_limits
 from wampha.routing.storage.erasures import Target
 from wampha.routing.storage.event_keys import key_of
@@ -60,7 +61,7 @@ def test_a_client_continues_in_a_history_that_was_empty(place: Place) -> None:
 def test_the_position_stops_after_a_revoked_subscription(place: Place) -> None:
     subscription = place.subscribed()
     place.ask(RESUME, subscription)
-    denied = RealmRules("realm1", {"user": Permissions([])}, histories=(DOCS, PLAIN))
+    denied = rules_with("realm1", {"user": Permissions([])}, histories=(DOCS, PLAIN))
     place.cluster["b"].router.reconfigure([denied])
     place.run()
     place.client.take()
@@ -69,7 +70,7 @@ def test_the_position_stops_after_a_revoked_subscription(place: Place) -> None:
 
 def test_only_the_position_of_a_topic_shows_a_revocation_before_the_first_resume(place: Place) -> None:
     place.subscribed()
-    place.cluster["b"].router.reconfigure([RealmRules("realm1", {"user": Permissions([])}, histories=(DOCS, PLAIN))])
+    place.cluster["b"].router.reconfigure([rules_with("realm1", {"user": Permissions([])}, histories=(DOCS, PLAIN))])
     place.run()
     place.client.take()
     assert "position" in place.ask(POSITION)
@@ -441,7 +442,7 @@ def test_other_changes_of_configuration_and_members_cause_no_gap(place: Place) -
 def test_a_node_publishes_nothing_until_the_log_has_its_declaration(place: Place) -> None:
     place.subscribed()
     node = place.cluster["a"]
-    node.router.reconfigure([RealmRules("realm1", {"user": Permissions([ALL])}, histories=(docs(topic="new."),))])
+    node.router.reconfigure([rules_with("realm1", {"user": Permissions([ALL])}, histories=(docs(topic="new."),))])
     with pytest.raises(NodeBehind):
         place.publisher.publish("doc.1")
     place.cluster.settle()
@@ -463,7 +464,7 @@ def test_a_plain_history_ignores_keys() -> None:
 
 def test_a_realm_from_a_template_is_ordered_at_once() -> None:
     node = Node()
-    rules = RealmRules("t.*", {"user": Permissions([ALL])}, histories=(docs(age_ms=1000),), linger_s=0)
+    rules = rules_with("t.*", {"user": Permissions([ALL])}, histories=(docs(age_ms=1000),), linger_s=0)
     node.router.reconfigure([], [RealmTemplate("prefix", "t.", rules)])
     peer = node.join(realm="t.1")
     subscription = peer.subscribed("doc.1")

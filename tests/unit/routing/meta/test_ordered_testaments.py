@@ -8,11 +8,11 @@ from unittest.mock import patch
 import pytest
 
 from tests.support.core import ALL
+from tests.support.profile_rules import rules_with
 from tests.unit.routing.meta.keyed import ROUTER, STATUS, Devices, says, session_of, texts
 from wampha.messages.model import Event
 from wampha.routing.meta import ordered_testaments
 from wampha.routing.rules.permissions import Permissions
-from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.storage.retention import payload_of
 from wampha.state.commands import ExtendedHistorySpec, Leave, StoreBatch, decode, version_of
 
@@ -34,7 +34,7 @@ def devices():
 def configure(devices, *histories):
     for node in devices.nodes.values():
         roles = {"user": Permissions([ALL, *ROUTER])}
-        node.router.reconfigure([RealmRules("realm1", roles, histories=histories, retained_testaments=True)])
+        node.router.reconfigure([rules_with("realm1", roles, histories=histories, retained_testaments=True)])
     devices.run()
 
 
@@ -231,7 +231,7 @@ def test_a_drain_waits_for_it_while_its_node_has_a_lease(devices, has_lease):
     peer = devices.device("a")
     with slow(node):
         peer.client_leaves()
-        node.router.drain(spread_s=0, answer_s=0, done=lambda: drained.append(True))
+        node.drain(spread_s=0, answer_s=0, done=lambda: drained.append(True))
         devices.run(1)
         assert not drained
         if not has_lease:

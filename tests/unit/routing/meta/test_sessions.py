@@ -8,12 +8,12 @@ import pytest
 from msgspec import structs
 
 from tests.support.core import ALL, MEANT, Cluster, Peer, RecorderClient
+from tests.support.profile_rules import rules_with
 from tests.unit.routing.meta.session_place import ON_JOIN, ON_LEAVE, Place
 from wampha.limits import Limits
 from wampha.messages.model import NO_OPTIONS, Event, Goodbye, Invocation, Result
 from wampha.routing.meta import publishing
 from wampha.routing.rules.permissions import Permissions
-from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.sessions import kill
 from wampha.state.changes import SessionJoined
 from wampha.state.commands import Down, Lead
@@ -76,7 +76,7 @@ def test_session_details_follow_the_specification(place: Place) -> None:
 @pytest.mark.parametrize("home", ["a", "b"])
 @pytest.mark.parametrize("extra", [{"authid": "exporter/1"}, None, {"large": "x" * 5000}])
 def test_a_realm_can_show_sessions_in_crossbar_format(home: str, extra: dict[str, Any] | None) -> None:
-    rules = RealmRules("like", {"user": Permissions((ALL, MEANT))}, sessions_like_crossbar=True)
+    rules = rules_with("like", {"user": Permissions((ALL, MEANT))}, sessions_like_crossbar=True)
     place = Place(home, realms=[rules])
     watcher = place.a.join(realm="like")
     for topic in (ON_JOIN, ON_LEAVE):
@@ -98,7 +98,7 @@ def test_a_realm_can_show_sessions_in_crossbar_format(home: str, extra: dict[str
 
 
 def test_crossbar_format_names_the_answering_node_to_the_client() -> None:
-    place = Place("b", realms=[RealmRules("like", {"user": Permissions((ALL,))}, sessions_like_crossbar=True)])
+    place = Place("b", realms=[rules_with("like", {"user": Permissions((ALL,))}, sessions_like_crossbar=True)])
     owner = place.b.ledger.incarnation
     for extra in (None, {"authid": "exporter/1", "x_cb_node": "forged"}):
         (welcome,) = place.b.join(realm="like", authextra=extra).opening
@@ -114,7 +114,7 @@ def test_crossbar_format_names_the_answering_node_to_the_client() -> None:
 
 @pytest.mark.parametrize("home", ["a", "b"])
 def test_crossbar_details_are_complete_when_many_sessions_join_at_once(home: str) -> None:
-    rules = RealmRules("like", {"user": Permissions((ALL,))}, sessions_like_crossbar=True)
+    rules = rules_with("like", {"user": Permissions((ALL,))}, sessions_like_crossbar=True)
     place = Place(home, realms=[rules])
     watcher = place.a.join(realm="like")
     watcher.subscribe(ON_JOIN)
@@ -133,7 +133,7 @@ def test_crossbar_format_shows_http_details_without_secrets(
     headers = {"host": "h", "hostname": "pi-4", "cookie": "c", "authorization": "a", "sec-websocket-key": "k"}
     headers |= {"x-api-key": "k", "x-forwarded-access-token": "t", "cf-access-jwt-assertion": "j"}
     monkeypatch.setattr(RecorderClient, "connection_details", lambda client: {"http_headers_received": headers})
-    place = Place("b", realms=[RealmRules("like", {"user": Permissions((ALL,))}, sessions_like_crossbar=True)])
+    place = Place("b", realms=[rules_with("like", {"user": Permissions((ALL,))}, sessions_like_crossbar=True)])
     assert place.b.router.needs_connection_details  # or connections would not keep their headers
     peer, asker = (place.join(node, realm="like") for node in (place.b, place.a))
     (told,) = place.ask("get", peer.session, by=asker).payload.args()

@@ -7,11 +7,11 @@ from collections import Counter
 import pytest
 
 from tests.support.core import ALL, Peer
+from tests.support.profile_rules import rules_with
 from tests.unit.routing.meta.place import MEANT, Place, heard
 from wampha.limits import Limits
 from wampha.messages.model import Error, Event, Result, Subscribed, SubscriptionRevoked
 from wampha.routing.rules.permissions import Permissions
-from wampha.routing.rules.realm_rules import RealmRules
 from wampha.state.commands import Incarnation, Report
 
 CREATED = "2001-09-09T01:46:40.000Z"
@@ -43,7 +43,7 @@ def test_the_list_of_a_divided_index_is_in_log_order(place: Place, monkeypatch: 
 
 @pytest.mark.parametrize("like_crossbar", [False, True])
 def test_the_list_can_omit_subscriptions_without_meta_events(like_crossbar: bool) -> None:
-    rules = RealmRules("r", {"user": Permissions(MEANT)}, sessions_like_crossbar=like_crossbar)
+    rules = rules_with("r", {"user": Permissions(MEANT)}, sessions_like_crossbar=like_crossbar)
     place = Place("a", realms=[rules])
     watcher = place.join(realm="r")
     own, subscription = (place.subscribed(watcher, topic) for topic in ("wamp.subscription.on_delete", "t"))

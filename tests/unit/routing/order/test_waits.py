@@ -8,6 +8,7 @@ import pytest
 
 from tests.support.core import ALL, EVERYTHING, MEANT, Cluster, Node, Peer, Reconnect
 from tests.support.kept_errors import keeping_no_frames
+from tests.support.profile_rules import rules_with
 from tests.unit.routing.steps import kinds
 from wampha.errors import RetryLater
 from wampha.limits import Limits
@@ -17,7 +18,6 @@ from wampha.routing.clients.drain import BEAT_S
 from wampha.routing.order.pipeline import _PIPELINE_BYTES_MAX
 from wampha.routing.rules.auth_procedures import AuthProcedure
 from wampha.routing.rules.permissions import Authorizer, Permissions
-from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.sessions.session_registry import KILLED
 
 AUTHORIZE = "com.authorize"
@@ -289,7 +289,7 @@ def test_a_drain_ends_a_session_behind_the_messages_that_it_has_accepted() -> No
     peer.subscribe("pending")
     peer.publish("t", retain=True)
     peer.publish("t")
-    a.router.drain(spread_s=0, answer_s=BEAT_S, done=lambda: done.append(True))
+    a.drain(spread_s=0, answer_s=BEAT_S, done=lambda: done.append(True))
     a.run(3 * BEAT_S)
     with pytest.raises(RetryLater):
         peer.publish("t")
@@ -306,7 +306,7 @@ def authorized_node() -> tuple[Node, Peer]:
     """Return a node whose role `asked` has an authorizer, and that authorizer's session."""
     reserved = AuthProcedure(AUTHORIZE, None, (), frozenset(), None, has_components=False)
     roles = {"user": Permissions((ALL,)), "asked": Authorizer(AUTHORIZE)}
-    node = Node(realms=[RealmRules("guarded", roles, auth_procedures=(reserved,))])
+    node = Node(realms=[rules_with("guarded", roles, auth_procedures=(reserved,))])
     authorizer = node.join(realm="guarded")
     authorizer.registration = authorizer.registered(AUTHORIZE, invoke="roundrobin")
     return node, authorizer

@@ -45,7 +45,17 @@ def test_the_publisher_is_left_out_unless_it_asks(node: Node) -> None:
     assert len(other.take()) == 3
 
 
-@pytest.mark.parametrize("kept", [False, True])
+def test_a_publishers_own_stored_event_does_not_wait_for_the_disk(node: Node) -> None:
+    publisher = node.join()
+    publisher.subscribed("com.topic")
+    publisher.publish("com.topic", exclude_me=False, acknowledge=True, retain=True)
+    event, published = publisher.take()
+    assert isinstance(event, Event)
+    assert isinstance(published, Published)
+    assert published.publication == event.publication
+
+
+@pytest.mark.parametrize("kept", [False, pytest.param(True, marks=pytest.mark.defaults(None))])
 def test_the_publisher_gets_published_before_its_own_event(node: Node, kept: bool) -> None:
     publisher = node.join()
     publisher.subscribed("com.topic")

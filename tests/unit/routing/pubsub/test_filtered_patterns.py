@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.support.core import ALL, Cluster, Node, Peer
+from tests.support.profile_rules import rules_with
 from wampha.config.realms import Realm
 from wampha.config.rules import realm_rules
 from wampha.messages.model import Event, Subscribed
@@ -19,7 +20,7 @@ ONLY = (Permission("com.open.", "prefix", frozenset(("subscribe",))),)
 
 def realm(*permissions: Permission, filtered: bool = True, **more: object) -> RealmRules:
     roles = {"user": Permissions(permissions or (ALL, BUT), filtered=filtered), "other": Permissions((ALL,))}
-    return RealmRules("realm1", roles, filtered=filtered, **more)  # type: ignore[arg-type]
+    return rules_with("realm1", roles, filtered=filtered, **more)  # type: ignore[arg-type]
 
 
 def made(*permissions: Permission, **more: object) -> Node:

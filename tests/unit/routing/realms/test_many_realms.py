@@ -5,13 +5,14 @@ from __future__ import annotations
 import pytest
 
 from tests.support.core import ALL, Node, Peer
+from tests.support.profile_rules import rules_with
 from tests.unit.routing.policies import REVOCABLE, allowed, realm1
 from wampha.errors import SessionRefused
 from wampha.messages.model import Goodbye, SubscriptionRevoked
 from wampha.routing.clients import history_upkeep
 from wampha.routing.realms import realms
 from wampha.routing.rules.permissions import Permission, Permissions
-from wampha.routing.rules.realm_rules import RealmRules, RealmTemplate
+from wampha.routing.rules.realm_rules import RealmTemplate
 from wampha.routing.runtime.work import NEW_RULES
 from wampha.state.commands import HistorySpec
 
@@ -19,7 +20,7 @@ LAST = "tenant.t9"
 
 
 def configure(node: Node, permission: Permission, *histories: HistorySpec) -> None:
-    rules = RealmRules("tenant.*", {"user": Permissions([permission])}, linger_s=0, histories=histories)
+    rules = rules_with("tenant.*", {"user": Permissions([permission])}, linger_s=0, histories=histories)
     node.router.reconfigure([realm1()], [RealmTemplate("prefix", "tenant.", rules)])
 
 
@@ -90,7 +91,7 @@ def test_a_second_reload_of_another_role_keeps_a_pending_revocation(
     node.join(realm=LAST)
     monkeypatch.setattr(realms, "_STEP_REALMS", 20)
     roles = {"user": Permissions([allowed("com.plain")]), "added": Permissions([ALL])}
-    rules = RealmRules("tenant.*", roles, linger_s=0)
+    rules = rules_with("tenant.*", roles, linger_s=0)
     node.router.reconfigure([realm1()], [RealmTemplate("prefix", "tenant.", rules)])
     node.finish_work()
     assert type(tenants[-1].one()) is SubscriptionRevoked
@@ -101,7 +102,7 @@ def test_an_empty_realm_that_becomes_static_is_not_dropped_before_its_slice(node
         node.join(realm=f"tenant.t{number}").goodbye()
     node.clock.advance(2)
     node.use_up_slices()
-    node.router.reconfigure([realm1(), RealmRules(LAST, {"user": Permissions([ALL])})])
+    node.router.reconfigure([realm1(), rules_with(LAST, {"user": Permissions([ALL])})])
     node.router.ticked()
     node.finish_work()
     assert node.router._clients.realms.has(LAST)

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from tests.support.core import ALL, Cluster, Node, Peer, Reconnect
+from tests.support.profile_rules import rules_with
 from tests.unit.routing.guesses import attempt
 from tests.unit.routing.templates import LINGER_S, STATIC, asks, pass_s, template, templated, there
 from wampha.auth.steps import ProcedureResult
@@ -16,7 +17,7 @@ from wampha.limits import Limits
 from wampha.messages.model import Abort, Event, Goodbye, Invocation, Registered, Result, Subscribed, Welcome
 from wampha.messages.payload import Payload
 from wampha.routing.rules.permissions import Permission, Permissions
-from wampha.routing.rules.realm_rules import RealmRules, ResumptionRules
+from wampha.routing.rules.realm_rules import ResumptionRules
 
 
 def refused(node: Node, realm: str, **options: Any) -> str:
@@ -94,7 +95,7 @@ def test_static_realms_take_precedence_and_then_the_most_specific_template() -> 
     only = {"only": Permissions((ALL,))}
     node = Node()
     node.router.reconfigure(
-        [STATIC, RealmRules("tenants.a", only)],
+        [STATIC, rules_with("tenants.a", only)],
         [template(), template("tenants.b.", roles=only), template("tenants..c", "wildcard", roles=only)],
     )
     assert refused(node, "tenants.a") == refused(node, "tenants.b.x") == "wamp.error.no_such_role"
@@ -315,7 +316,7 @@ def test_a_changed_template_changes_its_realms_and_a_realm_of_the_configuration_
     node.router.reconfigure([STATIC], [template(roles={"user": less})])
     one.subscribe("com.x")
     assert one.one().error == "wamp.error.not_authorized"
-    node.router.reconfigure([STATIC, RealmRules("tenants.a", {"user": Permissions((ALL,))})], [template()])
+    node.router.reconfigure([STATIC, rules_with("tenants.a", {"user": Permissions((ALL,))})], [template()])
     assert one.subscribed("com.x")
     one.client_leaves()
     pass_s(node, LINGER_S + 3)

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.support.core import ALL, MEANT, Cluster, Node, Peer, RecorderClient
+from tests.support.profile_rules import rules_with
 from tests.unit.routing.browsers import SECOND, Browser
 from tests.unit.routing.resuming import GRACE_S, RULES
 from tests.unit.routing.steps import run
@@ -17,7 +18,6 @@ from wampha.names.peer import ClientAddress
 from wampha.observe.actions.kills import Kills
 from wampha.observe.http.server import HttpRequest
 from wampha.routing.rules.permissions import Permissions
-from wampha.routing.rules.realm_rules import RealmRules
 from wampha.state.commands import Report
 from wampha.state.session_updates import AnyFact, Come, Revive
 
@@ -271,7 +271,7 @@ def test_details_like_crossbar_show_the_headers_of_the_new_connection(
         Cluster("a", "b", reports_sessions=True),
         {"http_headers_received": {"x-forwarded-for": "192.0.2.8"}},
     )
-    rules = RealmRules("realm1", {"user": Permissions((ALL,))}, resumption=RULES, sessions_like_crossbar=True)
+    rules = rules_with("realm1", {"user": Permissions((ALL,))}, resumption=RULES, sessions_like_crossbar=True)
     for node in cluster.nodes.values():
         node.router.reconfigure([rules])
     monkeypatch.setattr(RecorderClient, "connection_details", lambda _: transport)

@@ -359,7 +359,7 @@ def test_a_fenced_node_keeps_no_detached_sessions(node: Node) -> None:
 def test_a_stopping_node_keeps_no_detached_sessions(node: Node) -> None:
     peer, other = joined(node), joined(node)
     peer.client_handler.lost()
-    node.router.drain(spread_s=1.0, answer_s=1.0, done=lambda: None)
+    node.drain(spread_s=1.0, answer_s=1.0, done=lambda: None)
     other.client_handler.lost()
     assert type(back(node, peer).opening[0]) is Reconnect
     node.router.close()

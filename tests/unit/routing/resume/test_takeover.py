@@ -851,7 +851,7 @@ def test_sessions_of_a_stopping_node_can_resume_elsewhere(cluster: Cluster) -> N
     registration = registered(cluster, peer, "p")
     peer.take()
     over: list[bool] = []
-    cluster["a"].router.drain(spread_s=0.0, answer_s=1.0, done=lambda: over.append(True))
+    cluster["a"].drain(spread_s=0.0, answer_s=1.0, done=lambda: over.append(True))
     run(cluster, 0.1)
     assert [type(each) for each in peer.take()] == [type(each) for each in plain.take()] == [Reconnect]
     publisher.publish("t", number(1))
@@ -879,7 +879,7 @@ def test_a_stopping_node_waits_until_a_moving_queue_is_fetched(cluster: Cluster)
     publisher.publish("t", number(1))
     run(cluster, 0.01)
     over: list[bool] = []
-    a.router.drain(spread_s=0.0, answer_s=1.0, done=lambda: over.append(True))
+    a.drain(spread_s=0.0, answer_s=1.0, done=lambda: over.append(True))
     again = back(cluster["b"], peer)
     while not a.counters["sessions_moved"]:
         cluster.settle()
@@ -897,7 +897,7 @@ def test_unclaimed_sessions_do_not_keep_a_node_from_stopping(cluster: Cluster) -
         if lost:
             peer.client_handler.lost()
     over: list[bool] = []
-    cluster["a"].router.drain(spread_s=0.0, answer_s=1.0, done=lambda: over.append(True))
+    cluster["a"].drain(spread_s=0.0, answer_s=1.0, done=lambda: over.append(True))
     run(cluster, 4.8)
     assert not over
     run(cluster, 0.4)

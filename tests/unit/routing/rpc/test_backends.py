@@ -377,7 +377,7 @@ def test_the_last_node_serves_its_queue_before_it_stops(invoke):
         shop.cluster.die(name)
     for _ in range(5):
         shop.call()
-    shop.cluster["a"].router.drain(spread_s=0, answer_s=2, calls_s=15, done=lambda: None)
+    shop.cluster["a"].drain(spread_s=0, answer_s=2, calls_s=15, done=lambda: None)
     shop.run(5)
     assert shop.work(shop.copies[0]) == [1, 2, 3, 4, 5]
 
@@ -387,7 +387,7 @@ def test_the_last_copies_serve_a_short_queue_before_their_node_stops(homes):
     shop = Shop(homes, concurrency=1, queue=10)
     for _ in range(5):
         shop.call()
-    shop.cluster["b"].router.drain(spread_s=0, answer_s=2, calls_s=15, done=lambda: None)
+    shop.cluster["b"].drain(spread_s=0, answer_s=2, calls_s=15, done=lambda: None)
     shop.run(1)
     assert sorted(number for copy in shop.copies for number in shop.work(copy)) == [1, 2, 3, 4, 5]
 
@@ -396,7 +396,7 @@ def test_the_rest_of_that_queue_goes_to_the_successor():
     shop = Shop("b", concurrency=1, queue=10)
     for _ in range(5):
         shop.call()
-    shop.cluster["b"].router.drain(spread_s=0, answer_s=2, calls_s=15, done=lambda: None)
+    shop.cluster["b"].drain(spread_s=0, answer_s=2, calls_s=15, done=lambda: None)
     shop.run(3)
     assert shop.work(shop.copies[0]) == [1]
     successor = shop.add("c")

@@ -32,7 +32,7 @@ def busy_backend(scene: Scene, home: str = "b") -> tuple[Peer, Any]:
 
 def stop(node: Node, **settings: float) -> None:
     drain = Drain(**settings)
-    node.router.drain(spread_s=drain.spread_s, answer_s=drain.step_s, calls_s=drain.calls_s, done=lambda: None)
+    node.drain(spread_s=drain.spread_s, answer_s=drain.step_s, calls_s=drain.calls_s, done=lambda: None)
 
 
 @pytest.mark.parametrize("home", ["a", "b"])

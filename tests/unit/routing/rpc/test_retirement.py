@@ -81,7 +81,7 @@ class App(Scene):
     def drain(self, how):
         if how == "stop":
             for home in sorted({copy.home for copy in self.copies}):
-                self[home].router.drain(spread_s=0, answer_s=2, calls_s=15, done=lambda: None)
+                self[home].drain(spread_s=0, answer_s=2, calls_s=15, done=lambda: None)
         else:
             for copy in self.copies:
                 copy.peer.ask(SESSION_DRAIN, timeout_s=15)

@@ -245,7 +245,7 @@ def test_a_session_of_a_node_that_stops_ends_in_a_way_that_the_client_notices(
 )
 def test_only_some_libraries_get_abort_for_a_temporary_refusal(details: Mapping[str, Any], told: type) -> None:
     node = Node()
-    node.router.drain(spread_s=0.0, answer_s=0.0, done=lambda: None)
+    node.drain(spread_s=0.0, answer_s=0.0, done=lambda: None)
     assert [type(each) for each in Library(node, details).opening] == [told]
 
 

@@ -5,15 +5,16 @@ from dataclasses import replace
 import pytest
 
 from tests.support.core import ALL, Cluster, Node, Reconnect
+from tests.support.profile_rules import limits_with, rules_with
 from tests.unit.routing.browsers import Browser
 from tests.unit.routing.meta.keyed import Devices
 from tests.unit.routing.meta.ordered import DOCS, RESUME, Place, docs
 from wampha.auth.steps import BrowserCookie
 from wampha.errors import NodeBehind
-from wampha.limits import KIB, Limits, LiveLimits
+from wampha.limits import KIB, Limits
 from wampha.messages.model import Error
 from wampha.routing.rules.permissions import Permissions
-from wampha.routing.rules.realm_rules import RealmRules, RealmTemplate, sections_of
+from wampha.routing.rules.realm_rules import RealmTemplate, sections_of
 from wampha.routing.storage import settings_exchange
 from wampha.routing.storage.settings_exchange import ABSENT_S
 from wampha.routing.storage.store_settings import EventLimit, QueueRule, StoreSettings
@@ -25,7 +26,7 @@ LOWER = {"limit": docs(events_max=2), "bytes": docs(bytes_max=700), "topic_limit
 
 
 def realm(*specs, name="realm1", queues=()):
-    return RealmRules(name, {"user": Permissions([ALL])}, histories=specs, queues=queues)
+    return rules_with(name, {"user": Permissions([ALL])}, histories=specs, queues=queues)
 
 
 def template(prefix, *specs):
@@ -43,7 +44,7 @@ class Site(Place):
         self.client = self.cluster["b"].join()
 
     def start(self, name, *specs, voters="abc"):
-        node = Node(name, log=self.cluster.log, histories=specs, limits=LiveLimits.of(Limits()), up=False)
+        node = Node(name, log=self.cluster.log, histories=specs, limits=limits_with(), up=False)
         node.ledger.voters = list(voters)
         self._admit(node)
 
@@ -72,7 +73,7 @@ class Site(Place):
 
     def reload(self, names, realms, templates=(), **limits):
         for name in names:
-            self.cluster[name].limits.replace(Limits(**limits))
+            self.cluster[name].limits.replace(limits_with(**limits))
             self.cluster[name].router.reconfigure(realms, templates)
             self.run()
 
@@ -355,7 +356,8 @@ def test_the_wait_for_most_voters_ends_and_an_empty_cluster_misses_nobody():
     site.stop("abc")
     site.start("a", SHORT)
     site.run(2, Limits().decide_timeout_s)
-    site.send("a")
+    site.cluster["a"].join().publish("doc.1")  # an acknowledgement would need a second voter's disk
+    site.cluster.settle()
     assert site.stored() == 1
     assert not site.notes("a")
 
@@ -552,7 +554,7 @@ def test_a_snapshot_restarts_the_time_of_an_absent_voter():
 
 
 def test_the_highest_limit_applies_to_retained_testaments():
-    devices = Devices(limits=LiveLimits.of(Limits(retained_topics_max=1)))
+    devices = Devices(limits=limits_with(retained_topics_max=1))
     stores = devices["c"].router.stores
     stores.configure(stores.own.sections, Limits())
     devices.run()

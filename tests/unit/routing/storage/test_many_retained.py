@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.support.core import ALL, Cluster, Peer
+from tests.support.profile_rules import rules_with
 from tests.unit.routing.steps import kinds
 from wampha.limits import Limits
 from wampha.messages.model import Event, Published, Result, Subscribed
@@ -15,7 +16,6 @@ from wampha.messages.payload import Payload
 from wampha.messages.values import Family
 from wampha.names.patterns import matcher
 from wampha.routing.rules.permissions import Permission, Permissions
-from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.storage import retained_clears, retained_search
 from wampha.state import retained_table
 from wampha.state.event_table import Archive
@@ -240,6 +240,6 @@ def test_a_search_omits_a_topic_that_was_forbidden_meanwhile() -> None:
     assert place.client.take() == []
     forbidden = [Permission(f"com.{number}.state", "exact", frozenset()) for number in range(100)]
     role = Permissions((ALL, *forbidden), filtered=True)
-    place.node.router.reconfigure([RealmRules("realm1", {"user": role}), RealmRules("realm2", {})])
+    place.node.router.reconfigure([rules_with("realm1", {"user": role}), rules_with("realm2", {})])
     place.finish()
     assert type(place.client.one()) is Subscribed

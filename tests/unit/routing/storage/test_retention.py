@@ -18,6 +18,8 @@ from wampha.routing.sessions.session import Session
 from wampha.routing.storage import retention
 from wampha.state.commands import Down, HistorySpec, KeptEvent, Outcome, StoreBatch
 
+pytestmark = pytest.mark.usefixtures("with_and_without_defaults")
+
 TOPIC = "com.topic"
 
 
@@ -292,7 +294,7 @@ def test_events_published_before_the_session_ends_are_still_sent(place: Place) -
 def test_a_session_is_not_drained_before_its_publications_are_sent(place: Place) -> None:
     place.publish(1)
     node = place.cluster["a"]
-    node.router.drain(spread_s=0.0, answer_s=1.0, done=lambda: None)
+    node.drain(spread_s=0.0, answer_s=1.0, done=lambda: None)
     node.clock.advance(0.1)
     assert not place.publisher.client.finished
     place.cluster.settle()

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.support.core import ALL, Cluster
+from tests.support.profile_rules import rules_with
 from wampha.config.schema import Settings
 from wampha.limits import MIB, Limits
 from wampha.messages.model import Error, Published
@@ -10,7 +11,6 @@ from wampha.messages.payload import Payload
 from wampha.node import store_size
 from wampha.node.cores import cores
 from wampha.routing.rules.permissions import Permissions
-from wampha.routing.rules.realm_rules import RealmRules
 from wampha.state.commands import HistorySpec
 from wampha.system.cgroups import Memory
 
@@ -22,7 +22,7 @@ class Site:
 
     def __init__(self, **limits):
         self.cluster = Cluster("a", "b", "c", limits=Limits(retained_bytes_max=100 * MIB, **limits))
-        rules = RealmRules(
+        rules = rules_with(
             "realm1", {"user": Permissions((ALL,))}, histories=(HistorySpec("exact", "log", 50, 9 * MIB),)
         )
         for node in self.cluster.nodes.values():

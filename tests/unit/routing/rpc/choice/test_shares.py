@@ -6,10 +6,10 @@ from random import Random
 
 import pytest
 
+from tests.support.profile_rules import procedure_with
 from tests.unit.routing.backends import Shop, invoked
 from wampha.messages.payload import Payload
 from wampha.routing.rpc.waiting.for_callee_slot import ConcurrencySlots
-from wampha.routing.rules.procedure_rules import ProcedureRule
 
 CRASH = "wamp.error.runtime_error"
 REFUSAL = "shop.no_database"
@@ -184,7 +184,7 @@ def test_least_busy_prefers_a_copy_with_an_ordinary_error_to_one_that_hangs():
 
 
 def test_a_call_that_a_full_copy_has_declined_does_not_count_against_it():
-    shop = Shop("b", concurrency=1, least_busy=True)
+    shop = Shop("b", concurrency=1, queue=0, least_busy=True)
     shop.call("c")
     shop.call("a")
     assert shop.work(shop.copies[0]) == [1]
@@ -194,7 +194,7 @@ def test_a_call_that_a_full_copy_has_declined_does_not_count_against_it():
 
 def balanced_shop(*procedures):
     shop = Shop()
-    shop.configure(procedures=(ProcedureRule("prefix", "", least_busy=True),))
+    shop.configure(procedures=(procedure_with("prefix", "", least_busy=True),))
     register(shop, *procedures)
     return shop
 

@@ -10,9 +10,10 @@ from typing import Any
 import pytest
 
 from tests.support.core import Cluster, Node, Peer, refusal
+from tests.support.profile_rules import limits_with, procedure_with
 from tests.unit.routing.resuming import RULES, joined
 from wampha.errors import RetryLater
-from wampha.limits import KIB, MIB, Limits, LiveLimits, RoleLimits
+from wampha.limits import KIB, MIB, Limits, RoleLimits
 from wampha.messages.model import Error, Interrupt, Invocation, Result
 from wampha.messages.payload import Payload
 from wampha.messages.relayed import Query
@@ -20,7 +21,6 @@ from wampha.routing.replies import CALL
 from wampha.routing.rpc.flow.call_bytes import CallsTaken
 from wampha.routing.rpc.flow.caller_pacing import STALL_S
 from wampha.routing.rpc.flow.transfers import Transfers
-from wampha.routing.rules.procedure_rules import ProcedureRule
 
 PIECE = Payload.of(["x" * (512 * KIB)])
 LIGHT = Payload.of(["x" * (100 * KIB)])
@@ -132,12 +132,12 @@ def test_a_stalled_session_gets_refusals_so_that_its_later_messages_are_read() -
 
 
 def test_a_reload_frees_a_waiting_caller() -> None:
-    limits = LiveLimits.of(Limits(calls_bytes_max=MIB))
+    limits = limits_with(calls_bytes_max=MIB)
     cluster = Cluster("a", limits=limits)
     serve(cluster, "a", features=REROUTES)
     caller = cluster["a"].join()
     assert accepted(caller, 10) == 2
-    limits.replace(Limits(calls_bytes_max=2 * MIB))
+    limits.replace(limits_with(calls_bytes_max=2 * MIB))
     run(cluster)
     assert caller.client_handler.session in cluster["a"].outbox.reliefs
     assert accepted(caller, 10) == 2
@@ -199,7 +199,7 @@ def test_a_light_session_does_not_pass_to_a_full_connection(home: str) -> None:
 def test_the_slots_of_a_disconnected_callee_let_no_light_session_pass(home: str, one_queue: bool) -> None:
     cluster, batch = batch_at_budget(resumption=RULES)
     batch.client_handler._realm.dealer.waits.adapt(
-        [ProcedureRule("exact", "work", wait_s=None, repeatable=False, one_queue=one_queue)]
+        [procedure_with("exact", "work", wait_s=None, repeatable=False, one_queue=one_queue)]
     )
     serve(cluster, home, concurrency=3, invoke="roundrobin")
     away = joined(cluster[home])
@@ -254,9 +254,9 @@ def test_the_node_s_limit_refuses_a_call_after_the_timeout_that_the_realm_gives_
     accepted(caller, 2)
     stall(cluster, caller, 3 * STALL_S)
     waits = caller.client_handler._realm.dealer.waits
-    waits.adapt([ProcedureRule("exact", "work", timeout_s=60)])
+    waits.adapt([procedure_with("exact", "work", timeout_s=60)])
     assert accepted(caller, 1) == 0
-    waits.adapt([ProcedureRule("exact", "work", timeout_s=10)])
+    waits.adapt([procedure_with("exact", "work", timeout_s=10)])
     request = caller.call("work", PIECE)
     assert refusal(caller.one(), CALL, request) == "wamp.error.unavailable"
 
@@ -339,6 +339,7 @@ def test_an_ended_call_counts_no_longer(end: str) -> None:
 
 
 @pytest.mark.parametrize("limit", ["calls_bytes_max", "session_calls_bytes_max"])
+@pytest.mark.defaults(None)  # `keep_reading_callees` refuses such calls at once
 def test_a_stated_limit_slows_the_transfer_of_a_session_that_owes_answers(limit: str) -> None:
     cluster = Cluster("a", limits=Limits(**{limit: MIB}))
     store = serve(cluster, "a", features=REROUTES)
@@ -363,6 +364,7 @@ def test_with_the_setting_a_stated_limit_never_silences_a_session_that_owes_answ
 
 
 @PLACES
+@pytest.mark.defaults(None)  # `keep_reading_callees` refuses such calls at once
 def test_a_low_budget_gives_a_session_that_owes_answers_twice_the_room_in_a_connection(home: str) -> None:
     cluster = Cluster("a", "b", limits=Limits(calls_bytes_max=16 * MIB, ping_timeout_s=4))
     callee = serve(cluster, home)
@@ -478,7 +480,7 @@ def test_the_payload_for_a_resumable_callee_is_kept() -> None:
 
 
 def declare_repeatable(caller: Peer) -> None:
-    caller.client_handler._realm.dealer.waits.adapt([ProcedureRule("exact", "work", wait_s=None, repeatable=True)])
+    caller.client_handler._realm.dealer.waits.adapt([procedure_with("exact", "work", wait_s=None, repeatable=True)])
 
 
 def test_a_freed_call_is_not_repeated_after_a_reload() -> None:
@@ -770,7 +772,7 @@ def test_a_caller_that_owes_answers_is_refused_at_the_budget_and_never_waits(hom
 def test_a_buffered_transfer_waits_at_a_limit_on_the_number_of_calls(
     home: str, calls_max: int, options: dict[str, int], payload: Payload
 ) -> None:
-    cluster = Cluster("a", "b", limits=Limits(session_calls_max=calls_max))
+    cluster = Cluster("a", "b", limits=Limits(session_calls_max=calls_max), call_queue_max=0)
     callee, caller = serve(cluster, home, **options), cluster["a"].join()
     fill(cluster, callee)
     assert accepted(caller, 10, payload=payload) == 5
@@ -789,13 +791,14 @@ def test_a_stated_budget_slows_a_handlers_many_small_calls(keeps_reading: bool, 
     assert len(backend.take()) == read - 5
 
 
-def test_a_caller_that_owes_answers_gets_the_usual_error_of_a_full_queue() -> None:
-    cluster = Cluster("a")
+@pytest.mark.parametrize("queue", [0, 2])
+def test_a_caller_that_owes_answers_gets_the_usual_error_of_a_full_queue(queue: int) -> None:
+    cluster = Cluster("a", call_queue_max=queue)
     fill(cluster, serve(cluster, "a", concurrency=2))
     caller = serve(cluster, "a", "other")
     cluster["a"].join().call("other")
     caller.take()
-    assert accepted(caller, 3) == 3
+    assert accepted(caller, 3 + queue) == 3 + queue
     assert caller.one().error == "crossbar.error.max_concurrency_reached"
 
 

@@ -8,14 +8,14 @@ from unittest.mock import patch
 import pytest
 
 from tests.support.core import Cluster
+from tests.support.profile_rules import procedure_with
 from wampha.limits import Limits
 from wampha.routing.rpc.waiting import absent_callees
-from wampha.routing.rules.procedure_rules import ProcedureRule
 
 RULES = (
-    ProcedureRule("prefix", "", repeatable=True),
-    ProcedureRule("exact", "hasty.get", repeatable=True, wait_s=0),
-    ProcedureRule("exact", "own.get", repeatable=True, wait_s=0),
+    procedure_with("prefix", "", repeatable=True),
+    procedure_with("exact", "hasty.get", repeatable=True, wait_s=0),
+    procedure_with("exact", "own.get", repeatable=True, wait_s=0),
 )
 
 

@@ -13,6 +13,7 @@ from msgspec import structs
 from tests.support import core
 from tests.support.core import EVERYTHING, Node, Peer
 from tests.support.kept_errors import keeping_no_frames
+from tests.support.profile_rules import limits_with, procedure_with
 from tests.unit.routing.backends import CANCELED, MISSING, REALM, UNAVAILABLE, WAIT_S, Scene, invoked
 from wampha.auth.anonymous import Anonymous
 from wampha.auth.listener_methods import ListenerAuth
@@ -25,14 +26,13 @@ from wampha.routing.rpc.waiting import failover, for_failover, restarts
 from wampha.routing.rpc.waiting.failover_policy import REPEATS_MAX
 from wampha.routing.rules.auth_procedures import COMPONENT
 from wampha.routing.rules.permissions import Permission, Permissions
-from wampha.routing.rules.procedure_rules import ProcedureRule
 from wampha.routing.runtime.work import Task
 from wampha.state import vacancies
 from wampha.state.commands import Leave
 
 
 def drain(node: Node) -> None:
-    node.router.drain(spread_s=0, answer_s=1.0, done=lambda: None)
+    node.drain(spread_s=0, answer_s=1.0, done=lambda: None)
 
 
 @pytest.fixture
@@ -114,12 +114,12 @@ def test_a_callee_that_leaves_by_itself_is_missing_at_once_even_after_a_failover
 def test_a_reload_changes_the_wait_and_zero_turns_it_off(scene: Scene) -> None:
     scene.backend("b", "p", "q", "r")
     scene.configure(
-        replace(REALM, procedures=(ProcedureRule("exact", "q", wait_s=0), ProcedureRule("exact", "r", wait_s=30)))
+        replace(REALM, procedures=(procedure_with("exact", "q", wait_s=0), procedure_with("exact", "r", wait_s=30)))
     )
     scene.kill("b")
     _, second, _ = (scene.call(procedure, 1)[0] for procedure in "pqr")
     assert scene.caller.one().request == second
-    scene.limits.replace(Limits(call_wait_s=0))
+    scene.limits.replace(limits_with(call_wait_s=0))
     scene.run()
     assert scene.errors() == [MISSING]
     scene.run(20)
@@ -310,7 +310,9 @@ def test_a_call_counts_as_sent_once_its_link_has_resumed(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("home", ["a", "c"])
-def test_calls_that_waited_queue_for_a_callee_with_limited_concurrency(scene: Scene, home: str) -> None:
+@pytest.mark.parametrize("queue", [0, 5])
+def test_calls_that_waited_queue_for_a_callee_with_limited_concurrency(scene: Scene, home: str, queue: int) -> None:
+    scene.configure(replace(REALM, call_queue_max=queue))
     scene.backend("b", "p", concurrency=1)
     scene.kill("b")
     scene.call("p", 1, 2, 3)
@@ -322,7 +324,7 @@ def test_calls_that_waited_queue_for_a_callee_with_limited_concurrency(scene: Sc
         scene.settle()
     scene.run(WAIT_S + 0.1)
     scene.caller.take()
-    scene.call("p", 5, 6)
+    scene.call("p", *range(2 + queue))
     assert scene.errors() == ["crossbar.error.max_concurrency_reached"]
 
 
@@ -823,7 +825,7 @@ def test_a_node_stops_only_when_the_calls_on_their_way_have_arrived(scene: Scene
     scene.caller.call("p", Payload.of([1]))
     old.client_handler.lost()
     scene.commit()
-    scene["b"].router.drain(spread_s=0, answer_s=1.0, done=lambda: done.append(True))
+    scene["b"].drain(spread_s=0, answer_s=1.0, done=lambda: done.append(True))
     assert not done
     scene.run()
     assert (done, scene.errors()) == ([True], [MISSING])
@@ -1025,7 +1027,7 @@ def test_a_reload_changes_the_wait_for_a_restarting_backend(scene: Scene) -> Non
     scene.run(WAIT_S)
     leave(scene, scene.backend("b", "read.p"))
     scene.call("read.p", 1)
-    scene.configure(replace(REALM, procedures=(ProcedureRule("prefix", "read.", True, 2 * WAIT_S),)))
+    scene.configure(replace(REALM, procedures=(procedure_with("prefix", "read.", repeatable=True, wait_s=2 * WAIT_S),)))
     scene.run(2 * WAIT_S - 0.5)
     assert scene.errors() == []
     scene.run(1)

@@ -12,6 +12,7 @@ import pytest
 
 from tests.support import core
 from tests.support.core import ALL, Cluster, Node
+from tests.support.profile_rules import procedure_with, rules_with
 from tests.unit.routing.backends import UNAVAILABLE, Scene, Shop, invoked
 from tests.unit.routing.policies import AUTHORIZE, REVOCABLE, allowed
 from wampha.auth.anonymous import Anonymous
@@ -22,8 +23,6 @@ from wampha.routing.access import auth_calls
 from wampha.routing.meta.authorizers import PURGE, Revoked
 from wampha.routing.rpc.waiting.for_any_slot import CallQueues
 from wampha.routing.rules.permissions import Authorizer, Permissions
-from wampha.routing.rules.procedure_rules import ProcedureRule
-from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.runtime.fair_queue import FairQueue
 
 FULL = "crossbar.error.max_concurrency_reached"
@@ -258,7 +257,7 @@ def test_the_oldest_call_is_first_while_a_node_names_no_users(monkeypatch):
 def deploying(**limits):
     """Return a cluster with two realms whose procedure `p` has just lost its callee."""
     scene = Scene(**limits)
-    rules = RealmRules("realm1", {"user": Permissions((ALL,))}, procedures=(ProcedureRule("exact", "p", wait_s=9),))
+    rules = rules_with("realm1", {"user": Permissions((ALL,))}, procedures=(procedure_with("exact", "p", wait_s=9),))
     for node in scene.nodes.values():
         node.router.reconfigure([rules, replace(rules, name="realm2")])
     for realm in ("realm1", "realm2"):
@@ -449,7 +448,7 @@ class Tenants:
             "reader": Permissions((allowed(static),)),
             "member": Authorizer(AUTHORIZE),
         }
-        self.node.router.reconfigure([RealmRules("realm1", roles), RealmRules("realm2", roles)])
+        self.node.router.reconfigure([rules_with("realm1", roles), rules_with("realm2", roles)])
 
     def run(self):
         for _ in range(10):

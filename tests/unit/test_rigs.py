@@ -1,0 +1,54 @@
+"""The rigs without sockets have the settings of a real file with the test's profile."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.support import profiles
+from tests.support.core import Node
+from tests.support.mqtt_node import MqttNode
+from wampha.config.defaults import NEWEST
+from wampha.config.load import load
+from wampha.limits import Limits
+
+SECTIONS = {
+    "realms": [{"name": "realm1", "roles": [{"name": "user"}], "procedures": [{"uri": "add"}]}],
+    "listeners": [{"endpoint": "tcp:1883", "protocols": ["mqtt"], "auth": {"anonymous": {"role": "user"}}}],
+}
+
+
+@pytest.fixture(scope="module")
+def shared_profile():
+    return profiles.current()
+
+
+def test_an_unmarked_test_has_the_newest_profile():
+    assert profiles.settings_from(SECTIONS).defaults == NEWEST
+
+
+@pytest.mark.defaults(None)
+def test_the_marker_of_one_test_does_not_reach_a_shared_fixture(shared_profile):
+    assert profiles.with_profile({}) == {}
+    assert shared_profile == NEWEST
+
+
+def test_the_rigs_agree_with_a_file(each_profile, tmp_path):
+    file = tmp_path / "node.yaml"
+    file.write_text(json.dumps({"defaults": each_profile, **SECTIONS}))
+    loaded = load(file)
+    assert profiles.settings_from(SECTIONS, file) == loaded
+
+    node = MqttNode()
+    rules = node.core.router.rules_of("realm1")
+    assert dict(node.core.limits) == dict(loaded.limits)
+    assert rules.call_queue_max == loaded.realms[0].call_queue_max
+    assert rules.retained_testaments == loaded.realms[0].retained_testaments
+    assert node.extension._gateways[0].settings == loaded.listeners[0].mqtt
+
+
+def test_a_stated_limit_wins_and_the_others_follow_the_profile():
+    limits = Node(limits=Limits(pace_moves=False)).limits
+    assert not limits.pace_moves
+    assert limits.ordered_drains

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import shutil
 import signal
 import threading
 import time
@@ -94,13 +95,12 @@ class HostCluster(Nodes[HostNode]):
         voters: str = "abc",
         observers: str = "",
         *,
-        certificates: bool = False,
         proxy: Proxy | None = None,
         named: bool = False,
         limits: Mapping[str, Any] = _NOTHING,
         clients: str = "clients",
     ) -> None:
-        """Each letter names a node. `certificates` gives each node a run directory.
+        """Each letter names a node.
 
         Voters dial through `proxy`, if set. With `named`, nodes use host names, which `move` can assign to another
         host. `clients` is a host without a node.
@@ -108,7 +108,6 @@ class HostCluster(Nodes[HostNode]):
         self.folder: Final = folder
         self.voters = tuple(voters)
         self._limits: Final = limits
-        self._certificates: Final = certificates
         self._proxy: Final = proxy
         self._names: Final[dict[str, str]] | None = {} if named else None  # node -> address
         self.network: Final = Network([*voters, *observers, clients])
@@ -158,12 +157,7 @@ class HostCluster(Nodes[HostNode]):
             "cluster": self.cluster_settings(name),
             "limits": dict(self._limits),
         }
-        node = HostNode(self.folder, name, self.network[name], settings)
-        if self._certificates:
-            run_dir = self.folder / f"{name}.run"
-            run_dir.mkdir(exist_ok=True)
-            node.settings["node"]["run_dir"] = str(run_dir)
-        return node
+        return HostNode(self.folder, name, self.network[name], settings)
 
     def observer(self, name: str) -> HostNode:
         """Add an observer on a new host, without starting it."""
@@ -175,8 +169,9 @@ class HostCluster(Nodes[HostNode]):
     def move(self, name: str) -> HostNode:
         """Move a node and its host name to a new host with another address, without starting it.
 
-        The old process must have exited. The node keeps its name in `nodes`.
+        The old process must have exited. The node keeps its name in `nodes` and its data, but not its run directory.
         """
+        shutil.rmtree(self.folder / f"{name}.run", ignore_errors=True)
         self.network.replace(name)
         self.nodes[name] = self._node(name)
         self._write_names()

@@ -196,6 +196,8 @@ def test_a_proxy_gives_no_proof(tmp_path: Path) -> None:
         assert cluster.proofs() == []
 
 
+@pytest.mark.release
+@pytest.mark.defaults("0.12")
 def test_lifelines_take_effect_when_the_last_older_node_is_upgraded(tmp_path: Path) -> None:
     with Cluster(tmp_path, "a", "bc") as cluster:
         old = cluster["c"]

@@ -19,6 +19,7 @@ from tests.chaos.proxy import Proxy
 from tests.endurance.feature import Config, Feature
 from tests.endurance.load import TOKEN_SECRET
 from tests.endurance.scenario import Setup
+from tests.support import profiles
 from tests.support.nodes import MEANT
 from wampha import certs
 from wampha.ledger.timing import Timing
@@ -41,10 +42,7 @@ class FeatureCluster(HostCluster):
         self.setup: Final = setup
         self.resources: Final = contextlib.ExitStack()  # they outlive the nodes
         self.proxy: Final = self.resources.enter_context(Proxy()) if setup.proxied else None
-        has_run_dir = setup.run_dir or setup.full
-        super().__init__(
-            directory, setup.voters, setup.observers, certificates=has_run_dir, proxy=self.proxy, named=setup.named
-        )
+        super().__init__(directory, setup.voters, setup.observers, proxy=self.proxy, named=setup.named)
         self.addresses: Final = {node.name: node.host.address for node in self}
         self._timeout_s: Final = setup.election_timeout_s or _DEFAULT_TIMEOUT_S
         self.death_s: Final = Timing.of(self._timeout_s).silence_s  # a node that is silent for so long is dead
@@ -63,6 +61,12 @@ class FeatureCluster(HostCluster):
     def cluster_settings(self, name: str) -> dict[str, Any]:
         timeout_s = self.setup.election_timeout_s
         return super().cluster_settings(name) | ({"election_timeout_s": timeout_s} if timeout_s else {})
+
+    def _node(self, name: str) -> HostNode:
+        with profiles.using(self.setup.defaults):
+            node = super()._node(name)
+        node.settings["node"]["run_dir"] = str(self.folder / f"{name}.run") if self.setup.run_dir else None
+        return node
 
     def prepare(self) -> None:
         for feature in self._features:
@@ -86,8 +90,6 @@ class FeatureCluster(HostCluster):
             realm["name"], settings["realm_templates"] = "tenants.*", [realm]
         else:
             settings["realms"].append(realm)
-        if self.setup.defaults:
-            settings["defaults"] = self.setup.defaults
         settings["node"] |= {"data_dir": f"{name}.data", "run_dir": f"{name}.run", "drain": {"spread_s": 1}}
         settings["monitoring"] = {"endpoint": f"tcp:{MONITORING_PORT}"}
         settings["limits"]["order_wait_s"] = 2 * self._timeout_s  # as the manual advises

@@ -6,6 +6,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
+from tests.support import profiles
+
 if TYPE_CHECKING:
     from tests.endurance.feature import Feature
 
@@ -25,13 +27,13 @@ class Setup:
     observers: str = ""
     workers: Mapping[str, int] = field(default_factory=dict)  # node -> its workers, if it has several
     election_timeout_s: float | None = None
-    run_dir: bool = False  # it proves that a node's former process is dead
+    run_dir: bool = True  # it proves that a node's former process is dead
     proxied: bool = False  # the voters dial each other through a `Proxy`
     named: bool = False  # the nodes know each other by host names
     # The nodes have `run_dir`, `data_dir`, TLS, monitoring and token logins, and the load's clients have a realm.
     # Faults then hit all processes of a host, and the status and the logs may show no problem without a cause.
     full: bool = False
-    defaults: str = ""  # with `full`: the value of that key
+    defaults: str | None = field(default_factory=profiles.current)  # None omits that key
     distant: bool = False  # the clients' host has a round trip of 50 ms, as it always has in a full cluster
 
 

@@ -20,6 +20,7 @@ from tests.endurance.watches.rolling import Roaming
 from tests.endurance.watches.rude import HalfOpen, Limits, Oversized
 from tests.endurance.watches.slow import BOUND_MIB, POLICIES, SlowClients
 from tests.endurance.watches.storms import Storm
+from tests.support.releases import LAST, newest_profile
 
 _ONCE: Final = (Step("none", "a"),)  # the workload is the fault
 
@@ -33,8 +34,10 @@ def churn(size: Size) -> Rows:
 def leavers(size: Size) -> Rows:
     """The goal is the silence until a node is declared dead, plus the preceding lease."""
     steps = [Step("kill", at, 0.5) for at in itertools.islice(itertools.cycle("abcd"), size(2, 25))]
-    for title, run_dir in (("", False), ("with certificate", True)):
-        yield Row(Setup(observers="d", run_dir=run_dir), [Leavers()], steps, {"kill of the node.*worst": 8.0}, title)
+    goals = {"kill of the node.*worst": 8.0}
+    without_proof = Setup(observers="d", run_dir=False, defaults=None)  # only its silence shows that a node is dead
+    yield Row(without_proof, [Leavers()], steps, goals, "")
+    yield Row(Setup(observers="d"), [Leavers()], steps, goals, "with certificate")
 
 
 def reconnects(size: Size) -> Rows:
@@ -67,7 +70,7 @@ def rolling_restart(size: Size) -> Rows:
 
 def unnoticed_restarts(size: Size) -> Rows:
     """The users of the client packages may notice nothing but a short pause."""
-    setup = Setup(workers={"b": 2}, election_timeout_s=size(2, None), run_dir=True, distant=True)
+    setup = Setup(workers={"b": 2}, election_timeout_s=size(2, None), distant=True)
     steps = [Step("restart", at) for at in "abc" * size(1, 10)]
     yield Row(setup, [PackageUsers()], steps, {"longest wait": 1.0})
 
@@ -109,7 +112,7 @@ def careless(size: Size) -> Rows:
 
 def buildbot(size: Size) -> Rows:
     """The restarts are a rolling upgrade. A failed leader stays away until it is declared dead."""
-    setup = Setup(observers=OBSERVERS, election_timeout_s=size(2, None), run_dir=True)
+    setup = Setup(observers=OBSERVERS, election_timeout_s=size(2, None), defaults=newest_profile(LAST))
     upgrade = [Step("restart", at) for at in size("", "abc")]
     yield Row(setup, [Buildbot()], [*upgrade, Step("kill", "leader", 10), Step("power-off", "leader", 15)])
 

@@ -10,14 +10,17 @@ from tests.endurance.watches.fleet import FailingOver
 from tests.endurance.watches.hops import MUTANTS, Hops
 from tests.endurance.watches.mqtt_sizes import PARTS, AtSize
 
-_HOPS: Final = Setup(election_timeout_s=2, run_dir=True, proxied=True)
+_HOPS: Final = Setup(election_timeout_s=2, proxied=True)
 
 
 def mqtt_fleet(size: Size) -> Rows:
     """The node is a follower, because an election may cost a lease anyway."""
-    setup, workloads = Setup(election_timeout_s=size(2, None), run_dir=True), [FailingOver(size(100, 10_000))]
+    setup, workloads = Setup(election_timeout_s=size(2, None)), [FailingOver(size(100, 10_000))]
     for case in ("kept-kill", "asleep-stop", *size((), ("clean-kill", "clean-stop", "kept-stop"))):
-        yield Row(setup, workloads, [Step("kill" if case.endswith("kill") else "restart", "follower", 0, case)])
+        steps = [Step("kill" if case.endswith("kill") else "restart", "follower", 0, case)]
+        yield Row(setup, workloads, steps)
+        if not case.startswith("clean"):
+            yield Row(replace(setup, defaults=None), workloads, steps, title="{}, without defaults")
 
 
 def mqtt_hops(size: Size) -> Rows:

@@ -31,9 +31,7 @@ _PAUSE: Final = {"longest pause of publishing": 0.2}
 
 def endurance(kinds: Iterable[str], election_timeout_s: float = 1.0) -> Row:
     """All features at once. A voter and the observer have workers."""
-    setup = Setup(
-        observers="d", workers={"b": 2, "d": 2}, election_timeout_s=election_timeout_s, full=True, defaults="0.13"
-    )
+    setup = Setup(observers="d", workers={"b": 2, "d": 2}, election_timeout_s=election_timeout_s, full=True)
     return Row(setup, FEATURES, [Step(kind) for kind in kinds])
 
 
@@ -44,7 +42,10 @@ def _failover(median_s: float | None, worst_s: float) -> Goals:
 
 
 def kills(size: Size) -> Rows:
-    """Nodes are killed or leave, and restart after half a second. With `run_dir`, the restart proves their death."""
+    """Nodes are killed or leave, and restart after half a second.
+
+    The second row lacks `defaults`, and so lifelines. There, the restart proves the death through `run_dir`.
+    """
     setup, workloads = Setup(observers="d"), (RandomClients(1, 5), Survivors(), *size([QuickDrain()], []))
     worst_s = {"leader": 2.0, "follower": 1.8, "observer": 1.8}
     killed = [Step("kill", at, 0.5, at, _failover(0.8, worst_s[at]), watched_s=3) for at in worst_s]
@@ -55,7 +56,8 @@ def kills(size: Size) -> Rows:
     ]
     yield Row(setup, workloads, (killed + leaving) * size(1, 50))
     proven = [replace(step, goals=_failover(None, worst_s[step.at]) | {"links.*worst": 0.4}) for step in killed]
-    yield Row(replace(setup, run_dir=True), workloads, proven * size(1, 50), title="{}, with certificate")
+    workloads = (RandomClients(1, 5), Survivors(times_links=True))
+    yield Row(replace(setup, defaults=None), workloads, proven * size(1, 50), title="{}, with certificate")
 
 
 def node_loss(size: Size) -> Rows:
@@ -177,7 +179,7 @@ def infrastructure(size: Size) -> Rows:
 def detours(size: Size) -> Rows:
     """One link fails under load, nodes pause, and three nodes are 250 ms apart."""
     seconds, link, brief = size(3, 60), "leader follower", {"longest pause": 3.0}
-    local, near, crossing = Setup(run_dir=True), [links.Linked()], links.Crossing()
+    local, near, crossing = Setup(), [links.Linked()], links.Crossing()
     cuts = [
         Step(kind, at, seconds, f"{verb} {how} {where}", {}, {"ways": ways}, workloads=(crossing, links.ShownDetour()))
         for where, at in (("between followers", "follower follower"), ("to the leader", link))
@@ -225,7 +227,7 @@ def detours(size: Size) -> Rows:
 
 def recovery(size: Size) -> Rows:
     """In the rows `faults` and `voters`, no client may miss an event. In the others, they must be told of it."""
-    setup, returned = Setup(run_dir=True, proxied=True, distant=True), {"reconnects": AtLeast(1)}
+    setup, returned = Setup(proxied=True, distant=True), {"reconnects": AtLeast(1)}
     kinds = ("kill", "kill", "kill", "kill-beside-lag", "pause", "isolate", "unplug", "cut")
     each = [*(Step(kind, at) for at in ROLES for kind in kinds), *(Step("restart", at) for at in ("leader", *"abc"))]
     steps = size([Step("kill", "leader"), Step("unplug", "follower")], each * 5)

@@ -15,7 +15,7 @@ from tests.endurance.watches.job_workers import JobWorkers
 from tests.endurance.watches.power import Outdated, Returning, Writers
 from tests.endurance.watches.stored import InMemory, Steady, Upgrades
 from tests.endurance.watches.timed_jobs import AUTOBAHN, PACKAGES, BadWorkers, LongJobs
-from tests.support.releases import LAST
+from tests.support.releases import LAST, newest_profile
 from wampha.ledger.founding.bootstrap import LONG_WAIT_S
 
 
@@ -53,7 +53,7 @@ def slow_links(size: Size) -> Rows:
 def backups(size: Size) -> Rows:
     """The voters start in each order. The full size needs about 3 GB of memory."""
     steps = [_kill(" ".join(order)) for order in size(["bca"], itertools.permutations("abc"))]
-    yield Row(Setup(election_timeout_s=2, run_dir=True), [size(Backups(3000, 0, 3), Backups(500_000, 7, 100))], steps)
+    yield Row(Setup(election_timeout_s=2), [size(Backups(3000, 0, 3), Backups(500_000, 7, 100))], steps)
 
 
 def voters(size: Size) -> Rows:
@@ -64,7 +64,9 @@ def voters(size: Size) -> Rows:
 
 def stored_upgrade(size: Size) -> Rows:
     """The nodes are upgraded one by one, and then rolled back."""
-    yield Row(Setup(), [Upgrades(LAST)], [Step("restart", at) for at in "abcabc"], title=LAST)
+    steps = [Step("restart", at) for at in "abcabc"]
+    yield Row(Setup(defaults=newest_profile(LAST)), [Upgrades(LAST)], steps, title=LAST)
+    yield Row(Setup(defaults=None), [Upgrades(LAST)], steps, title=f"{LAST} without defaults")
 
 
 def job_queue(size: Size) -> Rows:

@@ -34,6 +34,7 @@ def apply(cluster: FeatureCluster) -> None:
     _create_files(cluster)
     for node in cluster:
         page = _example("operate/production.md")
+        del page["defaults"]  # the page names a profile only after its release
         _place(cluster, node, page)
         (realm,) = page["realms"]
         _add_rooms(realm)
@@ -46,10 +47,9 @@ def apply(cluster: FeatureCluster) -> None:
 
 
 def apply_limits(node: HostNode) -> None:
-    """Give a node with a `data_dir` only the checklist's defaults and limits. It keeps its listeners and roles."""
+    """Give a node only the checklist's limits. It keeps its listeners and roles."""
     page = _example("operate/production.md")
     node.settings["limits"] |= page["limits"]
-    node.settings["defaults"] = page["defaults"]
 
 
 def _example(page: str) -> Section:

@@ -56,7 +56,6 @@ class PackageUsers(Feature):
         issuer = {"issuer": "endurance", "audience": "wampha", "secret": TOKEN_SECRET, "role": role["name"]}
         for node in cluster:
             node.forks_children = True
-            node.settings["defaults"] = "0.12"
             node.settings["tokens"] = {"users": issuer}
             node.settings["monitoring"] = {"endpoint": f"tcp:{MONITORING_PORT}"}
             node.settings["listeners"].append(listener)

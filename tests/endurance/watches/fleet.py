@@ -128,7 +128,9 @@ class Fleet:
         self.back_at = await asyncio.gather(*(each.fail_over(orders[n // 2 % 2]) for n, each in enumerate(devices)))
         await until(lambda: watcher.count(b"online", b"offline", b"online") == count, 5.0)
         readers = [await Watcher().start(node, name, count) for node in self._survivors]
-        is_kept, for_all = name.endswith("stop") and not name.startswith("clean"), f"{name}/all".encode()
+        survives = name.endswith("stop") or "defaults" in self._node.settings  # that key makes sessions durable
+        is_kept = survives and not name.startswith("clean")
+        for_all = f"{name}/all".encode()
         wrong = {
             "states that a watcher saw": count - watcher.count(b"online", b"offline", b"online"),
             "retained states": sum(count - each.count(b"online") for each in readers),

@@ -260,7 +260,7 @@ class Hops(Feature):
 
     def prepare(self, cluster: FeatureCluster) -> None:
         for node in cluster:
-            accept_mqtt(node)
+            accept_mqtt(node, durable_sessions=False)  # only a session in memory moves between nodes
             if self._mutant:
                 node.prefix[:] = [sys.executable, str(Path(__file__).parents[1] / "mqtt_mutants.py")]
                 node.environment["MUTANT"] = self._mutant

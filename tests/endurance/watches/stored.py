@@ -66,6 +66,7 @@ class InMemory(Feature):
 
     def prepare(self, cluster: FeatureCluster) -> None:
         for node in cluster:
+            node.settings["node"]["data_dir"] = None
             mqtt.accept_mqtt(node, durable_sessions=True)
             node.settings["realms"][0]["history"] = [HISTORY]
             node.settings["realms"][0]["queues"] = [{"name": "work", "uri": "jobs", "call": "work"}]

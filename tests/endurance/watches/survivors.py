@@ -34,6 +34,10 @@ def judge_stream(trial: Trial, stream: Stream) -> None:
 class Survivors(Feature):
     """Events and new subscriptions on two survivors, calls to the victim, and a callee that fails over."""
 
+    def __init__(self, *, times_links: bool = False) -> None:
+        """With `times_links`, also measure how soon a restarted node's links end the survivors' wait."""
+        self._times_links: Final = times_links
+
     def watch(self, trial: Trial) -> Watching:
         victim, one, two, *_ = trial.places or (trial.node, *trial.survivors)
         where, members = ("at another worker", "other workers") if trial.places else ("on a survivor", "survivors")
@@ -42,7 +46,7 @@ class Survivors(Feature):
             stream = stack.enter_context(Stream(one, two))
             calls = stack.enter_context(Calls(two, stack.enter_context(Listener(victim, mute=True))))
             returns = stack.enter_context(Returns(one, stack.enter_context(Listener(victim)), two))
-            if trial.cluster.setup.run_dir:
+            if self._times_links:
                 observer = trial.survivors[0] if trial.step.at == "leader" else trial.cluster.leader()
                 link = Watch(observer, lambda line: f"control link to {victim.name} at " in line)
                 stack.callback(link.end)
@@ -51,7 +55,7 @@ class Survivors(Feature):
             began = trial.began
             while returns.result_after_s(began) == math.inf and time.monotonic() < began + _RESULT_MAX_S:
                 time.sleep(POLL_S)
-        if trial.cluster.setup.run_dir and link.at is not None:
+        if self._times_links and link.at is not None:
             after_s = (max(0.0, probe.last_before_stall(began) - link.at) for probe in waiting)
             trial.times("links of the restarted node up to SUBSCRIBED on a survivor", *after_s)
         trial.times(f"SUBSCRIBED {where}", *(probe.stall_s(began) for probe in waiting))

@@ -29,7 +29,7 @@ def main() -> int:
     parser.add_argument("--observers", type=int, default=1)
     parser.add_argument("--trace", action="store_true", help="tell what happened")
     modes = parser.add_subparsers(dest="mode", title="other modes")
-    compare = modes.add_parser("compare", help="compare applications on two releases", description=command.__doc__)
+    compare = modes.add_parser("compare", help="compare releases, or profiles", description=command.__doc__)
     command.add_arguments(compare)
     options = parser.parse_args()
     return command.main(options) if options.mode == "compare" else _run_ledgers(options)

@@ -1,32 +1,43 @@
-"""No generated application is worse than on the last release. `python -m tests.simulation compare` runs more."""
+"""No generated application is worse than on the last release, or than with the profile before the newest.
+
+`python -m tests.simulation compare` runs more.
+"""
 
 from __future__ import annotations
 
 import argparse
+import re
 from collections.abc import Iterator
 from dataclasses import replace
+from itertools import cycle
 from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 
-from tests.simulation.applications import command
+from tests.simulation.applications import checklist, command, comparisons
+from tests.simulation.applications.comparisons import Comparison, Side
 from tests.simulation.applications.kinds import generate
-from tests.simulation.applications.model.application import Load
-from tests.simulation.applications.model.changes import UNCHANGED
+from tests.simulation.applications.model import disk
+from tests.simulation.applications.model.application import Incident, Load, Visit
+from tests.simulation.applications.model.changes import UNCHANGED, Changes
 from tests.simulation.applications.model.record import Outcome, Record
 from tests.simulation.applications.model.run import run
 from tests.simulation.applications.model.site import Site
+from tests.simulation.applications.scenes import SCENES
 from tests.simulation.applications.trees import CannotRun, Commit, Tree, digest
-from tests.simulation.applications.verdicts import Runs, compare, verdict
+from tests.simulation.applications.verdicts import Runs, compare, errors, p95_s, verdict
 from tests.support import releases
+from tests.support.profiles import PROFILES
+from wampha.config.defaults import NEWEST, TABLES
 from wampha.limits import Limits
 from wampha.messages.model import Result
 from wampha.routing.rpc.calls import Calls
 
 pytestmark = pytest.mark.slow
 
-SEEDS = ("0..9", "10..19 108", "bad-inputs slow-logins 120502")  # 108 and 120502 have large calls
+# 108 and 120502 have large calls, and the seeds from 40 have the limits of the checklist.
+SEEDS = (*range(10), *range(40, 46), 108, 120502, "bad-inputs", "slow-logins")
 SHARED_QUEUE = 220
 HUNG_JOB = 321
 SMALL = replace(generate(28), load=Load("crowd", users=2, from_s=0, over_s=1), greed=None)
@@ -66,6 +77,12 @@ def checkout() -> Iterator[Tree]:
         yield tree
 
 
+@pytest.fixture(scope="module")
+def release(cache: Path) -> Iterator[Tree]:
+    with Commit(list(releases.COMMITS)[-1], cache, {}) as tree:
+        yield tree
+
+
 def _command(*arguments: str) -> int:
     parser = argparse.ArgumentParser()
     command.add_arguments(parser)
@@ -88,15 +105,94 @@ def _verdict(old: Tree, new: Tree) -> str:
 
 
 def _fails(old: Tree, new: Tree, seed: int = 0) -> bool:
-    report = command.Report([old], new, has_details=True)
+    report = command.Report([Comparison(Side(old), Side(new))], has_details=True)
     report.add(seed)
     return report.has_failed
 
 
-@pytest.mark.parametrize("seeds", SEEDS)
-def test_no_application_is_worse_than_on_the_last_release(cache: Path, seeds: str) -> None:
-    status = _command(*seeds.split(), "--cache", str(cache))
-    assert status == 0, "look at a seed with `python -m tests.simulation compare SEED --details`"
+def test_no_application_is_worse(release: Tree, checkout: Tree) -> None:
+    """To save time, the comparisons take turns, and each seed goes through only one."""
+    reports = [command.Report([each]) for each in comparisons.in_both_ways(release, checkout)]
+    for seed, report in zip(SEEDS, cycle(reports)):
+        report.add(seed)
+    has_failed = any(report.has_failed for report in reports)
+    assert not has_failed, "look at a seed with `python -m tests.simulation compare SEED --details`"
+
+
+def _profile_of(changes: Changes) -> str | None:
+    return changes.top_level.get("defaults")
+
+
+@pytest.mark.parametrize("harmed", PROFILES)
+def test_command_notices_a_loss_with_only_one_profile(
+    cache: Path, monkeypatch: pytest.MonkeyPatch, harmed: str | None
+) -> None:
+    runs = []
+
+    def run_fake(tree: Tree, _: object, repetition: int, changes: Changes) -> Record:
+        runs.append((tree, repetition, _profile_of(changes)))
+        is_harmed = _profile_of(changes) == harmed and not isinstance(tree, Commit)
+        return _calls(50 if is_harmed else 0)
+
+    monkeypatch.setattr(Tree, "run", run_fake)
+    assert _command("0", "--cache", str(cache)) == 1
+    assert len(runs) == len(set(runs)), "comparisons must share equal runs"
+    healthy = next(each for each in PROFILES if each != harmed) or "none"
+    assert _command("0", "--profile", healthy, "--cache", str(cache)) == 0
+    assert _command("0", "--between", healthy, harmed or "none", "--cache", str(cache)) == 1
+    assert _command("0", "--between", harmed or "none", healthy, "--cache", str(cache)) == 0
+
+
+@pytest.mark.release
+@pytest.mark.parametrize(("version", "profiles"), [("0.11.0", [None]), ("0.12.0", [None, "0.12"])])
+def test_older_release_runs_with_the_profiles_that_it_has(
+    cache: Path, checkout: Tree, version: str, profiles: list[str | None]
+) -> None:
+    with Commit(version, cache, {}) as old:
+        chosen = comparisons.of_trees(old, checkout)
+        assert [each.old.profile for each in chosen] == profiles
+        (record,) = chosen[-1].old.runs(HUNG_JOB).first(1)
+    assert not record.violations
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("profile", ["0.12", NEWEST])
+def test_worse_value_in_a_profile_is_noticed(release: Tree, monkeypatch: pytest.MonkeyPatch, profile: str) -> None:
+    """The batch leaves its queue to the profile. The release keeps its own table, and so does the profile before."""
+    monkeypatch.setitem(SCENES, "batch", replace(SCENES["bad-inputs"], queue=0))
+    this_process = _tree()
+    this_process.run = run
+    chosen = comparisons.in_both_ways(release, this_process)
+    report = command.Report([each for each in chosen if each.new.profile == profile])
+    report.add("batch")
+    assert not report.has_failed
+    monkeypatch.setitem(TABLES, profile, {**TABLES[profile], "realms[].call_queue_max": 1})
+    report.add("batch")
+    assert report.has_failed
+
+
+def test_publisher_waits_for_the_disk_only_with_a_profile(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(disk, "PERIOD_S", 0.5)
+    drawn = generate(HUNG_JOB)
+    jobs = replace(drawn.jobs, count=5, early=0, from_s=1, over_s=0.5, troubled=0)
+    application = replace(drawn, nodes=1, incident=Incident(service="worker"), jobs=jobs)
+    waiting = run(application, 0, Changes(top_level={"defaults": NEWEST}))
+    former = run(application, 0, UNCHANGED)
+    assert p95_s(former.outcomes["job publish"]) < 0.2 < p95_s(waiting.outcomes["job publish"])
+
+
+def test_change_of_the_checklist_applies_despite_the_cache(
+    release: Tree, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    visit = Visit(calls=5, together=True)
+    monkeypatch.setitem(SCENES, "user", replace(SCENES["slow-logins"], checklist=True, load=Load(users=1), visit=visit))
+    (before,) = Runs(release, "user").first(1)
+    page = tmp_path / "production.md"
+    page.write_text(re.sub(r"session_calls_max: \d+", "session_calls_max: 1", checklist.PAGE.read_text()))
+    monkeypatch.setattr(checklist, "PAGE", page)
+    (after,) = Runs(release, "user").first(1)
+    assert not errors(before.outcomes["call"])
+    assert errors(after.outcomes["call"])
 
 
 @pytest.mark.release

@@ -10,14 +10,14 @@ from tests.simulation.applications.verdicts import Runs, errors, p95_s
 PERIOD_S = 5
 
 
-def show(runs: Runs) -> None:
+def show(name: str, runs: Runs) -> None:
     """Print the totals of each run, and then the first run's requests over time and its log."""
     for number, record in enumerate(runs.records):
-        print(f"  {runs.tree.name}, run {number}: invocations {record.invocations}")
+        print(f"  {name}, run {number}: invocations {record.invocations}")
         for kind, outcomes in record.outcomes.items():
             print(f"    {kind}: {_summary(outcomes)}")
     first = runs.records[0]
-    print(f"  {runs.tree.name}, run 0 over time:")
+    print(f"  {name}, run 0 over time:")
     for kind, outcomes in first.outcomes.items():
         for from_s, begun in sorted(_by_period(outcomes).items()):
             print(f"    {kind} from {from_s:.0f} s: {_summary(begun)}")

@@ -27,6 +27,8 @@ MB = 1_000_000
 STEADY_S = 20  # the length of a steady load
 BUDGET_BYTES = 16 * 1024 * 1024
 USER_CALLS_MAX = 20  # as in the production checklist
+CHECKLIST_TENS = (4, 5, 6)  # a seed's last digit but one
+PIECE_BYTES = 750_000  # an application with larger payloads cannot follow the checklist
 
 Seed = int | str  # a string names a scene
 
@@ -34,7 +36,17 @@ Seed = int | str  # a string names a scene
 def generate(seed: Seed) -> Application:
     if isinstance(seed, str):
         return SCENES[seed]
-    return _KINDS[seed % len(_KINDS)](seed)
+    application = _KINDS[seed % len(_KINDS)](seed)
+    tens = seed // 10 % 10
+    return replace(application, checklist=tens in CHECKLIST_TENS and _largest_payload_bytes(application) <= PIECE_BYTES)
+
+
+def _largest_payload_bytes(application: Application) -> int:
+    callers = (application, application.greed, application.gateway)
+    sizes = [max(each.payload.call_bytes, each.payload.result_bytes) for each in callers if each]
+    if application.transfer:
+        sizes.append(application.transfer.call_bytes)
+    return max(sizes)
 
 
 def _gateway(seed: int) -> Application:

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from itertools import product
 
+from tests.simulation.applications import checklist
 from tests.simulation.applications.kinds import Seed, generate
 from tests.simulation.applications.model.changes import UNCHANGED, Changes
 from tests.simulation.applications.model.record import Outcome, Record
@@ -42,14 +43,16 @@ class Runs:
     """The runs of one seed on one tree. Each happens when it is first needed."""
 
     def __init__(self, tree: Tree, seed: Seed, changes: Changes = UNCHANGED) -> None:
-        self.tree = tree
+        self._tree = tree
         self.records: list[Record] = []
         self._application = generate(seed)
         self._changes = changes
+        if self._application.checklist:
+            self._changes = checklist.read_limits() | changes
 
     def first(self, count: int) -> list[Record]:
         while len(self.records) < count:
-            self.records.append(self.tree.run(self._application, len(self.records), self._changes))
+            self.records.append(self._tree.run(self._application, len(self.records), self._changes))
         return self.records[:count]
 
     @property

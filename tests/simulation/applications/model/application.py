@@ -156,7 +156,8 @@ class Application:
     kind: str
     backends: dict[str, Backend]  # service -> its backend
     nodes: int = 1
-    queue: int = 0  # the realm's `call_queue_max`
+    queue: int = 0  # the realm's `call_queue_max`; 0 leaves it to the profile
+    checklist: bool = False  # the nodes have the limits of the production checklist
     budget_bytes: int = 0  # `limits.calls_bytes_max`; 0 sets none
     user_calls_max: int = 0  # the `session_calls_max` of the users' role; 0 sets none
     procedures: int = 1  # of the service "work"

@@ -46,7 +46,7 @@ def run(application: Application, repetition: int, changes: Changes) -> Record:
         site.timeline.after(incident.at_s, incidents.begin, incident, copies[incident.service])
         while not done.called and site.now() < RUN_S_MAX:
             site.run(1)
-            if application.budget_bytes:
+            if application.budget_bytes or application.checklist:
                 site.record.unread_bytes = max(site.record.unread_bytes, site.unread_bytes())
     return site.record
 

@@ -5,8 +5,10 @@
 
 from __future__ import annotations
 
+import json
 import math
 from collections import Counter
+from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
@@ -14,11 +16,14 @@ from websockets.speedups import apply_mask
 
 from tests.simulation.applications.model.application import Application
 from tests.simulation.applications.model.changes import Changes
+from tests.simulation.applications.model.disk import SteadyDirectory
 from tests.simulation.applications.model.record import Record
 from tests.simulation.nodes import wire, world
 from tests.simulation.nodes.sockets import BUFFER_BYTES, Socket
+from wampha.config.load import load
 from wampha.config.schema import Settings
 from wampha.limits import Limits
+from wampha.node import cluster
 from wampha.state.machine import Machine
 
 REALM = "app"
@@ -66,26 +71,45 @@ class Site(world.World):
         self._systems.enter_context(patch.object(world, "WatchedMachine", lambda counters, *_: Machine(counters)))
         self._systems.enter_context(patch.object(Socket, "write", _write_in_pieces))
         self._systems.enter_context(patch.object(wire, "apply_mask", apply_mask))
+        self._systems.enter_context(patch.object(cluster, "DataDirectory", lambda _: SteadyDirectory(self)))
+        # A real thread would write this file, and only a restart reads it.
+        self._systems.enter_context(patch.object(cluster, "VoterListFile", lambda *_, **__: None))
 
     def now(self) -> float:
         """Return the seconds since the site opened for users."""
         return self.timeline.time - self.opened_at
 
     def settings(self, name: str, certified: bool) -> Settings:
+        """Let the commit under test load the node's file, so that its own code applies the profile."""
+        path = Path(self._folder.name, f"{name}.yaml")
+        path.write_text(json.dumps(self._file(name)))
+        settings = load(path)
+        if settings.node.run_dir:
+            Path(settings.node.run_dir).mkdir(exist_ok=True)
+        return settings
+
+    def _file(self, name: str) -> dict[str, Any]:
+        """Return a node's configuration. It omits each setting that the application does not choose."""
         logins = {"anonymous": {"role": "user"}, "ticket": {"type": "dynamic", "authenticator": "app.authenticate"}}
-        return Settings.model_validate(
-            {
-                "node": {"name": name},
-                "monitoring": None,
-                "cluster": super().settings(name, certified).cluster if self.application.nodes > 1 else None,
-                "limits": self._own_limits() | self._changes.limits,
-                "realms": [self._realm() | self._changes.realm],
-                "listeners": [
-                    {"endpoint": f"tcp:{BACKEND_PORT}", "auth": _BACKEND_LOGINS},
-                    {"endpoint": f"tcp:{USER_PORT}", "auth": logins},
-                ],
+        file = {
+            "node": {"name": name},
+            "monitoring": None,
+            "limits": self._own_limits() | self._changes.limits,
+            "realms": [self._realm() | self._changes.realm],
+            "listeners": [
+                {"endpoint": f"tcp:{BACKEND_PORT}", "auth": _BACKEND_LOGINS},
+                {"endpoint": f"tcp:{USER_PORT}", "auth": logins},
+            ],
+        }
+        if self.application.nodes > 1:
+            file["cluster"] = {
+                "name": "simulated",
+                "listen": "tcp:8071",
+                "advertise": f"{name}:8071",
+                "secret": "a secret of the simulation",
+                "voters": [{"name": voter, "address": f"{voter}:8071"} for voter in self.voters],
             }
-        )
+        return file | self._changes.top_level
 
     def _own_limits(self) -> dict[str, int]:
         if self.application.budget_bytes and "calls_bytes_max" in Limits.model_fields:  # 0.10.0 lacks it
@@ -94,7 +118,9 @@ class Site(world.World):
 
     def _realm(self) -> dict[str, Any]:
         roles = [{"name": "backend", **_ALLOW_ALL, **self._changes.roles}, self._user_role()]
-        realm = {"name": REALM, "roles": roles, "call_queue_max": self.application.queue}
+        realm = {"name": REALM, "roles": roles}
+        if self.application.queue:
+            realm["call_queue_max"] = self.application.queue
         if jobs := self.application.jobs:
             retries = {"timeout_s": jobs.timeout_s, "retry_s": jobs.retry_s, "attempts": jobs.attempts}
             realm["queues"] = [{"name": "jobs", "uri": "app.jobs", "call": "app.job", **retries}]
@@ -104,6 +130,7 @@ class Site(world.World):
         role = {"name": "user", **self._changes.roles}
         if self.application.user_calls_max:
             role["limits"] = {"session_calls_max": self.application.user_calls_max}
+        role |= self._changes.user_role
         if "authorizer" in self.application.backends:
             return role | {"authorizer": "app.authorize"} | self._changes.authorized_role
         return role | _ALLOW_ALL

@@ -31,9 +31,10 @@ REALM_MB = 250  # the histories of one realm may total 256 MiB
 WAIT_S = 150.0
 
 
-def three_voters(*, data_dir: bool, **limits: bool) -> list[Server]:
+def three_voters(*, data_dir: bool, acknowledge_on_disk: bool = False) -> list[Server]:
     """Return a cluster that has not started."""
     nodes = Wampha(log="text").cluster()
+    limits = {"acknowledge_on_disk": acknowledge_on_disk}
     return [node.configure(node={"data_dir": "data" if data_dir else None}, limits=limits) for node in nodes]
 
 
@@ -79,7 +80,7 @@ def compare_on_disk(turns: int, report: Report) -> None:
         clusters = [start(stack, three_voters(data_dir=True, acknowledge_on_disk=each)) for each in (False, True)]
         for window, size, count in WINDOWS:
             rates = [acknowledged_per_s(cluster, window, size, count) for cluster in clusters * turns]
-            report.add(f"{window} of {size} B in flight, events/s", rates[1::2], "default", rates[::2], case="on disk")
+            report.add(f"{window} of {size} B in flight, events/s", rates[1::2], "no wait", rates[::2], case="on disk")
 
 
 def acknowledged_per_s(cluster: list[Server], window: int, size: int, count: int) -> float:
@@ -143,7 +144,7 @@ def one_by_one(cluster: list[Server], name: str, operation: Callable[[], None]) 
 
 def time_start(megabytes: int, report: Report) -> None:
     """Store a history, kill all voters, and time their start."""
-    cluster = three_voters(data_dir=True)
+    cluster = three_voters(data_dir=True, acknowledge_on_disk=True)
     shares = {f"stored{at}": min(REALM_MB, megabytes - at) for at in range(0, megabytes, REALM_MB)}
     history = [{"uri": "bench.topic", "limit": 100_000, "bytes_max": 1 << 28}]
     for realms in (node.settings["realms"] for node in cluster):

@@ -6,16 +6,19 @@ import select
 from collections.abc import Callable, Iterator, Sequence
 from itertools import count
 from typing import Any, NamedTuple
+from unittest.mock import patch
 
 import txaio
 from twisted.internet import epollreactor
 
 from bench.rig.process import Server
 from bench.rig.routers import Wampha
+from bench.rig.stepped_disks import SteppedDisks
 from tests.support.nodes import REALM
 from tests.support.rawclients import RawClient, ws_frame
 from tests.support.transports import websocket_request
 from wampha.config.load import load
+from wampha.node.run_dir import make_run_dir
 from wampha.system.twisted_internals import share_read_buffer, use_boottime, use_fast_polling
 
 MANY = 64  # messages per burst
@@ -49,7 +52,9 @@ class Client(RawClient):
         return b"".join(parts)
 
 
-def start_nodes(servers: Sequence[Server], clock: Callable[[], float] | None = None) -> tuple[Any, list[Any]]:
+def start_nodes(
+    servers: Sequence[Server], clock: Callable[[], float] | None = None, disks: SteppedDisks | None = None
+) -> tuple[Any, list[Any]]:
     """Start nodes in this process, without `twistd` and its logging. Return their reactor, and the nodes."""
     txaio.use_twisted()
     epollreactor.install()
@@ -63,7 +68,13 @@ def start_nodes(servers: Sequence[Server], clock: Callable[[], float] | None = N
         use_boottime(reactor)
     use_fast_polling(reactor)
     share_read_buffer()
-    nodes = [Node(settings=load(each.write()), reactor=reactor) for each in servers]
+    if disks:
+        patch("wampha.node.cluster.DataDirectory", disks.open_directory).start()
+    nodes = []
+    for server in servers:
+        settings = load(server.write())
+        make_run_dir(settings.node.run_dir)
+        nodes.append(Node(settings=settings, reactor=reactor))
     nodes[0].reactor_lag.watch(reactor)
     for node in nodes:
         node.start()

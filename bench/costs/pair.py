@@ -1,7 +1,7 @@
 """Compare the CPU time of this version with another checkout.
 
 One process of each version runs throughout, on the same CPU. They are measured in pairs, in alternating order, and each
-pair gives a ratio. Machine noise therefore affects both equally.
+pair gives a ratio. Machine noise therefore affects both equally. Both get the newest `defaults` that both know.
 """
 
 import argparse
@@ -59,24 +59,37 @@ def run(argv: Sequence[str], report: Report) -> int:
     add("--stored-speed", type=Path, nargs="+", metavar="CHECKOUT", help="time stored events beside these checkouts")
     options = parser.parse_args(argv)
     if options.stored_speed:
-        stored.compare_speed(options.stored_speed, options.pairs, options.seconds, report)
+        with report.beside(*options.stored_speed):
+            stored.compare_speed(options.stored_speed, options.pairs, options.seconds, report)
         return 0
-    if options.stored:
-        stored.CASES[options.stored](options.other or starts.release_checkout(), options.pairs, options.seconds, report)
-        return 0
-    if options.jobs:
-        jobs.compare_versions(options.other or starts.release_checkout(), options.pairs, options.seconds, report)
-        return 0
-    if options.starts:
-        starts.compare(options.other or starts.release_checkout(), options.pairs, report)
-        return 0
-    other, rows = Wampha(options.other or REPOSITORY), chosen(options.cases, options.transports, CASES)
+    other = _other_checkout(options)
+    with report.beside(other):
+        if options.stored:
+            stored.CASES[options.stored](other, options.pairs, options.seconds, report)
+        elif options.jobs:
+            jobs.compare_versions(other, options.pairs, options.seconds, report)
+        elif options.starts:
+            starts.compare(other, options.pairs, report)
+        else:
+            _compare_cases(Wampha(other), options)
+    return 0
+
+
+def _other_checkout(options: argparse.Namespace) -> Path:
+    if options.other:
+        return Path(options.other)
+    if options.stored or options.jobs or options.starts:
+        return starts.release_checkout()
+    return REPOSITORY
+
+
+def _compare_cases(other: Wampha, options: argparse.Namespace) -> None:
+    rows = chosen(options.cases, options.transports, CASES)
     print("| case | transport | CPU per operation, this / other: median | 95 % interval |\n| --- | --- | --- | --- |")
     with running([other.node(), Wampha().node()], pinned=True) as nodes:
         for case, transport in rows:
             median, low, high = interval(ratios(nodes, case, transport, options))
             print(f"| `{case.name}` | {transport} | {median:.3f} | {low:.3f} to {high:.3f} |", flush=True)
-    return 0
 
 
 if __name__ == "__main__":

@@ -17,7 +17,6 @@ from bench.rig.errors import BenchError
 from bench.rig.process import Server, new_directory, running
 from bench.rig.routers import Wampha, leader_last
 from tests.support.wampclient import CALL, INVOCATION, PUBLISH, PUBLISHED, RESULT, YIELD, Session
-from wampha.config.defaults import NEWEST
 
 SYNCS_MS = (1, 5, 20)
 POSTS_PER_S = 300
@@ -55,7 +54,6 @@ def nodes_of(size: int, sync_time: Path, *, waits: bool) -> list[Server]:
     history = [{"uri": "bench.posts", "limit": 1000, "ordered": True}]
     nodes = [wampha.node(history=history)] if size == 1 else wampha.cluster(size, history=history)
     for node in nodes:
-        node.settings["defaults"] = NEWEST
         node.configure(limits={"acknowledge_on_disk": waits})
         node.environment["SYNC_TIME_FILE"] = str(sync_time)
         node.environment["PYTHONPATH"] = os.pathsep.join((str(TIMED_SYNCS), node.environment["PYTHONPATH"]))

@@ -1,7 +1,8 @@
 """Count the work of three nodes for one stored event: `python -m bench.bytecodes --stored`.
 
 The nodes run in one process on a manual clock, so machine load changes no count. The clients are placed as in
-`bench.peers.nats`. The counts include the ticks and heartbeats of the time that passes: 1 ms for each event by itself.
+`bench.peers.nats`. The counts include the ticks and heartbeats of the time that passes: 2 ms for each event by itself.
+They include the wait for the disks, which takes 1 ms, but not the work of the journals' threads.
 """
 
 from __future__ import annotations
@@ -15,7 +16,9 @@ from bench.costs.parts import Tracer
 from bench.peers.stored_load import IN_FLIGHT, PADDING, STORED
 from bench.rig.errors import BenchError
 from bench.rig.routers import Wampha
+from bench.rig.stepped_disks import SteppedDisks
 from tests.support.transports import websocket_request
+from tests.support.wampclient import PUBLISH
 
 ORDERED: Final = "ordered"  # a topic whose events are numbered
 SINGLE_EVENTS: Final = 50
@@ -42,7 +45,8 @@ class TurnedCluster:
         self.tracer: Tracer | None = None
         history = [{"uri": STORED, "limit": IN_FLIGHT}, {"uri": ORDERED, "limit": IN_FLIGHT, "ordered": True}]
         servers = Wampha().cluster(history=history)
-        self._reactor, nodes = start_nodes(servers, lambda: self._time)
+        self._disks: Final = SteppedDisks()
+        self._reactor, nodes = start_nodes(servers, lambda: self._time, self._disks)
         self._reactor.startRunning(installSignalHandlers=False)
         for _ in range(3000):
             if all(node.ledger.serving() for node in nodes):
@@ -56,6 +60,7 @@ class TurnedCluster:
     def run(self, passing_s: float = 0.001, wait_s: float = 0.0) -> None:
         """Advance the clock, and then run the nodes until none has work left. `wait_s` is real time for threads."""
         reactor = self._reactor
+        self._disks.finish_queued(self._time)
         self._time += passing_s
         while reactor.timeout() == 0 or select.select([reactor._poller.fileno()], [], [], wait_s)[0]:
             sys.settrace(self.tracer)
@@ -90,6 +95,8 @@ def rows() -> list[str]:
         for first in range(0, len(messages), at_once):
             publisher.say(*messages[first : first + at_once])
             cluster.run()
+            if messages[0][0] == PUBLISH:
+                cluster.run()  # the disks sync
         cluster.run(0.0, wait_s=0.05)  # a busy kernel may deliver late
         cluster.tracer = None
         if publisher.received().count(answer) != len(messages):
@@ -97,7 +104,8 @@ def rows() -> list[str]:
         return _row(tracer, name, len(messages))
 
     publisher.say(*[publish, ordered] * IN_FLIGHT)  # a full history drops an event for each new one
-    cluster.run(wait_s=0.05)
+    for _ in range(2):
+        cluster.run(wait_s=0.05)
     subscriptions = [[32, number + 1, {}, f"com.new.{number}"] for number in range(IN_FLIGHT + SINGLE_EVENTS)]
     return [
         HEADING,

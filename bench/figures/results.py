@@ -10,6 +10,7 @@ from typing import Final
 import msgspec
 
 FILE: Final = Path(__file__).parents[1] / "results.jsonl"
+NO_DEFAULTS: Final = "none"
 
 
 class Value(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True, kw_only=True):
@@ -44,6 +45,12 @@ class Run(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True, frozen
     machine: str = ""
     software: tuple[str, ...] = ()
     conditions: str = ""  # such as a busy machine
+    defaults: str = ""  # the profile of Wampha's nodes, or `NO_DEFAULTS`; empty if it is unknown
+
+    def describe_defaults(self) -> str:
+        if self.defaults == NO_DEFAULTS:
+            return "without `defaults`"
+        return f'with `defaults: "{self.defaults}"`' if self.defaults else ""
 
 
 class Figure(Value, kw_only=True):

@@ -46,7 +46,9 @@ class Part(msgspec.Struct, forbid_unknown_fields=True):
         return [figure for row in self.rows for figure in row.sources(figures)]
 
     def table(self, figures: Sequence[Figure]) -> str:
-        return f"{Tables(self._shown(figures))}\n\n{warning(self.sources(figures))}".strip()
+        recorded = self.sources(figures)
+        parts = (str(Tables(self._shown(figures))), _profile_sentence(recorded), warning(recorded))
+        return "\n\n".join(filter(None, parts))
 
     def draw(self, figures: Sequence[Figure]) -> str:
         """Return the plot. Its bars have the table's rounded figures."""
@@ -85,6 +87,11 @@ def warning(figures: Sequence[Figure]) -> str:
     """Return a sentence for each run of these figures that had bad conditions, such as a busy machine."""
     runs = dict.fromkeys(each.run for each in figures if each.run and each.run.conditions)
     return "\n".join(f"The figures of `{run.command}` are less reliable: {run.conditions}." for run in runs)
+
+
+def _profile_sentence(figures: Sequence[Figure]) -> str:
+    phrases = dict.fromkeys(each.run.describe_defaults() for each in figures if each.run and each.run.defaults)
+    return f"These figures were recorded {', or '.join(phrases)}." if phrases else ""
 
 
 def paragraphs(figures: Sequence[Figure]) -> list[str]:

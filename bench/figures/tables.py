@@ -28,7 +28,7 @@ def text(measured: Value | None) -> str:
 
 
 def _circumstances(run: Run) -> str:
-    return ", ".join(filter(None, (run.commit, run.date, run.conditions)))
+    return ", ".join(filter(None, (run.commit, run.date, run.describe_defaults(), run.conditions)))
 
 
 def _origins(runs: Sequence[Run]) -> dict[Run, str]:

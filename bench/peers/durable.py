@@ -2,6 +2,8 @@
 
 Three nodes are compared with the MQTT of three NATS servers, and a standalone node with Mosquitto. All of them have
 their persistence on. In a cluster, the publisher and the subscriber use different nodes.
+
+Wampha's defaults let each PUBACK wait for the disk. Neither peer waits, so Wampha also runs without that wait.
 """
 
 from __future__ import annotations
@@ -9,7 +11,7 @@ from __future__ import annotations
 import selectors
 import socket
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from bench.rig import brokers
@@ -20,16 +22,17 @@ from bench.rig.routers import Wampha
 from tests.support import mqtt
 
 WINDOWS: Final = (1, 20)
-GOALS: Final = {(3, 1): 1.5, (3, 20): 0.5, (1, 20): 4}  # (nodes, window) -> ratio
+GOALS: Final = {(3, 1): 1.5, (3, 20): 0.5, (1, 20): 4}  # (nodes, window) -> ratio without the wait
+CASES: Final = {"waits for the disk": {}, "no wait": {"acknowledge_on_disk": False}}  # name -> Wampha's limits
 PAYLOAD_BYTES: Final = 64
 _ATTEMPTS: Final = 20  # NATS refuses clients while it creates its streams
 
 
-def _wampha(nodes: int) -> Sequence[Server]:
+def _wampha(nodes: int, limits: Mapping[str, bool]) -> Sequence[Server]:
     broker = Wampha(mqtt=True)
     servers = broker.cluster(nodes) if nodes > 1 else [broker.node()]
     for server in servers:
-        server.configure(node={"data_dir": "data"}).settings["listeners"][0]["mqtt"] = {"durable_sessions": True}
+        server.configure(limits=limits)
         if nodes > 1:
             server.configure(cluster={"election_timeout_s": 2})
     return servers
@@ -114,10 +117,17 @@ def run(argv: Sequence[str], report: Report) -> int:
     options = parser.parse_args(argv)
     report.software.extend(each.version() for each in brokers.REFERENCES)
     for nodes, size, name in ((3, "three nodes", "NATS"), (1, "one node", "Mosquitto")):
-        rounds = [[_round(each(nodes), options.seconds) for each in (_peer, _wampha)] for _ in range(options.rounds)]
+        rounds: dict[str, list[list[float]]] = {side: [] for side in (name, *CASES)}
+        for _ in range(options.rounds):
+            rounds[name].append(_round(_peer(nodes), options.seconds))
+            for case, limits in CASES.items():
+                rounds[case].append(_round(_wampha(nodes, limits), options.seconds))
         for place, window in enumerate(WINDOWS):
-            theirs, ours = ([each[side][place] for each in rounds] for side in (0, 1))
-            report.add(f"{size}, {window} in flight, µs", ours, name, theirs, goal=GOALS.get((nodes, window)))
+            theirs = [each[place] for each in rounds[name]]
+            for case in CASES:
+                ours = [each[place] for each in rounds[case]]
+                goal = GOALS.get((nodes, window)) if case == "no wait" else None
+                report.add(f"{size}, {window} in flight, µs", ours, name, theirs, case=case, goal=goal)
     return 0
 
 

@@ -4,6 +4,8 @@ A publisher sends events of 100 bytes to a follower, and each other node has one
 with core NATS. A stored one enters a history, or a stream in memory, and is acknowledged. `--profile` prints where
 wampha's CPU time goes instead. `--restarts` compares restarts with a full store in files. `--jobs` compares a job
 queue with a work queue, each with one worker.
+
+Wampha's defaults let each acknowledgement wait for the disks. NATS promises less, so Wampha also runs in memory.
 """
 
 from __future__ import annotations
@@ -21,6 +23,7 @@ from bench.peers.stored_load import (
     PLAIN,
     STORED,
     STORED_MAX,
+    Figures,
     Group,
     Load,
     NatsClient,
@@ -103,20 +106,41 @@ def nats_work_queue(stack: ExitStack) -> Group:
 
 def compare(stack: ExitStack, options: argparse.Namespace, report: Report) -> None:
     """Measure the clusters in turn."""
-    count, size = (1, "one node, ") if options.standalone else (NODES, "")
-    groups = [wampha_group(stack, _nodes(options), jobs=options.jobs)]
-    groups.append(nats_work_queue(stack) if options.jobs else nats_group(stack, count))
+    on_disk = wampha_group(stack, _nodes(options), jobs=options.jobs)
+    diskless = [node.configure(node={"data_dir": None}) for node in _nodes(options)]
+    in_memory = wampha_group(stack, diskless, jobs=options.jobs)
+    nats = nats_work_queue(stack) if options.jobs else nats_group(stack, len(diskless))
+    kind = "jobs" if options.jobs else STORED
     for load in _loads(options):
-        sides = list(zip(*([group.measure(load) for group in groups] for _ in range(options.rounds)), strict=True))
-        goal = 1.5 if options.jobs or options.standalone else 1.2
-        is_burst = load.rate is None
-        has_goal = not is_burst if options.jobs else is_burst and load.topic == STORED
-        case = "jobs" if options.jobs else load.topic
-        for field, label in FIGURES.items():
-            if field != "per_second" or is_burst:
-                ours, theirs = ([getattr(each, field) for each in side] for side in sides)
-                limit = goal if has_goal and field == "cpu_us" else None
-                report.add(f"{size}{load.name}: {label}", ours, "NATS", theirs, case=case, goal=limit)
+        cases = {f"{kind} on disk": on_disk, f"{kind} in memory": in_memory}
+        if load.topic == PLAIN:
+            cases = {PLAIN: on_disk}
+        rounds = [[group.measure(load) for group in (*cases.values(), nats)] for _ in range(options.rounds)]
+        *our_sides, theirs = zip(*rounds, strict=True)
+        named = load._replace(name=f"one node, {load.name}") if options.standalone else load
+        for case, ours in zip(cases, our_sides, strict=True):
+            goal = _cpu_goal(load, options) if cases[case] is in_memory else None
+            _add_figures(report, named, (ours, theirs), case=case, cpu_goal=goal)
+
+
+def _cpu_goal(load: Load, options: argparse.Namespace) -> float | None:
+    """Return the highest acceptable ratio to NATS, for nodes that store only in memory."""
+    is_burst = load.rate is None
+    if options.jobs:
+        return None if is_burst else 1.5
+    if not is_burst:
+        return None
+    return 1.5 if options.standalone else 1.2
+
+
+def _add_figures(
+    report: Report, load: Load, sides: Sequence[Sequence[Figures]], *, case: str, cpu_goal: float | None
+) -> None:
+    for field, label in FIGURES.items():
+        if field != "per_second" or load.rate is None:
+            ours, theirs = ([getattr(each, field) for each in side] for side in sides)
+            goal = cpu_goal if field == "cpu_us" else None
+            report.add(f"{load.name}: {label}", ours, "NATS", theirs, case=case, goal=goal)
 
 
 def _loads(options: argparse.Namespace) -> list[Load]:

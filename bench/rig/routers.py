@@ -1,7 +1,7 @@
 """Install, configure and start the routers under test.
 
 Both get the same setup: one TCP port on 127.0.0.1 with WebSocket and RawSocket, the realm `realm1`, and anonymous
-clients with all permissions.
+clients with all permissions. Wampha has the newest `defaults`, unless `profiles.using` chooses others.
 """
 
 import json
@@ -21,6 +21,7 @@ from bench.rig.errors import BenchError
 from bench.rig.process import Peer, Server, new_directory
 from tests.support.nodes import ALL_RIGHTS, REALM, Cluster
 from tests.support.ports import free_ports
+from tests.support.profiles import PROFILES
 
 REPOSITORY: Final = Path(__file__).resolve().parents[2]
 CROSSBAR_VENV: Final = REPOSITORY / "bench" / ".crossbar-venv"
@@ -143,6 +144,18 @@ class Wampha:
         paths = filter(None, [str(self.checkout.resolve()), os.environ.get("PYTHONPATH")])
         server.environment["PYTHONPATH"] = os.pathsep.join(paths)
         return server
+
+
+def shared_profile(*checkouts: Path) -> str | None:
+    """Return the newest value of `defaults` that this version and all checkouts know, or None if there is none."""
+    shared = list(PROFILES)
+    for checkout in checkouts:
+        if not (checkout / "wampha" / "config" / "defaults.py").is_file():
+            return None
+        code = "import sys; sys.path.insert(0, sys.argv[1]); from wampha.config.defaults import TABLES; print(*TABLES)"
+        known = [None, *output(sys.executable, "-c", code, checkout.resolve()).split()]
+        shared = [each for each in shared if each in known]
+    return shared[-1]
 
 
 def tls_port(node: Server, tls: Mapping[str, str] | None) -> int:

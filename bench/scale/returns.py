@@ -8,13 +8,12 @@ get in at 80 % of the rate that 12 clients at a time reach before and afterwards
 Otherwise the exit status is 1.
 
 With `--crash`, the leader has 5,000 clients, and is killed. They log in and subscribe on the other nodes. This checkout
-and another one take turns, each with its newest `defaults`.
+and another one take turns, with the newest `defaults` that both know.
 """
 
 from __future__ import annotations
 
 import signal
-import sys
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -24,7 +23,7 @@ from statistics import median
 from bench.rig import fleet, load
 from bench.rig.command import SHORT, Report, new_parser, run_benchmark
 from bench.rig.process import Server, running
-from bench.rig.routers import Wampha, leader_last, output, tls_port
+from bench.rig.routers import Wampha, leader_last, tls_port
 from tests.support.nodes import ALL_RIGHTS, REALM
 from wampha.auth.ticket import hashed
 
@@ -102,17 +101,9 @@ def storm(ports: Sequence[int], kind: str, total: int, report: Report, *, short:
     clients.close_all()
 
 
-def _newest_defaults(checkout: Path) -> str:
-    code = "import sys; sys.path.insert(0, sys.argv[1]); from wampha.config.defaults import NEWEST; print(NEWEST)"
-    return output(sys.executable, "-c", code, checkout.resolve())
-
-
 def back_after_crash_s(router: Wampha, total: int, report: Report) -> float:
     """Kill a new cluster's leader, and return the seconds until all its clients have subscribed elsewhere."""
     nodes = router.cluster(NODES)
-    release = _newest_defaults(router.checkout)
-    for node in nodes:
-        node.settings["defaults"] = release
     clients = fleet.Fleet(keep_alive_s=0)
     clients.retry_s = 0.05  # as in the client packages
     clients.retry_spread_s = 0.1
@@ -138,9 +129,10 @@ def back_after_crash_s(router: Wampha, total: int, report: Report) -> float:
 def compare_crashes(other: Path, total: int, rounds: int, report: Report) -> None:
     ours = []
     theirs = []
-    for _ in range(rounds):
-        theirs.append(back_after_crash_s(Wampha(other), total, report))
-        ours.append(back_after_crash_s(Wampha(), total, report))
+    with report.beside(other):
+        for _ in range(rounds):
+            theirs.append(back_after_crash_s(Wampha(other), total, report))
+            ours.append(back_after_crash_s(Wampha(), total, report))
     report.add(f"{total:,} clients are back after a crash, s", ours, str(other), theirs)
 
 

@@ -21,6 +21,7 @@ from bench.costs.operations import HELLO, TEXT, Client, start_nodes
 from bench.rig.command import SHORT, Report, new_parser, run_benchmark
 from bench.rig.errors import BenchError
 from bench.rig.routers import Wampha
+from bench.rig.stepped_disks import SteppedDisks
 from tests.support.transports import websocket_request
 from wampha.routing.storage.event_keys import KEY_LIFETIME_S
 from wampha.state import snapshot
@@ -52,7 +53,8 @@ class Site:
         self._port: Final = server.port
         self._numbers: Final = count(10**6)  # all names have one length
         patch("time.time_ns", lambda: int(self._now * 1e9)).start()
-        self._reactor, (self._node,) = start_nodes([server], lambda: self._now)
+        self._disks: Final = SteppedDisks()
+        self._reactor, (self._node,) = start_nodes([server], lambda: self._now, self._disks)
         self.run(1)
 
     def run(self, seconds: float) -> None:
@@ -60,6 +62,7 @@ class Site:
         end = self._now + seconds
         while self._now < end:
             self._reactor.doIteration(0)
+            self._disks.finish_queued(self._now)
             self._now = min(end, self._now + max(self._reactor.timeout(), 1e-5))
             self._reactor.runUntilCurrent()
 

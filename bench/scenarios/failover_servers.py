@@ -63,7 +63,7 @@ class Servers(ABC):
 
 
 class WamphaServers(Servers):
-    """Three voters with the recommended defaults, an ordered history and repeatable procedures. The leader fails."""
+    """Three voters with the newest defaults, an ordered history and repeatable procedures. The leader fails."""
 
     def __init__(self, cluster: HostCluster) -> None:
         super().__init__(cluster.network, cluster.nodes)
@@ -71,7 +71,6 @@ class WamphaServers(Servers):
         self._cluster: Final = cluster
         principal = {"ticket": clients.LOGIN, "role": ALL_RIGHTS["name"]}
         for node in cluster:
-            node.settings["defaults"] = "0.13"
             node.settings["listeners"][0]["auth"]["ticket"] = {"principals": {clients.LOGIN: principal}}
             realm = node.settings["realms"][0]
             realm["history"] = [{"uri": f"{clients.STORED}.*", "limit": 10_000, "ordered": True}]

@@ -42,11 +42,11 @@ def test_times_include_a_row_for_the_system_calls() -> None:
     assert min(times["the system calls of an event by itself"], times["an event by itself"]) > 0
 
 
-def test_a_stored_event_needs_few_frames_and_no_timers() -> None:
+def test_a_stored_event_needs_few_frames_timers_and_writes() -> None:
     rows = {name: (figure, rest.split("|")) for name, figure, rest in _rows("--stored")}
     assert len(rows) == 6
     assert rows["a stored event in a burst"][0] < rows["a stored event by itself"][0] / 4
     frames, _, timers, _, writes = map(float, rows["a stored event by itself"][1][:5])
     assert frames < 9.5, "Forwarded, Placed and one Claim, and for each follower an Append, an Answer and a Ping"
-    assert timers < 0.5
-    assert writes < 9.5
+    assert timers < 7, "the wait for the disks needs two for each voter, and the log needs none"
+    assert writes < 14, "the wait for the disks adds a question and an answer for each other voter"

@@ -16,9 +16,11 @@ from bench.rig import command
 from bench.rig.command import Report
 from bench.rig.routers import REPOSITORY
 from tools import programs
+from wampha.config.defaults import NEWEST
 
 TABLE = REPOSITORY / "bench/programs.toml"
 FIGURES = results.read()
+CASES_OF_DEFAULTS = ("waits for the disk", "stored on disk")
 
 
 def test_the_page_and_its_plots_are_current() -> None:
@@ -44,9 +46,15 @@ def test_no_figure_hides_another_and_every_plot_finds_its_figures() -> None:
 # ---- the users' page
 
 
+def _is_recorded_without_defaults(benchmark: str) -> bool:
+    return {each.run.defaults for each in FIGURES if each.benchmark == benchmark} == {results.NO_DEFAULTS}
+
+
 def test_each_row_for_users_finds_its_figures_and_peers() -> None:
     for part in summary.LAYOUT.part:
         for each in part.rows:
+            if each.case in CASES_OF_DEFAULTS and _is_recorded_without_defaults(each.benchmark):
+                continue
             found = each.sources(FIGURES)
             assert found, each
             assert set(each.peers) <= {peer.name for figure in found for peer in figure.peers}, each
@@ -82,7 +90,7 @@ def test_users_get_two_digits_the_range_of_a_ratio_and_no_goal() -> None:
         ("the same: CPU time of one node", "NATS", "and {ratio} times its CPU time to start"),
         ("memory without clients", "Mosquitto", "needed {ratio} times its idle memory"),
         ("from the start", "Mosquitto", ", {ratio} times as long to start"),
-        ("single messages to a durable", "Mosquitto", "and {ratio} times its CPU time per durable message"),
+        ("single durable messages without", "Mosquitto", "and {ratio} times its CPU time per durable message"),
     ],
 )
 def test_a_sentence_of_the_readme_has_the_figure_of_the_users_page(label: str, peer_name: str, words: str) -> None:
@@ -93,6 +101,22 @@ def test_a_sentence_of_the_readme_has_the_figure_of_the_users_page(label: str, p
     values = {"ours": figure.value, "theirs": peer.value, "ratio": ratio}
     shown = {name: number(summary.two_digits(value)) for name, value in values.items()}
     assert words.format(**shown) in page.README.read_text()
+
+
+def test_the_readme_admits_figures_without_defaults_and_otherwise_has_both_ratios_to_mosquitto() -> None:
+    text = page.README.read_text()
+    assert ("without `defaults`" in text) == _is_recorded_without_defaults("scenario-high_load")
+    for figure in FIGURES:
+        if (figure.benchmark, figure.name) == ("durable", "one node, 1 in flight, µs"):
+            assert f"{number(summary.two_digits(figure.peers[0].ratio.value))} times" in text
+
+
+@pytest.mark.parametrize(("defaults", "words"), [("none", "without `defaults`."), ("0.12", 'with `defaults: "0.12"`.')])
+def test_both_pages_name_the_defaults_of_a_run(defaults: str, words: str) -> None:
+    figure = Figure(name="single, µs", benchmark="mqtt", value=1, run=Run("make it", "aaa", "May", defaults=defaults))
+    made = page.files([figure], [])
+    assert f"May, {words}" in made[page.PAGE]
+    assert f"recorded {words}" in made[page.USERS_PAGE]
 
 
 def test_the_conclusions_of_the_readme_follow_from_the_failovers() -> None:
@@ -151,6 +175,7 @@ def test_a_recorded_run_replaces_only_its_own_figures_and_writes_the_page(file: 
     assert [(each.benchmark, each.value) for each in others] == [("b", 1), ("b", 2)]
     assert (new.value, new.range, new.peers[0].ratio) == (40, (10, 90), Value(value=2, range=(1, 3)))
     assert new.run and new.run.command == "make bench ONLY=a" and "other work used 1.3 cores" in new.run.conditions
+    assert new.run.defaults == NEWEST
     assert file.with_name("page").exists()
 
 

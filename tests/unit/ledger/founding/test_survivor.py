@@ -16,6 +16,7 @@ from wampha.ledger.context import LedgerContext
 from wampha.ledger.disk.lineage import Lineage
 from wampha.ledger.disk.storage import Storage
 from wampha.ledger.disk.stored_data import Position, cluster_id
+from wampha.ledger.founding.bootstrap import Bootstrap
 from wampha.ledger.founding.survivor import Survivor, may_undo_deletions, review_stops
 from wampha.ledger.founding.voter_reports import VoterReports
 from wampha.ledger.frames import State
@@ -155,3 +156,52 @@ def test_clean_stops_count_until_another_majority_has_formed(sender: str, state:
     storage = SimpleNamespace(offer=SimpleNamespace(position=Position(3, 50)), stopped_voters={"b"})
     review_stops(storage, sender, state)
     assert storage.stopped_voters == remaining
+
+
+# ---- the survivor's decision
+
+
+class Running:
+    """The voter a, with a journal and its vote. Its last lease ends at `LEASE_END`, and c is down."""
+
+    def __init__(self, *, trusts: bool = True, on_disk: bool = True) -> None:
+        limits = Limits(trust_survivors=trusts, acknowledge_on_disk=on_disk)
+        context = attrs.evolve(make_context(VirtualClock()), limits=limits)
+        self.host: Final = Mock(member=Voter().member)
+        self.host.member.served_until = LEASE_END
+        self.storage: Final = Mock(in_memory=False, loading=False, stopped_voters=set())
+        self.bootstrap: Final = Bootstrap(context, self.host, self.storage, life=1, now=0, leader_at=0)
+        self.bootstrap.on_state("b", VOTING, 0)
+        self.bootstrap.on_vote_restored(CLUSTER, (1, 0.0), 0)
+        self.bootstrap.lineage = VOTING.lineage
+        self.bootstrap.tick(CLUSTER, 0, 0)
+        self.bootstrap.on_link_lost("b")
+
+    def gives_up_after(self, restart_s: int) -> int | None:
+        """Let b return after `restart_s`. Return the seconds from the lease's end until a gives up its vote."""
+        for seconds in range(1, 20):
+            if seconds >= restart_s:
+                self.bootstrap.on_state("b", RESTARTED, LEASE_END + seconds)
+            self.bootstrap.tick(CLUSTER, seconds, LEASE_END + seconds)
+            if self.host.drop_life.called:
+                return seconds
+        return None
+
+
+@pytest.mark.parametrize(("restart_s", "gives_up_s"), [(1, 6), (10, 11)])
+def test_a_survivor_excuses_the_absent_voter_once_no_session_can_be_saved(restart_s: int, gives_up_s: int) -> None:
+    running = Running()
+    assert running.gives_up_after(restart_s) == gives_up_s
+    assert running.bootstrap.state.excused == ("c",)
+
+
+@pytest.mark.parametrize("setting", ["trusts", "on_disk"])
+def test_a_survivor_needs_both_settings_to_excuse_a_voter(setting: str) -> None:
+    assert Running(**{setting: False}).gives_up_after(1) is None
+
+
+@pytest.mark.parametrize("on_disk", [False, True])
+def test_the_journal_syncs_after_a_voters_return_if_publishers_wait_for_it(on_disk: bool) -> None:
+    running = Running(on_disk=on_disk)
+    running.bootstrap.on_link_up("c", 1)
+    assert running.storage.sync_next_changes.called == on_disk

@@ -1,0 +1,39 @@
+"""With `confine_operators`, an operator with a realm acts only there. A simulated node reads the setting."""
+
+from __future__ import annotations
+
+import json
+from typing import Final
+
+from tests.simulation.bystanders.cluster import SECRET, Tenants
+
+OWN: Final = "shop.acme"
+OPERATORS: Final = {"acme": {"access": "act", "role": "admin", "realm": OWN, "ticket": SECRET}}
+IN_A_REALM: Final = (
+    "/watch?topic=t.plain.ann",
+    "/publish?topic=t.plain.ann",
+    "/call?procedure=wamp.session.count",
+    "/trace?user=ann",
+    "/kill-durable?which=all",
+    "/jobs/delete?queue=mail&jobs=all",
+    "/stored/delete?retained=t.kept.ann",
+)
+
+
+def test_only_the_operator_with_a_realm_is_confined() -> None:
+    with Tenants(1, paths=[{"path": "/about", "type": "info"}], operators=OPERATORS, confine_operators=True) as site:
+        own = site.member(OWN, "ann", "user")
+        other = site.member(f"{OWN}.twin", "ann", "user")
+        acme = site.operator("acme")
+        root = site.operator("root")
+        for action in IN_A_REALM:
+            assert b"confined" in acme(f"POST {action}&realm={OWN}.twin").body, action
+            assert acme(f"POST {action}&realm={OWN}").status != 403, action
+        for action in ("/kill-durable?which=all", "/drain-clients", f"/kill?session={other.id}&realm={OWN}"):
+            assert acme(f"POST {action}").status == 403, action
+        assert site.logged("operator_denied")
+        assert acme(f"POST /kill?session={own.id}").status == 200
+        assert root(f"POST /kill?session={other.id}").status == 200
+        assert json.loads(acme("GET /login").body)["operator"]["confined_to"] == OWN
+        assert b"/about" not in acme("GET /settings").body
+        assert b"/about" in root("GET /settings").body

@@ -4,19 +4,18 @@ from __future__ import annotations
 
 from collections import Counter
 from itertools import count
-from pathlib import Path
 from random import Random
 from typing import Any
 from unittest.mock import patch
 
+from tests.simulation.defaults import profile_sets
 from tests.simulation.disks import Disk, SimulatedDirectory
 from tests.simulation.mqtt_site import KEPT, Site
 from tests.simulation.nodes.reactor import SimReactor
 from tests.simulation.nodes.timeline import Process
 from tests.simulation.nodes.world import World
-from tests.support import mqtt
+from tests.support import mqtt, profiles
 from tests.support.wampclient import EVENT, INVOCATION, PUBLISH, PUBLISHED, REGISTER, SUBSCRIBE, YIELD
-from wampha.config.schema import Settings
 from wampha.ledger.disk import journal
 from wampha.node import cluster
 
@@ -26,33 +25,40 @@ QUEUE = {"name": "jobs", "uri": "jobs.a", "call": "do.job"}
 
 def draw_only_answers(seed: int) -> bool:
     """Return a seed's value of `limits.only_acknowledgements_wait`, without changing its other draws."""
-    return Random(f"only answers {seed}").random() < 0.7
+    return profile_sets("limits.only_acknowledgements_wait") or Random(f"only answers {seed}").random() < 0.7
 
 
 class DiskSite(Site):
     """Voters `v0`... and observers `w0`... A single voter is a standalone node."""
 
     def __init__(
-        self, seed: int = 0, voters: int = 3, observers: int = 0, *, on_disk: bool = True, only_answers: bool = False
+        self,
+        seed: int = 0,
+        voters: int = 3,
+        observers: int = 0,
+        *,
+        on_disk: bool = True,
+        only_answers: bool | None = None,
     ) -> None:
+        """`only_answers` replaces the profile's value of `limits.only_acknowledgements_wait`."""
         World.__init__(self, seed, voters, observers)
         self.election_timeout_s, self.realm = 0.5, {"history": [{"uri": "history.*", "limit": 10_000}]}
-        self.limits = {"acknowledge_on_disk": on_disk, "only_acknowledgements_wait": only_answers}
+        self.limits = {"acknowledge_on_disk": on_disk}
+        if only_answers is not None:
+            self.limits["only_acknowledgements_wait"] = only_answers
         self.disks = {name: Disk() for name in self.voters}
-        self._directories: dict[str, SimulatedDirectory] = {}
-        self._systems.enter_context(patch.object(cluster, "DataDirectory", self._directory))
-        self._systems.enter_context(patch.object(cluster, "VoterListFile", lambda *_, **__: None))
+        if profiles.current() is None:  # the recorded seeds ran without NAME.voters
+            self._systems.enter_context(patch.object(cluster, "VoterListFile", lambda *_, **__: None))
         self.reactor = SimReactor(self.network, Process(self.timeline, self.chance, "client"))
         self.network.boot("client")
 
-    def settings(self, name: str, certified: bool) -> Settings:
-        given = super().settings(name, certified).model_dump(exclude_unset=True, by_alias=True)
+    def sections(self, name: str) -> dict[str, Any]:
+        given = super().sections(name)
         given["listeners"][0]["mqtt"] = {"realm": "realm1", "durable_sessions": True}
-        if name in self.disks:
-            given["node"]["data_dir"] = f"{self._folder.name}/{name}"
+        given["node"]["data_dir"] = str(self.data_dir(name)) if name in self.disks else None
         if len(self.names) == 1:
             del given["cluster"]
-        return Settings.model_validate(given)
+        return given
 
     # The clock of the disks.
     time = property(lambda self: self.timeline.time)
@@ -60,9 +66,8 @@ class DiskSite(Site):
     def call_later(self, delay_s: float, call: Any) -> None:
         self.timeline.after(delay_s * self.chance.uniform(0.05, 0.5), call)
 
-    def _directory(self, path: Path) -> SimulatedDirectory:
-        self._directories[path.name] = SimulatedDirectory(self.disks[path.name], self, self.chance)
-        return self._directories[path.name]
+    def _new_directory(self, name: str) -> SimulatedDirectory:
+        return SimulatedDirectory(self.disks[name], self, self.chance)
 
     def _logged(self, event: dict[str, Any]) -> None:
         if "cannot write" not in event.get("log_format", ""):
@@ -77,12 +82,11 @@ class DiskSite(Site):
 
     def cut_power(self) -> None:
         """Switch off all machines, and discard every byte and file name that was not synced."""
-        for name in self.names:
-            self.kill(name, power=True)
-        for name, disk in self.disks.items():
-            self._directories[name].kill()
+        for disk in self.disks.values():
             disk.cut_power(None)
             disk.hanging = False
+        for name in self.names:
+            self.kill(name, power=True)
 
     def awaited(self, name: str) -> str:
         """Return the node's report of waiting publishers, or an empty string."""

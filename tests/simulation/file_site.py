@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Any, NamedTuple
 
 import yaml
@@ -11,6 +10,7 @@ from tests.simulation.mqtt_site import Line, Site
 from tests.simulation.nodes.reactor import SimReactor
 from tests.simulation.nodes.timeline import Process
 from tests.simulation.nodes.world import World
+from tests.support import profiles
 from tests.support.wampclient import Session
 from wampha.config.load import load
 from wampha.config.schema import Settings
@@ -71,8 +71,8 @@ class FileSite(Site):
                 "voters": [{"name": voter, "address": f"{voter}:8071"} for voter in self.voters],
                 **self._sections.get("cluster", {}),
             }
-        path = Path(self._folder.name, f"{name}.yaml")
-        path.write_text(yaml.safe_dump(given))
+        path = self.config_path(name)
+        path.write_text(yaml.safe_dump(profiles.with_profile(given)))
         return load(path)
 
     def line(self, node: str = "v0", port: int = 8080) -> Any:

@@ -11,8 +11,8 @@ Two devices share each key, so they replace each other. Each session claims the 
 
 from __future__ import annotations
 
+import argparse
 import random
-import sys
 from collections import Counter
 from typing import Any
 
@@ -20,12 +20,11 @@ import txaio
 
 txaio.use_twisted()
 
+from tests.simulation import defaults
 from tests.simulation.nodes import faults
 from tests.simulation.nodes.client import EVENT, GOODBYE, JOIN_S, WELCOME, Client
-from tests.simulation.nodes.editions import PLAIN
 from tests.simulation.nodes.wire import ClientProtocol
 from tests.simulation.nodes.world import World
-from wampha.config.schema import Settings
 from wampha.routing.meta.session_keys import CLAIM
 from wampha.routing.storage.retention import payload_of
 
@@ -40,12 +39,12 @@ class Cluster(World):
         self.counts = Counter[str]()
         self.claimed_at: dict[int, float] = {}  # session -> when it sent its claim
 
-    def settings(self, name: str, certified: bool) -> Settings:
-        sections = PLAIN.sections(operated=False)
-        realm = sections["realms"][0]
+    def sections(self, name: str) -> dict[str, Any]:
+        given = super().sections(name)
+        realm = given["realms"][0]
         realm["retained_testaments"] = True
         realm["roles"][0]["permissions"].append({"uri": CLAIM, "allow": {"call": True}})
-        return super().settings(name, certified).model_copy(update={"realms": Settings.model_validate(sections).realms})
+        return given
 
 
 class Device(Client):
@@ -152,7 +151,17 @@ def _check_at_rest(world: Cluster, devices: list[Device]) -> None:
             assert payload_of(stored.event).args() == ["online", device.session], device.name
 
 
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="python -m tests.simulation.keys")
+    parser.add_argument("first", type=int, help="the first seed")
+    parser.add_argument("count", type=int)
+    defaults.add_option(parser)
+    options = parser.parse_args()
+    for seed in range(options.first, options.first + options.count):
+        with defaults.for_seed(seed, options.defaults):
+            print(f"seed {seed} {defaults.option()}:", end=" ", flush=True)
+            print(dict(run(seed)))
+
+
 if __name__ == "__main__":
-    first, count = map(int, sys.argv[1:])
-    for each in range(first, first + count):
-        print(each, dict(run(each)), flush=True)
+    main()

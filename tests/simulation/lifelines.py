@@ -9,7 +9,10 @@ from tests.simulation.silences import FIRST_SEED
 
 
 class LifelineChoice:
-    """A run's choice: no process has the setting, all have it, or each draws anew when it starts."""
+    """A run's choice: no process has the setting, all have it, or each draws anew when it starts.
+
+    A draw never turns off the lifelines of a profile.
+    """
 
     def __init__(self, seed: int) -> None:
         self._draw: Final = random.Random(f"lifelines {seed}")

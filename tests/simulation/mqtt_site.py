@@ -11,7 +11,6 @@ from tests.simulation.nodes.timeline import Process
 from tests.simulation.nodes.wire import ClientProtocol, Speech
 from tests.simulation.nodes.world import World
 from tests.support import mqtt
-from wampha.config.schema import Settings
 
 KEPT: dict[str, Any] = {"clean": False, "session_expiry": 600}
 
@@ -55,12 +54,12 @@ class Site(World):
         self.run(1)
         (self.x, self.y), self.z = self.followers, self.leader.name
 
-    def settings(self, name: str, certified: bool) -> Settings:
-        given = super().settings(name, certified).model_dump(exclude_unset=True, by_alias=True)
+    def sections(self, name: str) -> dict[str, Any]:
+        given = super().sections(name)
         given["cluster"]["election_timeout_s"] = self.election_timeout_s
         given["realms"][0].update({"resumable_sessions": {"grace_s": 120}, **self.realm})
         given["listeners"][0]["protocols"] = ["rawsocket", "mqtt"]
-        return Settings.model_validate(given)
+        return given
 
     def break_data_link(self, one: str, two: str) -> None:
         self.broken.append({one, two})

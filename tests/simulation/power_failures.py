@@ -21,6 +21,7 @@ from unittest.mock import patch
 
 import txaio
 
+from tests.simulation import defaults
 from tests.simulation.disk_mutants import MUTANTS
 from tests.simulation.disks import Disk, SimulatedDirectory
 from tests.simulation.world import REALM, Host, World
@@ -317,6 +318,7 @@ def main() -> int:
     parser.add_argument("--mutant", choices=MUTANTS, metavar="NAME", help="disable this rule")
     parser.add_argument("--trace", action="store_true", help="print the events of a failing schedule")
     parser.add_argument("--acknowledged", type=int, metavar="N", help="count the events that N power failures lose")
+    defaults.add_option(parser)
     options, clusters, promised = parser.parse_args(), 0, 0
     if options.acknowledged:
         txaio.use_twisted()
@@ -324,17 +326,19 @@ def main() -> int:
 
         lost = {}
         for on_disk in (True, False):
-            events, lost[on_disk] = count_losses(options.acknowledged, options.first, on_disk=on_disk)
+            with defaults.for_seed(options.first, options.defaults):
+                events, lost[on_disk] = count_losses(options.acknowledged, options.first, on_disk=on_disk)
             print(f"acknowledge_on_disk={on_disk}: acknowledged {dict(events)}, lost {dict(lost[on_disk])}", flush=True)
         return int(bool(lost[True]) or not lost[False])
     with MUTANTS[options.mutant]() if options.mutant else nullcontext():
         for seed in range(options.first, options.first + options.seeds):
-            schedule = Schedule(seed)
-            try:
-                world = schedule.run(options.seconds)
-            except AssertionError as error:
-                print(*schedule.world.trace * options.trace, f"seed {seed}: {error}", sep="\n")
-                return 1
+            with defaults.for_seed(seed, options.defaults):
+                schedule = Schedule(seed)
+                try:
+                    world = schedule.run(options.seconds)
+                except AssertionError as error:
+                    print(*schedule.world.trace * options.trace, f"seed {seed} {defaults.option()}: {error}", sep="\n")
+                    return 1
             clusters, promised = clusters + len(world.clusters), promised + len(world.promised)
     print(f"{options.seeds} schedules, {clusters} founded clusters, {promised} promised writes: every promise held")
     return 0

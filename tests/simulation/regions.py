@@ -8,7 +8,6 @@ from typing import Any
 from tests.checkers.history import OK
 from tests.simulation.nodes.client import Client
 from tests.simulation.nodes.world import World
-from wampha.config.schema import Settings
 
 STEP_S = 0.05
 
@@ -27,10 +26,10 @@ class Regions(World):
         self.until_ready(30.0)
         self._topics = itertools.count()
 
-    def settings(self, name: str, certified: bool) -> Settings:
-        settings = super().settings(name, certified)
-        cluster = settings.cluster.model_copy(update={"election_timeout_s": self.timeout_s})
-        return settings.model_copy(update={"cluster": cluster})
+    def sections(self, name: str) -> dict[str, Any]:
+        given = super().sections(name)
+        given["cluster"]["election_timeout_s"] = self.timeout_s
+        return given
 
     def until_ready(self, seconds: float) -> None:
         assert self.run(seconds, lambda: all(host.node.lifecycle.ready for host in self.hosts.values()))

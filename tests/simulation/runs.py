@@ -6,6 +6,7 @@ import hashlib
 from collections.abc import Callable
 from unittest.mock import patch
 
+from tests.simulation import defaults
 from tests.simulation.chaos import Chaos
 from tests.simulation.world import World
 from wampha.ledger.timing import RHO
@@ -14,7 +15,7 @@ from wampha.state import snapshot
 LINKS = ("reset", "partition", "bridge", "one_way", "deaf", "flap", "slow", "slow_node", "stop", "stop_leader")
 NODES = ("restart_one", "restart_observer", "leave", "hand_over", "restart_in_turn", "restart_majority", "restart_all")
 SNAPSHOTS = {"log_entries_max": 60, "batch_bytes_max": 2000}
-SEEDS = range(12)
+MUTANT_SEEDS = (0, 3, 6)  # `test_mutants.py` names them
 
 
 def run(
@@ -57,7 +58,7 @@ def repeat(seed: int, voters: int = 3, observers: int = 1) -> World:
         return run(seed, voters, observers)
     except Exception as error:
         again = f"python -m tests.simulation --first {seed} --voters {voters} --observers {observers}"
-        raise AssertionError(f"{again}\n{error}") from error
+        raise AssertionError(f"{again} {defaults.option()}\n{error}") from error
 
 
 def trace_of(seed: int) -> str:

@@ -113,10 +113,11 @@ class TestFailover:
 
     def test_the_death_of_a_follower_holds_acknowledgements_up_until_its_lease_is_over(self) -> None:
         world = a_cluster()
-        world.kill(world.followers[0].name)
+        world.kill(world.followers[0].name, fin=False)
         assert GRANTED - 2 * P < acknowledge(world, world.leader, "a.topic") < K * GRANTED + 0.02
 
     @pytest.mark.parametrize("leads", [True, False], ids=["leader", "follower"])
+    @pytest.mark.defaults(None)  # a lifeline would prove the exit earlier
     def test_rule_26_a_node_that_closes_its_link_is_dead_when_its_lease_expires(self, leads: bool) -> None:
         for seed in range(4):
             world = a_cluster(seed)
@@ -424,7 +425,7 @@ class TestObservers:
         world = a_cluster(observers=2)
         observer = world.hosts["w0"]
         assert acknowledge(world, observer, "a.topic") < 0.05
-        world.kill("w0")
+        world.kill("w0", fin=False)
         assert GRANTED - 2 * P < acknowledge(world, world.leader, "another.topic") < K * GRANTED + 0.02
         world.run(6.0)
         assert observer.ledger.incarnation not in world.leader.ledger.tables.up

@@ -81,6 +81,7 @@ def test_a_confined_operator_acts_only_in_its_realm(site: Tenants) -> None:
     assert site.operator("root")("POST /drain-clients?node=v2").status == 200
 
 
+@pytest.mark.defaults(None)
 def test_without_the_setting_a_realm_limits_only_the_role() -> None:
     with Tenants(1, operators=OPERATORS) as site:
         victim = site.member("main", "ann", "user")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.simulation.inboxes.mutants import MUTANTS, run
+from tests.simulation.recorded import RECORDED
 
 
 @pytest.mark.slow
@@ -15,6 +16,7 @@ def test_no_acknowledged_message_is_lost_uncounted(seed: int, kind: str) -> None
 
 
 @pytest.mark.release
+@RECORDED
 @pytest.mark.parametrize("wrong", ["will-not-queued", "seat-not-returned"])
 def test_a_wrong_variant_is_noticed(wrong: str) -> None:
     assert any(run(seed, MUTANTS[wrong][0], wrong)[0] for seed in range(20))

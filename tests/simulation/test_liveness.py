@@ -16,6 +16,7 @@ from tests.simulation.liveness.mutants import MUTANTS, Mutant
 from tests.simulation.liveness.run import Setting, run
 from tests.simulation.liveness.trial import Clients, Trial, TrialFailedError
 from tests.simulation.nodes.run import FoundViolationsError
+from tests.simulation.recorded import RECORDED
 from tests.support.seed_search import search
 from wampha.system.clock import MonotonicClock
 
@@ -32,6 +33,7 @@ def _first_finding(mutant: Mutant) -> int | None:
     return None
 
 
+@RECORDED
 @pytest.mark.slow
 @pytest.mark.parametrize("name", MUTANTS)
 def test_the_product_passes_the_seed_of_each_wrong_variant(name: str) -> None:
@@ -39,6 +41,7 @@ def test_the_product_passes_the_seed_of_each_wrong_variant(name: str) -> None:
 
 
 @pytest.mark.release
+@RECORDED
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_seed_finds_the_wrong_variant_and_passes_without_it(name: str) -> None:
     mutant = MUTANTS[name]

@@ -16,7 +16,8 @@ from tests.simulation import test_cluster as cluster
 from tests.simulation import test_restarts as restarts
 from tests.simulation import witnesses
 from tests.simulation.mutants import MUTANTS, noticed
-from tests.simulation.runs import SEEDS, run
+from tests.simulation.recorded import RECORDED
+from tests.simulation.runs import MUTANT_SEEDS, run
 from tests.simulation.world import World
 from tests.support.core import Cluster
 from tests.unit.ledger import test_early_commit as early_commit
@@ -56,7 +57,7 @@ def end_at_first_violation(number: int) -> None:
 @cache
 def seed(number: int) -> Scene:
     """The run of a seed; `test_random.py` shows that the product passes it."""
-    assert number in SEEDS
+    assert number in MUTANT_SEEDS
     return partial(end_at_first_violation, number)
 
 
@@ -204,6 +205,7 @@ def test_the_document_explains_each_undetected_mutant() -> None:
 
 
 @pytest.mark.release
+@RECORDED
 @pytest.mark.logs_errors
 @pytest.mark.parametrize("name", NOTICED)
 def test_it_is_noticed(name: str) -> None:
@@ -211,6 +213,7 @@ def test_it_is_noticed(name: str) -> None:
         assert noticed(NOTICED[name]), f"nobody notices that {name} is missing"
 
 
+@RECORDED
 @pytest.mark.parametrize("scene", {scene: None for scene in NOTICED.values() if not isinstance(scene, partial)})
 def test_the_product_passes_the_same(scene: Scene) -> None:
     assert not noticed(scene)

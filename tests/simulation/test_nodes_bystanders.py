@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.simulation.nodes.run import FoundViolationsError, Setting, run
+from tests.simulation.recorded import RECORDED
 from wampha.routing.pubsub import subscription
 from wampha.routing.pubsub.broker import Broker
 from wampha.routing.pubsub.subscription import Subscription
@@ -49,6 +50,7 @@ def test_a_standalone_node_keeps_users_apart() -> None:
 
 
 @pytest.mark.release
+@RECORDED
 def test_an_unfiltered_pattern_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(subscription, "_permitted", lambda sessions, _: tuple(sessions))
     with pytest.raises(FoundViolationsError, match="got events that are not for it"):

@@ -16,7 +16,11 @@ from wampha.ledger.timing import Timing
 @pytest.mark.parametrize("round_trip_s", [0.03, 0.08, 0.25])
 def test_a_far_node_gets_its_lease_back_while_the_log_grows(round_trip_s: float) -> None:
     with Regions(1, 0.5, (0.001, round_trip_s, round_trip_s)) as world:
-        assert world.leader.name != "v2"
+        if world.leader.name == "v2":
+            world.pause("v2")
+            assert world.run(2.0, lambda: world.leader.name != "v2")
+            world.wake("v2")
+            world.run(2.0)
         world.write(world.leader.name)
         world.write(world.leader.name)
         world.pause("v2")

@@ -8,6 +8,7 @@ import pytest
 
 from tests.simulation.durability.cluster import MEMORY, MIXED, SYNCED, TWIN, Cluster
 from tests.simulation.nodes.run import Setting, first_found, run
+from tests.simulation.recorded import RECORDED
 from wampha.ledger.disk.storage import Storage
 from wampha.ledger.founding.bootstrap import LONG_WAIT_S
 from wampha.ledger.founding.survivor import Survivor
@@ -29,6 +30,7 @@ def test_acknowledged_data_vanishes_only_as_an_exception_of_g7_says(seed: int) -
 
 
 @pytest.mark.release
+@RECORDED
 def test_the_seeds_notice_a_voter_that_discards_its_tables() -> None:
     with patch.object(Storage, "offer_tables", lambda *_: None):
         found = first_found(DURABILITY, 2, range(100))
@@ -36,12 +38,14 @@ def test_the_seeds_notice_a_voter_that_discards_its_tables() -> None:
 
 
 @pytest.mark.release
+@RECORDED
 def test_the_seeds_notice_a_survivor_that_ignores_clean_stops() -> None:
     with patch.object(Machine, "stopped_nodes", lambda _: set()):
         assert first_found(DURABILITY, 8, range(100))
 
 
 @pytest.mark.release
+@RECORDED
 def test_the_seeds_notice_a_survivor_that_always_waits() -> None:
     with patch.object(Survivor, "doubt", lambda *_: "it always doubts"):
         assert first_found(DURABILITY, 56, range(200))

@@ -9,14 +9,13 @@ import pytest
 
 from tests.simulation.mqtt_site import KEPT, Site
 from tests.support import mqtt
-from wampha.config.schema import Settings
 
 
 class DurableSite(Site):
-    def settings(self, name: str, certified: bool) -> Settings:
-        given = super().settings(name, certified).model_dump(exclude_unset=True, by_alias=True)
+    def sections(self, name: str) -> dict[str, Any]:
+        given = super().sections(name)
         given["listeners"][0]["mqtt"] = {"realm": "realm1", "durable_sessions": True}
-        return Settings.model_validate(given)
+        return given
 
 
 @pytest.fixture

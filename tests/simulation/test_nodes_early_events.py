@@ -16,7 +16,6 @@ from tests.support import mqtt
 from tests.support.plugins import Module
 from tests.support.wampclient import CALL, EVENT, INVOCATION, PUBLISH, PUBLISHED, REGISTER, RESULT, SUBSCRIBE, YIELD
 from wampha.auth.steps import ProcedureResult
-from wampha.config.schema import Settings
 from wampha.errors import RetryLater
 from wampha.routing.access.local_procedures import LocalProcedures
 from wampha.routing.realms.realm import Realm
@@ -30,7 +29,7 @@ STORED = {"acknowledge": True, "retain": True}
 
 @pytest.fixture
 def site() -> Iterator[DiskSite]:
-    with DiskSite(only_answers=True) as site:
+    with DiskSite() as site:
         site.limits.update(client_queue_bytes_max=1 << 17, message_bytes_max=1 << 17, calls_bytes_max=1 << 20)
         site.limits.update(session_calls_max=100)
         site.operated = True
@@ -242,22 +241,22 @@ class CheckingSite(DiskSite):
 
     action = "call"  # the only one that `t.checked` allows, besides subscribing
 
-    def settings(self, name: str, certified: bool) -> Settings:
+    def sections(self, name: str) -> dict[str, Any]:
         module, file = Module(), Path(self._folder.name, "check.wasm")
         file.write_bytes(module.build({"check": module.answers(True)}))
-        given = super().settings(name, certified).model_dump(exclude_unset=True, by_alias=True)
+        given = super().sections(name)
         given["plugins"] = [{"name": "slow", "module": str(file)}]
         role = given["realms"][0]["roles"][0]
         allow = {self.action: True, "subscribe": True}
         checked = {"uri": "t.checked", "allow": allow, "payload": "wampha.plugin.slow.check"}
         role["permissions"] = [*role["permissions"], checked, {"uri": "denied", "allow": {}}]
-        return Settings.model_validate(given)
+        return given
 
 
 @pytest.mark.parametrize(("kind", "checked_topics"), [(CALL, []), (PUBLISH, ["t.checked"])])
 def test_a_slow_payload_check_delays_no_other_publisher(kind: int, checked_topics: list[str]) -> None:
     checks = []
-    with CheckingSite(only_answers=True) as site:
+    with CheckingSite() as site:
         site.action = "call" if kind == CALL else "publish"
         site.serve()
         line, _ = site.session("v0", resumable=False)

@@ -17,6 +17,7 @@ from tests.simulation.nodes.client import Client
 from tests.simulation.nodes.load import Load
 from tests.simulation.nodes.run import Setting, run
 from tests.simulation.nodes.world import World
+from tests.simulation.recorded import RECORDED
 from wampha.routing.rpc.waiting.failover import Failovers
 from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
 from wampha.routing.rpc.waiting.for_failover import DelayedCalls
@@ -127,6 +128,7 @@ def _nothing(*_: Any) -> None:
 
 
 @pytest.mark.release
+@RECORDED
 @pytest.mark.parametrize(
     ("owner", "name", "wrong", "kind", "noticed"),
     [

@@ -7,7 +7,6 @@ from dataclasses import dataclass, replace
 import pytest
 
 from tests.simulation.mqtt_site import KEPT, Site
-from wampha.config.schema import Settings
 
 _ALLOWED = dict.fromkeys(("subscribe", "publish", "call"), True)
 
@@ -39,9 +38,9 @@ class File:
 class ChangingSite(Site):
     file = File()
 
-    def settings(self, name, certified):
-        given = super().settings(name, certified).model_dump(exclude_unset=True, by_alias=True)
-        return Settings.model_validate(given | self.file.sections())
+    def sections(self, name):
+        given = super().sections(name)
+        return given | self.file.sections()
 
     def start(self, name, **options):
         self.operated = True

@@ -15,6 +15,15 @@ from wampha.cluster.link import Channel
 from wampha.cluster.links import Links
 
 
+class MemorySite(Site):
+    """Nodes that keep MQTT sessions in memory. A durable session's messages take the log, and so have no gap."""
+
+    def sections(self, name: str) -> dict[str, Any]:
+        given = super().sections(name)
+        given["listeners"][0]["mqtt"] = {"durable_sessions": False}
+        return given
+
+
 @pytest.fixture
 def sites() -> Iterator[Any]:
     """Return a function that starts a `Site`. Its broken data links fail on every path, so no detour helps."""
@@ -28,7 +37,7 @@ def sites() -> Iterator[Any]:
             on_open(links, link)
 
     def start(*args: Any, **realm: Any) -> Site:
-        made.append(stack.enter_context(Site(*args, **realm)))
+        made.append(stack.enter_context(MemorySite(*args, **realm)))
         return made[0]
 
     with ExitStack() as stack, patch.object(Links, "on_open", open_unless_broken):

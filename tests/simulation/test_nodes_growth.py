@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
 from tests.checkers.every import check
 from tests.simulation.nodes.load import Load
 from tests.simulation.nodes.world import World
-from wampha.config.schema import Settings
 
 pytestmark = pytest.mark.slow
 
@@ -21,9 +22,11 @@ class GrowingWorld(World):
         super().__init__(seed, observers=0)
         self.operated, self.grown = True, False
 
-    def settings(self, name: str, certified: bool) -> Settings:
-        settings = super().settings(name, certified)
-        return settings if self.grown else settings.model_copy(update={"cluster": None})
+    def sections(self, name: str) -> dict[str, Any]:
+        given = super().sections(name)
+        if not self.grown:
+            del given["cluster"]
+        return given
 
     def run_until_hand_over(self) -> Load:
         """Put the first node under load, reload it, and start the others at random times."""

@@ -12,6 +12,7 @@ from tests.simulation.jobs.mutants import MUTANTS
 from tests.simulation.jobs.oracle import SUCCESS, Job, Oracle, Scope
 from tests.simulation.jobs.workers import HEALTHY, Traits, Worker
 from tests.simulation.nodes.run import Setting, first_found, run
+from tests.simulation.recorded import RECORDED, recorded
 
 JOBS = Setting(jobs=True)
 SEEDS = range(60)  # searched if a change to the router's timing makes the named seed miss its mutant
@@ -32,13 +33,14 @@ QUEUE = Queue("mail", timeout_s=8.0)
 
 # After the dispatcher's crash, two workers claim one job in seed 117, and a second node dies in seed 172.
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [*range(5), 117, 172])
+@pytest.mark.parametrize("seed", [*range(5), *recorded(117, 172)])
 def test_jobs_end_despite_faults_and_bad_workers(seed: int) -> None:
     counts = run(seed, JOBS).counts
     assert counts["runs"] > counts["finished"] > 0
 
 
 @pytest.mark.release
+@RECORDED
 @pytest.mark.parametrize("name", FIRST_SEEDS)
 def test_a_wrong_variant_is_noticed(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     mutant = MUTANTS[name]

@@ -13,6 +13,7 @@ from tests.simulation import lifelines
 from tests.simulation.file_site import ALLOW_ALL, LISTENER, FileSite, realm
 from tests.simulation.nodes.run import Setting, run
 from tests.simulation.nodes.sockets import Socket
+from tests.simulation.recorded import RECORDED
 from tests.support.wampclient import CALL, EVENT, INVOCATION, PUBLISH, ConnectionEndedError
 from wampha.cluster.lifelines import Lifeline
 from wampha.config.schema import Settings
@@ -51,7 +52,9 @@ class Site(FileSite):
         self.z = self.leader.name
 
     def settings(self, name: str, certified: bool) -> Settings:
-        self._sections["cluster"] = {"lifelines": name not in self._without, **self._cluster}
+        self._sections["cluster"] = dict(self._cluster)
+        if name in self._without:
+            self._sections["cluster"]["lifelines"] = False
         return super().settings(name, certified)
 
     def time_until(self, holds: Condition) -> float:
@@ -149,6 +152,7 @@ def test_a_subscriber_on_another_node_gets_a_testament_at_once(site: Site) -> No
     assert subscriber.next(EVENT)
 
 
+@RECORDED
 def test_a_crash_during_a_move_fails_no_call(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lifelines.LifelineChoice, "draw", lambda _: True)
     run(171, Setting(moves=True))

@@ -12,6 +12,7 @@ from tests.simulation.nodes.load import Load
 from tests.simulation.nodes.meta import Told, Watcher, answers, check_lives, expected
 from tests.simulation.nodes.run import run
 from tests.simulation.nodes.world import World
+from tests.simulation.recorded import RECORDED
 
 pytestmark = pytest.mark.slow
 
@@ -89,6 +90,7 @@ def test_a_snapshot_is_announced_as_a_gap_and_later_events_are_in_order() -> Non
     check_lives(watcher.heard)
 
 
+@RECORDED
 @pytest.mark.parametrize("seed", [1006, 1029, 1046, 1055])
 def test_meta_events_stay_in_order_under_faults_and_gaps_are_announced(seed: int) -> None:
     world = run(seed, load=Watched)

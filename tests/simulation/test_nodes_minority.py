@@ -9,6 +9,7 @@ import pytest
 from tests.simulation.minority.cluster import CPU, DOWNLINK, LINKS, UPLINK, Cluster
 from tests.simulation.minority.users import Users, waited_s
 from tests.simulation.nodes.run import Setting, first_found, run
+from tests.simulation.recorded import RECORDED
 from wampha.ledger.consensus import slow_leader
 
 MINORITY = Setting(minority=True)
@@ -31,6 +32,7 @@ def test_the_other_nodes_serve_beside_a_sick_minority(seed: int) -> None:
 
 
 @pytest.mark.release
+@RECORDED
 def test_the_seeds_notice_a_slow_leader_that_stays() -> None:
     with patch.object(slow_leader.SlowLeader, "tick", lambda *_: None):
         found = first_found(MINORITY, 20, range(100))

@@ -8,6 +8,7 @@ from unittest.mock import patch
 import pytest
 
 from tests.simulation.nodes.run import Setting, first_found, run
+from tests.simulation.recorded import RECORDED
 from wampha.routing.meta.flush import Flushes
 from wampha.routing.resume import takeover
 from wampha.routing.resume.takeover import Takeovers
@@ -22,6 +23,7 @@ def test_a_seed_with_each_fault(seed: int) -> None:
 
 
 @pytest.mark.release
+@RECORDED
 @pytest.mark.parametrize(
     ("owner", "name", "replacement", "seed", "symptom"),
     [

@@ -9,7 +9,6 @@ from itertools import chain, repeat
 import pytest
 
 from tests.simulation.mqtt_site import KEPT, Site
-from wampha.config.schema import Settings
 from wampha.limits import KIB, MIB
 from wampha.mqtt import durable, withheld
 from wampha.routing.access.policy_reload import PolicyReload
@@ -62,9 +61,9 @@ class MixedSite(Site):
         self.close()
         assert not self.violations
 
-    def settings(self, name, certified):
-        given = super().settings(name, certified).model_dump(exclude_unset=True, by_alias=True)
-        return Settings.model_validate(given | self.files.get(name, self.outdated).sections())
+    def sections(self, name):
+        given = super().sections(name)
+        return given | self.files.get(name, self.outdated).sections()
 
     def start(self, name, **options):
         self.operated = True

@@ -14,6 +14,7 @@ import pytest
 
 from tests.simulation.nodes import faults
 from tests.simulation.nodes.run import Setting, first_found
+from tests.simulation.recorded import RECORDED
 from wampha.cluster.streams import Streams
 from wampha.ledger.lease import LeaseBook
 from wampha.ledger.raft import RaftLedger
@@ -213,6 +214,7 @@ BRIEF = replace(CALM, seconds=2.0)
 
 
 @pytest.mark.release
+@RECORDED
 @pytest.mark.parametrize(
     ("broken", "rules", "setting", "first"),
     [

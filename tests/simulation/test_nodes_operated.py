@@ -16,6 +16,7 @@ from tests.checkers import history as h
 from tests.simulation.nodes.faults import EVERYTHING
 from tests.simulation.nodes.run import Setting, first_found, run
 from tests.simulation.nodes.world import World
+from tests.simulation.recorded import RECORDED
 from tests.support.seed_search import search
 from wampha.errors import TooFast, WampError
 from wampha.node.lifecycle import Lifecycle
@@ -145,6 +146,7 @@ def is_ready_while_it_stops(patch: Patch) -> None:
 
 
 @pytest.mark.release
+@RECORDED
 @pytest.mark.parametrize(
     ("broken", "rule", "setting", "first"),
     [

@@ -14,6 +14,7 @@ from tests.simulation.outdated.files import KIB, PROBE, TENANT, File, History, Q
 from tests.simulation.outdated.mutants import MUTANTS
 from tests.simulation.outdated.run import Trial
 from tests.simulation.outdated.stores import INBOX, LARGE_BYTES, Store
+from tests.simulation.recorded import RECORDED
 from wampha.routing.storage import settings_exchange
 
 pytestmark = pytest.mark.slow
@@ -58,6 +59,7 @@ def test_nodes_change_their_files_among_faults(seed: int) -> None:
 
 
 @pytest.mark.release
+@RECORDED
 @pytest.mark.parametrize("name", FIRST_SEEDS)
 def test_a_wrong_variant_is_noticed(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     mutant = MUTANTS[name]

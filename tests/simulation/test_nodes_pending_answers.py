@@ -31,7 +31,7 @@ STORED = {"acknowledge": True, "retain": True}
 
 @pytest.fixture
 def site() -> Iterator[DiskSite]:
-    with DiskSite(voters=1, only_answers=True) as site:
+    with DiskSite(voters=1) as site:
         site.serve()
         yield site
 
@@ -87,6 +87,24 @@ def test_only_goodbye_waits_for_the_acknowledgement(site: DiskSite) -> None:
     assert site.run(1, lambda: kinds(got)[2:] == [PUBLISHED, GOODBYE])
 
 
+def test_each_sync_prolongs_the_wait_of_a_goodbye(site: DiskSite) -> None:
+    sync_s = 0.8 * site.hosts["v0"].node.settings.limits.order_wait_s
+    line, got = site.session("v0", resumable=False)
+    hang(site)
+    line.send([PUBLISH, 1, STORED, "a"])
+    site.run(0.05)  # the first sync is queued, so the next event needs another one
+    line.send([PUBLISH, 2, STORED, "a"])
+    line.send([GOODBYE, {}, "wamp.close.normal"])
+    site.run(sync_s)
+    hang(site, False)
+    assert site.run(0.1, lambda: bool(answered(got)))
+    hang(site)
+    site.run(sync_s)
+    assert kinds(got) == [PUBLISHED]
+    hang(site, False)
+    assert site.run(1, lambda: kinds(got) == [PUBLISHED, PUBLISHED, GOODBYE])
+
+
 def test_a_drain_lists_a_pending_acknowledgement_as_taken(site: DiskSite) -> None:
     line, got = site.session("v0", resumable=False, roles={"caller": {"features": {"x_close_notice": True}}})
     hang(site)
@@ -99,7 +117,7 @@ def test_a_drain_lists_a_pending_acknowledgement_as_taken(site: DiskSite) -> Non
 
 @pytest.mark.slow
 def test_a_session_that_migrates_gets_its_acknowledgement() -> None:
-    with DiskSite(only_answers=True) as site:
+    with DiskSite() as site:
         site.serve()
         line, got = site.session("v0")
         site.run(2)
@@ -116,7 +134,7 @@ def test_a_session_that_migrates_gets_its_acknowledgement() -> None:
 @pytest.mark.limit("_UNSYNCED_BYTES_MAX")
 @pytest.mark.parametrize("voters", [1, pytest.param(3, marks=pytest.mark.slow)])
 def test_hanging_disks_pause_a_flood_and_each_request_gets_one_answer(voters: int) -> None:
-    with DiskSite(voters=voters, only_answers=True) as site:
+    with DiskSite(voters=voters) as site:
         site.serve()
         line, got = site.session("v0")
         other, seen = site.session("v0")
@@ -155,7 +173,7 @@ def test_mqtt_messages_flow_while_their_receipts_wait_in_order(site: DiskSite) -
 
 
 def test_a_full_queue_disconnects_an_mqtt_client_only_after_its_earlier_receipts() -> None:
-    with DiskSite(voters=1, only_answers=True) as site:
+    with DiskSite(voters=1) as site:
         site.realm["queues"] = [{**QUEUE, "bytes_max": 128 << 10}]
         site.serve()
         device = site.device("v0", version=4)
@@ -220,7 +238,7 @@ def test_a_durable_subscription_is_synced_at_once(site: DiskSite) -> None:
 
 @pytest.mark.slow
 def test_steady_events_do_not_prolong_a_callees_drain(monkeypatch: pytest.MonkeyPatch) -> None:
-    with DiskSite(only_answers=True) as site:
+    with DiskSite() as site:
         site.serve()
         site.run(2)
         monkeypatch.setattr(site, "call_later", lambda _delay_s, call: site.timeline.after(0.05, call))  # slow syncs
@@ -249,7 +267,7 @@ def test_a_drain_waits_for_a_long_sync(site: DiskSite) -> None:
 
 
 def test_turning_the_setting_on_starts_no_early_event_behind_a_wait_for_the_disk() -> None:
-    with DiskSite(voters=1) as site:
+    with DiskSite(voters=1, only_answers=False) as site:
         site.serve()
         line, got = site.session("v0")
         other, seen = site.session("v0")
@@ -270,7 +288,7 @@ def test_turning_the_setting_on_starts_no_early_event_behind_a_wait_for_the_disk
 
 @pytest.mark.slow
 def test_a_pending_answer_does_not_stop_all_publishers_after_a_change_of_histories() -> None:
-    with DiskSite(voters=1, only_answers=True) as site:
+    with DiskSite(voters=1) as site:
         site.operated = True
         site.serve()
         line, got = site.session("v0")
@@ -288,7 +306,7 @@ def test_a_pending_answer_does_not_stop_all_publishers_after_a_change_of_histori
 
 @pytest.mark.slow
 def test_a_node_that_was_declared_dead_forgets_its_pending_answers() -> None:
-    with DiskSite(only_answers=True) as site:
+    with DiskSite() as site:
         site.serve()
         line, _ = site.session("v0")
         site.run(2)

@@ -14,8 +14,7 @@ import pytest
 from tests.checkers.history import OK, SINGLE, Invocation, Operation
 from tests.simulation.nodes.client import Client
 from tests.simulation.nodes.world import World
-from wampha.config.realms import ProcedureSettings
-from wampha.config.schema import Settings
+from tests.simulation.recorded import RECORDED
 from wampha.routing.rpc import call_router
 from wampha.routing.rpc.waiting.failover import Failovers
 from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
@@ -52,12 +51,12 @@ class Case:
 class PlannedWorld(World):
     case = Case()
 
-    def settings(self, name: str, certified: bool) -> Settings:
-        settings = super().settings(name, certified)
-        drain = settings.node.drain.model_copy(update={"answer_s": self.case.answer_s})
-        entries = () if self.case.one_queue else (ProcedureSettings(uri="p.a", one_queue=False),)
-        realms = [realm.model_copy(update={"call_queue_max": 1000, "procedures": entries}) for realm in settings.realms]
-        return settings.model_copy(update={"node": settings.node.model_copy(update={"drain": drain}), "realms": realms})
+    def sections(self, name: str) -> dict[str, Any]:
+        given = super().sections(name)
+        given["node"]["drain"] = {"answer_s": self.case.answer_s}
+        entries = [] if self.case.one_queue else [{"uri": "p.a", "one_queue": False}]
+        given["realms"][0].update(call_queue_max=1000, procedures=entries)
+        return given
 
 
 class Backend(Client):
@@ -187,6 +186,7 @@ def _nothing(*_: Any) -> None:
 
 
 @pytest.mark.release
+@RECORDED
 @pytest.mark.parametrize(
     ("owner", "attribute", "wrong", "name"),
     [

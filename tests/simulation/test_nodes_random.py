@@ -17,6 +17,7 @@ import pytest
 from tests.simulation.nodes.run import FoundViolationsError, Setting, run
 from tests.simulation.nodes.world import World
 from tests.simulation.soak import CONFIGURATIONS, FIRST_SEED, main, next_seed
+from wampha.config.defaults import NEWEST
 
 pytestmark = pytest.mark.slow
 
@@ -24,7 +25,7 @@ ROOT = Path(__file__).parents[2]
 
 
 @pytest.mark.fault(3)
-@pytest.mark.parametrize("seed", [4, 9, 30])  # test_nodes_meta.py has four more in the same setting
+@pytest.mark.parametrize("seed", [4, 9, 30])  # test_nodes_meta.py has four more, without a profile
 def test_three_voters_and_an_observer(seed: int) -> None:
     run(seed)
 
@@ -40,7 +41,7 @@ def test_many_faults_at_once() -> None:
 def test_the_same_seed_gives_the_same_run_whatever_the_hash_seed_is() -> None:
     told = {
         subprocess.run(
-            [sys.executable, "-m", "tests.simulation.nodes", "--seed", "3", "--seconds", "5"],
+            [sys.executable, "-m", "tests.simulation.nodes", "--seed", "3", "--seconds", "5", "--defaults", NEWEST],
             cwd=ROOT,
             env={**os.environ, "PYTHONHASHSEED": hash_seed},
             capture_output=True,
@@ -61,7 +62,9 @@ def test_a_violation_is_reported_with_the_command_that_repeats_it(monkeypatch: p
         run(8, Setting(observers=2, seconds=0.5, small=True))
     told = str(found.value)
     assert "P0: something that must not happen" in told
-    assert "python -m tests.simulation.nodes --seed 8 --observers 2 --seconds 0.5 --small 1" in told
+    assert (
+        f"python -m tests.simulation.nodes --seed 8 --observers 2 --seconds 0.5 --small 1 --defaults {NEWEST}" in told
+    )
     assert " log authenticated " in told
 
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from itertools import permutations
+from typing import Any
 
 import pytest
 
 from tests.simulation.nodes.world import World
-from wampha.config.schema import Settings
 from wampha.node.direct_links import WAIT_S
 from wampha.observe.status.health import checks
 
@@ -17,16 +17,17 @@ SETTLE_S = 5.0  # enough to regain a vote or a link
 
 
 class Cluster(World):
-    """Nodes with the given value of `cluster.wait_for_direct_links`."""
+    """Nodes with the profile's `cluster.wait_for_direct_links`, unless `setting` turns it off."""
 
     def __init__(self, voters: int = 3, observers: int = 0, *, setting: bool = True) -> None:
         super().__init__(1, voters, observers)
         self._setting = setting
 
-    def settings(self, name: str, certified: bool) -> Settings:
-        settings = super().settings(name, certified)
-        cluster = settings.cluster.model_copy(update={"wait_for_direct_links": self._setting})
-        return settings.model_copy(update={"cluster": cluster})
+    def sections(self, name: str) -> dict[str, Any]:
+        given = super().sections(name)
+        if not self._setting:
+            given["cluster"]["wait_for_direct_links"] = False
+        return given
 
     def restart_apart(self, name: str, other: str) -> None:
         """Start all nodes. Then restart one without a direct link to `other`, and run until it serves."""

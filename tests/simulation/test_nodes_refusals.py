@@ -9,11 +9,11 @@ import pytest
 
 from tests.simulation.nodes.world import World
 from wampha.cluster.handshake import Refusal
-from wampha.config.schema import Settings
 from wampha.observe.status.health import checks
 
 OTHER_SECRET = {"secret": "another secret of the simulation"}
 WAIT_S = 8.0  # longer than G and the first election
+WITHOUT_DISKS = pytest.mark.defaults(None)  # voters with new disks wait for a missing voter anyway (rule 63a)
 
 
 class MistakenWorld(World):
@@ -23,13 +23,10 @@ class MistakenWorld(World):
         super().__init__(1, observers=0)
         self.mistakes: dict[str, dict[str, Any]] = {}
 
-    def settings(self, name: str, certified: bool) -> Settings:
-        settings = super().settings(name, certified)
-        if name not in self.mistakes:
-            return settings
-        right = {**settings.cluster.model_dump(exclude_unset=True), "secret": "a secret of the simulation"}
-        cluster = type(settings.cluster).model_validate(right | self.mistakes[name])
-        return settings.model_copy(update={"cluster": cluster})
+    def sections(self, name: str) -> dict[str, Any]:
+        given = super().sections(name)
+        given["cluster"].update(self.mistakes.get(name, {}))
+        return given
 
     def waits_for(self, name: str) -> str | None:
         """Return the reason that `/readyz` gives for the lack of a lease."""
@@ -82,6 +79,7 @@ def test_a_first_start_waits_until_the_setting_is_corrected(
 
 
 @pytest.mark.slow
+@WITHOUT_DISKS
 def test_the_wait_lasts_until_the_refusing_voter_stops(world: MistakenWorld) -> None:
     world.mistakes["v2"] = OTHER_SECRET
     world.start_all()
@@ -95,6 +93,7 @@ def test_the_wait_lasts_until_the_refusing_voter_stops(world: MistakenWorld) -> 
     [("v0", {"name": "staging"}), ("w0", {})],
     ids=["another cluster", "another node"],
 )
+@WITHOUT_DISKS
 def test_a_stranger_at_a_voters_address_delays_nothing(
     world: MistakenWorld, stranger: str, mistake: dict[str, Any]
 ) -> None:
@@ -104,6 +103,7 @@ def test_a_stranger_at_a_voters_address_delays_nothing(
     world.until_serving(["v1", "v2"], seconds=WAIT_S)
 
 
+@WITHOUT_DISKS
 def test_a_node_elsewhere_that_claims_a_voters_name_delays_nothing(world: MistakenWorld) -> None:
     world.network.boot("unused")
     world.mistakes = {name: voters(*world.voters, v2="unused") for name in ("v0", "v1")} | {"v2": OTHER_SECRET}

@@ -12,6 +12,7 @@ import pytest
 
 from tests.simulation.nodes.run import Setting, first_found, run
 from tests.simulation.nodes.world import World
+from tests.simulation.recorded import RECORDED
 from wampha.routing.rpc.choice import invocation_policy
 from wampha.routing.rpc.dealer import Dealer
 
@@ -70,6 +71,7 @@ def repeats_what_may_have_been_done(patch: Patch) -> None:
 
 
 @pytest.mark.release
+@RECORDED
 @pytest.mark.parametrize(
     ("broken", "rule", "setting"),
     [

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from itertools import permutations
+from typing import Any
 
 import pytest
 
 from tests.simulation.moves.cluster import ORDERED, Machine, MovingCluster
 from tests.simulation.nodes.world import World
 from wampha.components.extension import singleton_grace_s
-from wampha.config.schema import Settings
 
 pytestmark = pytest.mark.slow
 
@@ -24,10 +24,10 @@ class Cluster(World):
         self.until_serving()
         self.run(2)
 
-    def settings(self, name: str, certified: bool) -> Settings:
-        given = super().settings(name, certified).model_dump(exclude_unset=True, by_alias=True)
+    def sections(self, name: str) -> dict[str, Any]:
+        given = super().sections(name)
         given["cluster"]["dead_after_s"] = self.dead_after_s
-        return Settings.model_validate(given)
+        return given
 
     def isolate(self, *names: str) -> None:
         self.network.cut("apart", [pair for pair in permutations(self.names, 2) if set(pair) & set(names)])
@@ -111,11 +111,11 @@ def test_a_shorter_pause_and_a_cut_link_end_no_session() -> None:
 class PackageCluster(MovingCluster):
     """The manual's lines, and repeatable procedures."""
 
-    def settings(self, name: str, certified: bool) -> Settings:
-        given = super().settings(name, certified).model_dump(exclude_unset=True, by_alias=True)
+    def sections(self, name: str) -> dict[str, Any]:
+        given = super().sections(name)
         given["cluster"]["dead_after_s"] = 2
         given["realms"][0]["procedures"] = [{"uri": "work.*", "repeatable": True}]
-        return Settings.model_validate(given)
+        return given
 
 
 class Partner(Machine):

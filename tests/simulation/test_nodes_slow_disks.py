@@ -47,8 +47,8 @@ class SlowSite(DiskSite):
             self.run(0.02)
         self.run(2)
 
-    def _directory(self, path: Any) -> SimulatedDirectory:
-        directory = super()._directory(path)
+    def _new_directory(self, name: str) -> SimulatedDirectory:
+        directory = super()._new_directory(name)
         step = directory._step
         busy_until = 0.0
 
@@ -57,7 +57,7 @@ class SlowSite(DiskSite):
             if self.time >= busy_until:
                 before = writer.written_bytes
                 step(writer)
-                if path.name in self.slow:
+                if name in self.slow:
                     busy_until = self.time + (writer.written_bytes - before) / SLOW_BYTES_PER_S
 
         directory._step = step_slowly
@@ -148,7 +148,6 @@ def test_a_restarted_voter_is_not_ready_until_its_slow_disk_has_a_journal() -> N
         patch.setattr(f"{__name__}.SLOW_BYTES_PER_S", 20_000)
         slow = site.order[1]
         site.kill(slow)
-        site._directories[slow].kill()
         site.slow.add(slow)
         site.serve(slow)
         site.run(1)
@@ -167,7 +166,6 @@ def test_by_default_the_first_rewrite_ends_under_a_steady_load(restarts: bool, m
         if restarts:
             monkeypatch.setattr(f"{__name__}.SLOW_BYTES_PER_S", 30_000)
             site.kill(slow)
-            site._directories[slow].kill()
             site.slow.add(slow)
             site.serve(slow)
             site.run(1)

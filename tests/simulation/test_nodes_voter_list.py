@@ -15,7 +15,7 @@ pytestmark = pytest.mark.slow
 
 def damage(world: World, name: str, part: str) -> None:
     """Flip one bit in a stopped node's list, and remove the checksum, which releases up to 0.12.0 did not write."""
-    path = Path(world._folder.name, f"{name}.voters")
+    path = Path(world.data_dir(name), f"{name}.voters")
     head, line = path.read_text().splitlines()
     content = json.loads(line)
     content.pop("checksum", None)

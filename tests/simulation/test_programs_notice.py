@@ -9,10 +9,11 @@ import pytest
 from tests.simulation.programs.mutants import MUTANTS
 from tests.simulation.programs.routers import Cluster
 from tests.simulation.programs.run import first_failure
+from tests.simulation.recorded import RECORDED
 
 SEEDS = range(2000)  # searched if the named seed's program misses its mutant with each timing
 
-# Mutant -> the first seed that notices it. `python -m tests.simulation.programs --mutant NAME` finds one.
+# Mutant -> a seed that notices it. `python -m tests.simulation.programs --defaults none --mutant NAME` finds one.
 FIRST_SEEDS = {
     "store-holds-nothing": 0,
     "add-holds-nothing": 1,
@@ -89,6 +90,7 @@ def passes(seed: int, timing: type[Cluster]) -> bool:
 
 
 @pytest.mark.release
+@RECORDED
 @pytest.mark.parametrize("name", FIRST_SEEDS)
 def test_a_missing_wait_is_noticed(name: str) -> None:
     with pytest.MonkeyPatch.context() as patch:

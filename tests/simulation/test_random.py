@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.simulation.runs import SEEDS, SNAPSHOTS, repeat
+from tests.simulation.recorded import recorded
+from tests.simulation.runs import MUTANT_SEEDS, SNAPSHOTS, repeat
 
 pytestmark = pytest.mark.slow
 
@@ -17,7 +18,7 @@ ROOT = Path(__file__).parents[2]
 SNAPSHOT_SEED = 1  # this seed runs in the test of snapshots
 
 
-@pytest.mark.parametrize("seed", [seed for seed in SEEDS if seed != SNAPSHOT_SEED])
+@pytest.mark.parametrize("seed", [*recorded(*MUTANT_SEEDS), 2, 4, 5, *range(7, 12)])
 def test_three_voters_and_an_observer(seed: int) -> None:
     repeat(seed)
 

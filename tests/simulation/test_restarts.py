@@ -164,7 +164,7 @@ class TestCertificate:
     @pytest.mark.parametrize("certified", [True, False])
     def test_nobody_waits_for_a_predecessor_that_is_proven_dead(self, certified: bool) -> None:
         world = a_cluster(certified=certified)
-        old = world.kill(world.followers[0].name)
+        old = world.kill(world.followers[0].name, fin=False)  # so that no lifeline proves its exit
         world.run(0.2)
         world.start(old.name)
         seconds = acknowledge(world, world.leader, "a.topic")

@@ -7,6 +7,7 @@ import pytest
 from tests.simulation.acknowledged import DiskSite
 from tests.simulation.nodes.network import Path
 from tests.simulation.nodes.run import FoundViolationsError
+from tests.simulation.recorded import RECORDED
 from tests.simulation.stored.mutants import LAGS, MUTANTS, OVERFLOWS, STALLS, TESTAMENTS
 from tests.simulation.stored.run import Setting, links_of, run
 from tests.support.seed_search import search
@@ -39,6 +40,7 @@ def test_testaments_keep_an_ordered_history_complete() -> None:
 
 
 @pytest.mark.release
+@RECORDED
 @pytest.mark.parametrize("name", [name for name in MUTANTS if name != DIRECTED])
 def test_a_wrong_variant_is_noticed(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     mutant = MUTANTS[name]

@@ -12,16 +12,20 @@ from typing import Any
 import msgspec
 
 from tests.simulation.clock import SkewedClock, Timer, VirtualClock
+from tests.simulation.defaults import profile_sets
 from tests.simulation.invariants import Invariants, Knowledge, could_decide
 from tests.simulation.lifelines import LifelineChoice
 from tests.simulation.network import Network
+from tests.simulation.nodes.editions import PLAIN
 from tests.simulation.silences import Silences
+from tests.support import profiles
 from tests.support.rows import rows_on
 from wampha.ledger.consensus.pysyncobj_adapter import Options
 from wampha.ledger.disk.journal import Journal
 from wampha.ledger.frames import VoterList
 from wampha.ledger.raft import RaftLedger
 from wampha.ledger.timing import Timing
+from wampha.limits import Limits
 from wampha.metrics import Counters
 from wampha.routing.reconciler import REGISTRATIONS, ROUTES, SUBSCRIBERS, RegistrationTerms, RowKey
 from wampha.state.changes import NodeGone
@@ -37,6 +41,12 @@ def route(topic: str) -> RowKey:
 
 def registration(procedure: str) -> RowKey:
     return RowKey(REGISTRATIONS, REALM, "exact", procedure)
+
+
+def _limits() -> Limits:
+    """Return the current profile's limits. No request waits for a disk here, so no voter may report that it does."""
+    sections = {**PLAIN.sections(operated=False), "limits": {"acknowledge_on_disk": False}}
+    return profiles.settings_from(sections).limits
 
 
 class HostClock:
@@ -150,7 +160,7 @@ class Host:
         self.on_wake: Callable[[Host], None] | None = (
             None  # runs client operations among the events that waited during a pause
         )
-        self.has_lifelines = world.lifelines.draw()
+        self.has_lifelines = world.lifelines.draw() or profile_sets("cluster.lifelines")
         self.ledger = RaftLedger(
             name=name,
             voters={voter: f"{voter}:9000" for voter in world.configured.get(name, world.voters)},
@@ -167,6 +177,7 @@ class Host:
             options=Options(**options),
             journal=world.open_journal(name),
             voter_store=world.voter_store(name),
+            limits=_limits(),
         )
         clock = HostClock(self, world.machine_clock(name))
         self.rows = rows_on(self.ledger, self.counters, clock)
@@ -355,7 +366,7 @@ class World:
         voters: int = 3,
         observers: int = 0,
         *,
-        certified: bool = False,
+        certified: bool | None = None,
         drift: float = 0.0,
         **options: Any,
     ) -> None:
@@ -374,7 +385,7 @@ class World:
         self.clocks: dict[str, SkewedClock] = {}  # by machine: it outlives processes
         self.hosts: dict[str, Host] = {}
         self.ghosts: list[Host] = []  # partitioned processes that still run while a new one has their name
-        self.certified = certified
+        self.certified = profile_sets("node.run_dir") if certified is None else certified
         self.quiet: set[str] = set()  # the names of the nodes that report no client traffic (rule 19)
         self.incarnations: dict[str, list[int]] = {}  # by name, as a process finds them in its run directory
         self.invariants = Invariants(self)

@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 import jwt
 
+from tests.simulation.defaults import profile_sets
 from tests.simulation.file_site import ALLOW_ALL, FileSite, Response
 from tests.support import mqtt
 from tests.support.wampclient import EVENT, SERIALIZERS, AnsweredError, Session
@@ -130,10 +131,11 @@ class Tenants(FileSite):
         self._lines: list[Any] = []
         roles = {each: each for each in ("admin", "staff", "user", "guest", "member")}
         claims = {"role_claim": "role", "roles": roles, "realm_claim": "realm"}
+        is_extended = profile_sets("listeners[].mqtt.extended_queues") or seed % 2 == 0
         listener = {
             "endpoint": "tcp:8080",
             "protocols": ["websocket", "rawsocket", "mqtt"],
-            "mqtt": {"durable_sessions": True, "extended_queues": seed % 2 == 0},
+            "mqtt": {"durable_sessions": True, "extended_queues": is_extended},
             "auth": {"ticket": {"tokens": ["test"]}},
             "paths": list(paths),
         }

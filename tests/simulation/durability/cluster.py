@@ -13,7 +13,6 @@ from tests.simulation.disks import Disk
 from tests.simulation.nodes import world
 from tests.simulation.nodes.network import LAN_S
 from tests.support.wampclient import CALL, EVENT, PUBLISH, PUBLISHED, RESULT, SUBSCRIBE, SUBSCRIBED, WELCOME
-from wampha.config.schema import Settings
 
 MEMORY, MIXED, DISK, SYNCED = "memory", "mixed", "disk", "synced"  # MIXED: some voters have `node.data_dir`
 TWIN = "twin"  # the machine that takes a running voter's name
@@ -40,15 +39,15 @@ class Cluster(DiskSite):
         self.serve()
         self.run(3)
 
-    def settings(self, name: str, certified: bool) -> Settings:
-        given = super().settings(name, certified).model_dump(exclude_unset=True, by_alias=True)
+    def sections(self, name: str) -> dict[str, Any]:
+        given = super().sections(name)
         for role in given["realms"][0]["roles"]:
             role["permissions"] = [*role["permissions"], {"uri": CLEAR, "allow": {"call": True}}]
         if name in self.unsynced:
             given["limits"]["acknowledge_on_disk"] = False
         if name == TWIN:
             given["node"]["name"] = self.replaced
-        return Settings.model_validate(given)
+        return given
 
     # ---- faults
 
@@ -71,10 +70,6 @@ class Cluster(DiskSite):
 
     def crash(self, name: str, *, power: bool = False) -> None:
         self.kill(name, power)
-        if name in self.disks:
-            self._directories[name].kill()
-            if power:
-                self.disks[name].cut_power(self.chance)
 
     def shut_down(self, name: str) -> None:
         """Stop a node cleanly, and wait for the end of its process."""

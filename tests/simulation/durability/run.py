@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from itertools import count
 
+from tests.simulation.defaults import profile_sets
 from tests.simulation.durability.cluster import DISK, MEMORY, MIXED, SYNCED, TWIN, Cluster
 from tests.simulation.durability.oracle import Oracle
 
@@ -18,7 +19,7 @@ def run_durability(seed: int) -> Cluster:
     """Run a seed, and return its closed cluster with the violations. The seed also draws the voters and their disks."""
     draw = random.Random(f"durability {seed}")
     storage = draw.choice((MEMORY, MEMORY, MEMORY, MIXED, DISK, SYNCED, SYNCED))
-    trusts = random.Random(f"trust {seed}").random() < 0.7
+    trusts = profile_sets("limits.trust_survivors") or random.Random(f"trust {seed}").random() < 0.7
     with Cluster(seed, draw.choice((3, 3, 5)), storage, trusts=trusts) as cluster:
         cluster.note(f"{len(cluster.voters)} voters, {storage}, with disks: {sorted(cluster.disks)}")
         try:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple
 
@@ -12,7 +11,6 @@ from tests.simulation.liveness.cluster import Cluster
 from tests.simulation.nodes.client import REALM
 from tests.simulation.nodes.network import Network
 from tests.simulation.nodes.world import World
-from wampha.config.schema import Settings
 from wampha.jobs.queue_locks import MAIN_LOCK
 
 DRAIN = {"spread_s": 1, "deadline_s": 8}  # many long jobs outlast a stop
@@ -66,17 +64,17 @@ class JobCluster(Cluster):
         self._only_answers = draw_only_answers(seed)
         self.operated = True  # so that nodes can reload
 
-    def settings(self, name: str, certified: bool) -> Settings:
-        given = World.settings(self, name, certified).model_dump(exclude_unset=True, by_alias=True)
+    def sections(self, name: str) -> dict[str, Any]:
+        given = World.sections(self, name)
         allowed = dict.fromkeys(("register", "publish"), True)
         role = {"name": "user", "permissions": [{"uri": "", "match": "prefix", "allow": allowed}]}
         given["realms"] = [{"name": REALM, "roles": [role], "queues": self._queue_sections(self.files[name])}]
         given["realm_templates"] = []
         given["listeners"] = [{"endpoint": "tcp:8080", "auth": {"anonymous": {"role": "user"}}}]
-        given["node"].update(data_dir=str(Path(self._folder.name, name)), drain=DRAIN)
+        given["node"].update(data_dir=str(self.data_dir(name)), drain=DRAIN)
         given["limits"]["acknowledge_on_disk"] = True
         given["limits"]["only_acknowledgements_wait"] = self._only_answers
-        return Settings.model_validate(given)
+        return given
 
     def _queue_sections(self, file: File) -> list[dict[str, Any]]:
         sections: list[dict[str, Any]] = [{"name": REPORTS, "uri": f"jobs.{REPORTS}", "call": f"do.{REPORTS}"}]

@@ -12,6 +12,7 @@ import txaio
 
 txaio.use_twisted()
 
+from tests.simulation import defaults  # noqa: E402 - txaio comes first
 from tests.simulation.liveness.lasting import KINDS  # noqa: E402 - txaio comes first
 from tests.simulation.liveness.run import PASSING, Setting, run  # noqa: E402 - likewise
 from tests.simulation.nodes.run import FoundViolationsError  # noqa: E402 - likewise
@@ -30,14 +31,22 @@ def main() -> int:
     parser.add_argument("--watch", type=float, help="seconds for which all must keep working")
     parser.add_argument("--passing", nargs="+", choices=sorted(set(PASSING)), help="kinds of random faults")
     parser.add_argument("--lasting", nargs="*", choices=KINDS, help="one lasting fault of each of these kinds")
-    parser.add_argument("--durable", type=int, choices=(0, 1), help="mqtt.durable_sessions; default: for odd seeds")
+    parser.add_argument(
+        "--durable", type=int, choices=(0, 1), help="mqtt.durable_sessions; default: with a profile or an odd seed"
+    )
     parser.add_argument("--steady", type=int, help="round trips of steady load from mixed publishers at the end")
     parser.add_argument("--trace", type=Path, help="write the trace of the last seed there")
+    defaults.add_option(parser)
     given = {key: tuple(each) if isinstance(each, list) else each for key, each in vars(parser.parse_args()).items()}
     first, count, trace = given.pop("seed"), given.pop("count"), given.pop("trace")
+    choice = given.pop("defaults")
     gc.freeze()  # each seed ends with a collection, which need not scan the modules
     gc.set_threshold(50_000)
-    failed = [seed for seed in range(first, first + count) if not _passes(seed, Setting(**given), trace)]
+    failed = []
+    for seed in range(first, first + count):
+        with defaults.for_seed(seed, choice):
+            if not _passes(seed, Setting(**given), trace):
+                failed.append(seed)
     print(f"{count - len(failed)} of {count} seeds passed" + f"; failed: {failed}" * bool(failed))
     return int(bool(failed))
 

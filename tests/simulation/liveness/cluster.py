@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import contextlib
 from pathlib import Path
 from random import Random
 from typing import Any
 from unittest.mock import patch
 
+from tests.simulation.defaults import profile_sets
 from tests.simulation.disks import STEP_S, Disk, SimulatedDirectory
 from tests.simulation.nodes.client import REALM
 from tests.simulation.nodes.network import LAN_S, Network
 from tests.simulation.nodes.sockets import Connector, Socket
 from tests.simulation.nodes.timeline import Timeline
 from tests.simulation.nodes.world import Host, World
-from wampha.config.schema import Settings
 from wampha.ledger.frames import VoterList
 from wampha.names.workers import node_of, worker_name
 from wampha.node import cluster as cluster_layer
@@ -130,28 +129,21 @@ class Cluster(World):
         self.doubled = sorted(self.chance.sample(self.nodes, doubled))
         self.names += [worker_name(node, 2) for node in self.doubled]
         self.election_timeout_s, self.stores = election_timeout_s, stores
-        self.is_durable = False  # mqtt.durable_sessions
+        self.is_durable = profile_sets("listeners[].mqtt.durable_sessions")
         self.fresh_ids = bool(doubled)
         self.disks = {name: Disk() for name in self.names}
         self.disk_delays: dict[str, float] = {}  # member -> seconds between the operations of its slow disk
         self.kept_down: set[str] = set()  # members that no fault restarts
         self.recoveries: list[float] = []  # seconds until all worked, under the lasting faults and after their repair
-        self._directories: dict[str, _Directory] = {}
         self.watch.check_nothing_left = lambda host: None  # type: ignore[method-assign]  # a migration leaves a timer
-        self._patches = contextlib.ExitStack()
-        self._patches.enter_context(patch.object(cluster_layer, "DataDirectory", self._directory))
-        self._patches.enter_context(patch.object(cluster_layer, "VoterListFile", self._voter_file))
+        self._systems.enter_context(patch.object(cluster_layer, "VoterListFile", self._voter_file))
         for name in self.names:
             self.network.boot(name)
-
-    def close(self) -> None:
-        self._patches.close()
-        super().close()
 
     def members_of(self, node: str) -> tuple[str, ...]:
         return tuple(name for name in self.names if node_of(name) == node)
 
-    def settings(self, name: str, certified: bool) -> Settings:
+    def sections(self, name: str) -> dict[str, Any]:
         allowed = dict.fromkeys(("call", "register", "publish", "subscribe", "presence"), True)
         realm = {
             "name": REALM,
@@ -168,34 +160,20 @@ class Cluster(World):
             {"endpoint": f"tcp:{WAMP_PORT}", "auth": {**anonymous, "ticket": {"principals": principals}}},
             {"endpoint": f"tcp:{MQTT_PORT}", "auth": anonymous, "protocols": ["mqtt"], "mqtt": mqtt},
         ]
-        plain = super().settings(name, certified)
-        stored = {"data_dir": str(Path(self._folder.name, name))} if self.stores else {}
-        own = Settings.model_validate({"realms": [realm], "listeners": listeners})
-        changes = {
-            "node": plain.node.model_copy(update=stored),
-            "cluster": plain.cluster.model_copy(update={"election_timeout_s": self.election_timeout_s}),
-        }
-        return plain.model_copy(update={**changes, "realms": own.realms, "listeners": own.listeners})
+        given = super().sections(name)
+        given["node"]["data_dir"] = str(self.data_dir(name)) if self.stores else None
+        given["cluster"]["election_timeout_s"] = self.election_timeout_s
+        return given | {"realms": [realm], "listeners": listeners}
 
-    def start(self, name: str, *, certified: bool = False, new_address: bool = False) -> Host:
+    def start(self, name: str, *, certified: bool | None = None, new_address: bool = False) -> Host:
         if name in self.kept_down:
             return self.hosts[name]
         host = super().start(name, certified=certified, new_address=new_address)
         host.node.monitor.workers = len(self.members_of(node_of(name)))
         return host
 
-    def kill(self, name: str, power: bool = False) -> None:
-        super().kill(name, power)
-        if name in self._directories:
-            self._directories.pop(name).kill()
-        if power:
-            self.disks[name].cut_power(self.chance)
-
-    def _directory(self, path: Path) -> _Directory:
-        if path.name in self._directories:
-            self._directories[path.name].kill()
-        directory = self._directories[path.name] = _Directory(self, path.name)
-        return directory
+    def _new_directory(self, name: str) -> _Directory:
+        return _Directory(self, name)
 
     def _voter_file(self, _directory: Path, name: str, _cluster: str, **_: Any) -> _VoterFile:
         return _VoterFile(self.disks[name])

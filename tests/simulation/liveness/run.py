@@ -7,6 +7,8 @@ import itertools
 from dataclasses import dataclass
 from random import Random
 
+from tests.simulation import defaults
+from tests.simulation.defaults import profile_sets
 from tests.simulation.liveness import steady
 from tests.simulation.liveness.cluster import Cluster
 from tests.simulation.liveness.lasting import MIX, Fault, Lasting, PassingFaults, draw_fault
@@ -38,7 +40,7 @@ class Setting:
     watch: float | None = None  # see `WATCH_S`
     passing: tuple[str, ...] | None = None  # kinds of random faults
     lasting: tuple[str, ...] | None = None  # one lasting fault of each of these kinds
-    durable: int | None = None  # 1: MQTT sessions are durable, and form a group; by default for odd seeds
+    durable: int | None = None  # 1: MQTT sessions are durable, and form a group; by default with a profile or odd seed
     steady: int | None = None  # see `STEADY_ROUND_TRIPS`
 
     def command(self, seed: int) -> str:
@@ -48,7 +50,7 @@ class Setting:
             value = getattr(self, field.name)
             if value != field.default:
                 parts.append(f"--{field.name} {' '.join(value) if isinstance(value, tuple) else value}")
-        return " ".join(parts)
+        return " ".join([*parts, defaults.option()])
 
     def completed(self, draw: Random) -> Setting:
         """Return this setting with a drawn value in place of each None."""
@@ -70,7 +72,8 @@ def run(seed: int, setting: Setting | None = None) -> Cluster:
     """Run a seed, and return its closed world for inspection. Raises `FoundViolationsError`."""
     given, draw = setting or Setting(), Random(f"liveness {seed}")
     setting = given.completed(draw)
-    stores = draw.random() < 0.3 or any(kind.endswith("disk") for kind in setting.lasting)
+    needs_disks = any(kind.endswith("disk") for kind in setting.lasting)
+    stores = draw.random() < 0.3 or needs_disks or profile_sets("node.data_dir")
     with Cluster(
         seed,
         voters=setting.voters,
@@ -79,7 +82,10 @@ def run(seed: int, setting: Setting | None = None) -> Cluster:
         election_timeout_s=setting.timeout,
         stores=stores,
     ) as world:
-        world.is_durable = bool(seed % 2 if setting.durable is None else setting.durable)
+        if setting.durable is not None:
+            world.is_durable = bool(setting.durable)
+        elif seed % 2:
+            world.is_durable = True
         world.note(f"{setting}, stores={stores}, durable={world.is_durable}")
         try:
             _play(world, setting, draw, adapts=given.timeout is None)

@@ -8,9 +8,9 @@ from typing import Any
 from unittest.mock import patch
 
 from tests.simulation.acknowledged import DiskSite
+from tests.simulation.defaults import profile_sets
 from tests.simulation.nodes import world
 from tests.simulation.nodes.network import LAN_S
-from wampha.config.schema import Settings
 from wampha.errors import StartError
 from wampha.ledger.disk.voter_list_file import VoterListFile
 from wampha.node import cluster
@@ -25,6 +25,8 @@ class Cluster(DiskSite):
     def __init__(
         self, seed: int = 1, voters: int = 3, observers: int = 0, *, timeout_s: float = 0.5, disks: bool = False
     ) -> None:
+        """The voters have disks with `disks`, or if the profile says so."""
+        disks = disks or profile_sets("node.data_dir")
         super().__init__(seed, voters, observers, on_disk=disks)
         self._systems.enter_context(patch.object(cluster, "VoterListFile", VoterListFile))
         self._systems.enter_context(patch.object(world, "LOOK_S", 0.2))
@@ -37,10 +39,10 @@ class Cluster(DiskSite):
         self.start_all(certified=True)
         self.until_ready()
 
-    def settings(self, name: str, certified: bool) -> Settings:
-        given = super().settings(name, certified).model_dump(exclude_unset=True, by_alias=True)
+    def sections(self, name: str) -> dict[str, Any]:
+        given = super().sections(name)
         given["listeners"][0]["protocols"] = ["websocket", "rawsocket", "mqtt"]
-        return Settings.model_validate(given)
+        return given
 
     def until_ready(self) -> None:
         lifecycles = [host.node.lifecycle for host in self.running]
@@ -91,10 +93,9 @@ class Cluster(DiskSite):
         """Kill a node, flip a bit in some of its small files, and start it. It may refuse to start."""
         self.damaged.add(name)
         self.kill(name)
-        for path in sorted(Path(self._folder.name).rglob(f"{name}.*")):
+        for path in sorted(Path(self._folder.name).glob(f"*/{name}.*")):
             path.write_bytes(self._damage(path.name, path.read_bytes()))
         if name in self.disks:
-            self._directories[name].kill()
             for file_name, inode in self.disks[name].files.items():
                 if file_name.endswith(".json"):
                     inode.data = self._damage(file_name, inode.data)

@@ -11,12 +11,12 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import deferLater
 
 from tests.simulation.applications.model.package import simulated_package
+from tests.simulation.defaults import profile_sets
 from tests.simulation.nodes.client import REALM
 from tests.simulation.nodes.reactor import SimReactor
 from tests.simulation.nodes.timeline import Process
 from tests.simulation.nodes.world import World
 from tests.simulation.silences import FIRST_SEED
-from wampha.config.schema import Settings
 from wampha.routing.clients.moves import Moves
 from wampha.routing.meta.flush import Flushes
 from wampha.routing.resume.handing_over import HandOffs
@@ -44,7 +44,8 @@ STEPS: dict[str, tuple[type, str, Callable[[Any], int]]] = {
 class MovingCluster(World):
     def __init__(self, seed: int, observers: int) -> None:
         self._pacing_draw = random.Random(f"pacing {seed}")
-        self._pacing_choices = (True,) if seed < FIRST_SEED else (False, True)  # for each node
+        always_paces = seed < FIRST_SEED or profile_sets("limits.pace_moves")
+        self._pacing_choices = (True,) if always_paces else (False, True)  # for each node
         super().__init__(seed, voters=3, observers=observers)
         self.steps: set[tuple[str, int]] = set()  # those taken so far, each with the session's id
         self._systems.enter_context(simulated_package(self))
@@ -62,7 +63,7 @@ class MovingCluster(World):
 
         self._systems.enter_context(patch.object(owner, name, recording))
 
-    def settings(self, name: str, certified: bool) -> Settings:
+    def sections(self, name: str) -> dict[str, Any]:
         actions = dict.fromkeys(("call", "register", "publish", "subscribe"), True)
         role = {
             "name": "user",
@@ -70,16 +71,14 @@ class MovingCluster(World):
         }
         history = {"uri": ORDERED, "ordered": True, "limit": 1000}
         login = {"ticket": {"principals": {"joe": {"ticket": "secret", "role": "user"}}}}
-        return Settings.model_validate(
-            {
-                "node": {"name": name, "drain": {"move_sessions": True}},
-                "limits": {"pace_moves": self._pacing_draw.choice(self._pacing_choices), "ordered_drains": True},
-                "monitoring": None,
-                "cluster": super().settings(name, certified).cluster,
-                "realms": [{"name": REALM, "roles": [role], "call_queue_max": 100, "history": [history]}],
-                "listeners": [{"endpoint": "tcp:8080", "auth": login}],
-            }
-        )
+        return {
+            "node": {"name": name, "drain": {"move_sessions": True}},
+            "limits": {"pace_moves": self._pacing_draw.choice(self._pacing_choices), "ordered_drains": True},
+            "monitoring": None,
+            "cluster": super().sections(name)["cluster"],
+            "realms": [{"name": REALM, "roles": [role], "call_queue_max": 100, "history": [history]}],
+            "listeners": [{"endpoint": "tcp:8080", "auth": login}],
+        }
 
 
 class Machine:

@@ -13,6 +13,7 @@ import txaio
 txaio.use_twisted()
 sys.path.append(str(Path(__file__).parents[3] / "clients/python/src"))
 
+from tests.simulation import defaults  # noqa: E402 - txaio comes first
 from tests.simulation.nodes.run import FoundViolationsError, Setting, run  # noqa: E402 - txaio comes first
 from tests.simulation.nodes.world import World  # noqa: E402 - likewise
 
@@ -39,7 +40,9 @@ def main() -> int:
     parser.add_argument("--moves", type=int, choices=(0, 1), default=0)
     parser.add_argument("--small", type=int, choices=(0, 1), default=None)
     parser.add_argument("--trace", type=Path, help="write the trace of the last seed there, its history beside it")
+    defaults.add_option(parser)
     given = vars(parser.parse_args())
+    choice = given.pop("defaults")
     first, count, trace = given.pop("seed"), given.pop("count"), given.pop("trace")
     small, flags = (
         given.pop("small"),
@@ -65,7 +68,11 @@ def main() -> int:
         small=None if small is None else bool(small),
     )
     gc.freeze()  # each seed ends with a collection, which need not visit the imported modules
-    return max(_one(seed, setting, trace) for seed in range(first, first + count))
+    failures = 0
+    for seed in range(first, first + count):
+        with defaults.for_seed(seed, choice):
+            failures += _one(seed, setting, trace)
+    return int(failures > 0)
 
 
 def _one(seed: int, setting: Setting, trace: Path | None) -> int:

@@ -23,8 +23,11 @@ from twisted.internet.defer import Deferred
 from twisted.logger import LogLevel, formatEvent, globalLogPublisher
 
 from tests.checkers import history as h
+from tests.simulation.defaults import profile_sets
+from tests.simulation.disks import Disk, SimulatedDirectory
 from tests.simulation.lifelines import LifelineChoice
 from tests.simulation.nodes.client import Client
+from tests.simulation.nodes.disks import FastDirectory
 from tests.simulation.nodes.editions import PLAIN, Edition
 from tests.simulation.nodes.network import Network
 from tests.simulation.nodes.reactor import SimReactor
@@ -34,6 +37,7 @@ from tests.simulation.nodes.transitions import Transitions
 from tests.simulation.nodes.watch import Watch, WatchedMachine
 from tests.simulation.nodes.wire import SPEECHES
 from tests.simulation.silences import Silences
+from tests.support import profiles
 from tests.support.core import StepClock
 from wampha.cluster.lifelines import Lifeline
 from wampha.config.load import ConfigFile, Loaded
@@ -41,7 +45,9 @@ from wampha.config.schema import Settings
 from wampha.ledger.consensus.pysyncobj_adapter import Options
 from wampha.ledger.disk import incarnation_lock, voter_list_file
 from wampha.ledger.timing import RHO
+from wampha.node import cluster as cluster_layer
 from wampha.node.node import Node
+from wampha.observe import monitor
 from wampha.routing.meta import death_notices
 from wampha.routing.rpc.waiting import absent_callees
 from wampha.system import sealed_sockets
@@ -181,6 +187,8 @@ class World:
         self.operated = False  # enables reloads, tenants and rate-limited clients
         self.editions: dict[str, Edition] = {}  # node -> its configuration, unless that is PLAIN
         self.hosts: dict[str, Host] = {}
+        self.disks: dict[str, Disk] = {}  # machine -> its disk
+        self._directories: dict[str, SimulatedDirectory] = {}  # machine -> its process's view of that disk
         self.clients: dict[str, Client] = {}
         self.violations: list[h.Violation] = []
         self.trace: list[str] = []
@@ -196,6 +204,8 @@ class World:
         self._systems.enter_context(patch.object(MonotonicClock, "now", lambda _: self.timeline.time))
         for writer in (incarnation_lock, voter_list_file):
             self._systems.enter_context(patch.object(writer, "_CLOSE_S", WRITING_S))
+        self._systems.enter_context(patch.object(cluster_layer, "DataDirectory", self._open_directory))
+        self._systems.enter_context(patch.object(monitor, "HistoryFile", lambda _: None))  # it needs a real thread
         self._simulate_lifelines()
         globalLogPublisher.addObserver(self._logged)
         for name in self.names:
@@ -233,33 +243,73 @@ class World:
     def __exit__(self, *_: object) -> None:
         self.close()
 
+    def sections(self, name: str) -> dict[str, Any]:
+        """Return the keys that the node's file states now. A subclass may change the result."""
+        return {
+            "node": {"name": name},
+            "cluster": {
+                "name": "simulated",
+                "listen": "tcp:8071",
+                "advertise": f"{name}:8071",
+                "secret": "a secret of the simulation",
+                "voters": [{"name": voter, "address": f"{voter}:8071"} for voter in self.voters],
+            },
+            **self.editions.get(name, PLAIN).sections(self.operated),
+            "monitoring": None,
+            "limits": dict(self.limits),
+        }
+
     def settings(self, name: str, certified: bool) -> Settings:
-        """Return the node's current configuration."""
-        return Settings.model_validate(
-            {
-                "node": {"name": name, **({"run_dir": self._folder.name} if certified else {})},
-                "cluster": {
-                    "name": "simulated",
-                    "listen": "tcp:8071",
-                    "advertise": f"{name}:8071",
-                    "secret": "a secret of the simulation",
-                    "voters": [{"name": voter, "address": f"{voter}:8071"} for voter in self.voters],
-                },
-                **self.editions.get(name, PLAIN).sections(self.operated),
-                "monitoring": None,
-                "limits": self.limits,
-            }
-        )
+        """Return the node's `sections` with the values of the current profile."""
+        given = self.sections(name)
+        if certified:
+            given["node"]["run_dir"] = str(self.run_dir(name))
+        return profiles.settings_from(given, self.config_path(name))
+
+    def config_path(self, name: str) -> Path:
+        return Path(self._folder.name, f"{name}.yaml")
+
+    def run_dir(self, name: str) -> Path:
+        return self.config_path(name).with_suffix(".run")
+
+    def data_dir(self, name: str) -> Path:
+        """Return the node's data directory. Only NAME.voters is really there; the journal is in `disks`."""
+        return self.config_path(name).with_suffix(".data")
+
+    # ---- disks
+
+    def _open_directory(self, path: Path) -> SimulatedDirectory:
+        name = path.stem
+        self._stop_disk(name, power=False)
+        self.disks.setdefault(name, Disk())
+        self._directories[name] = self._new_directory(name)
+        return self._directories[name]
+
+    def _new_directory(self, name: str) -> SimulatedDirectory:
+        return FastDirectory(self.disks[name], self.timeline, self.chance)
+
+    def _stop_disk(self, name: str, power: bool) -> None:
+        """Drop a process's queued writes. With `power`, also lose a part of the unsynced data."""
+        if name in self._directories:
+            self._directories.pop(name).kill()
+        if power and name in self.disks:
+            self.disks[name].cut_power(self.chance)
 
     # ---- processes
 
-    def start(self, name: str, *, certified: bool = False, new_address: bool = False) -> Host:
-        """Start a node with empty state. With `certified`, it keeps the lock file that lists its dead incarnations."""
+    def start(self, name: str, *, certified: bool | None = None, new_address: bool = False) -> Host:
+        """Start a node. With `certified`, it keeps the lock file that lists its dead incarnations.
+
+        By default, it keeps that file if the profile gives it a `run_dir`.
+        """
         former = self.hosts.get(name)
         assert former is None or not former.process.alive, f"{name} runs already"
         self.network.boot(name, new_address)
+        self.run_dir(name).mkdir(exist_ok=True)
+        if certified is None:
+            certified = profile_sets("node.run_dir")
         if not certified:
-            Path(self._folder.name, f"{name}.incarnations").unlink(missing_ok=True)
+            Path(self.run_dir(name), f"{name}.incarnations").unlink(missing_ok=True)
         host = self.hosts[name] = Host(self, name, certified)
         self.note(f"{name} starts")
         for reload in self.history.reloads:
@@ -269,7 +319,7 @@ class World:
         host.process.enter(host.node.start)
         return host
 
-    def start_all(self, certified: bool = False) -> None:
+    def start_all(self, certified: bool | None = None) -> None:
         for name in self.names:
             self.start(name, certified=certified)
 
@@ -282,6 +332,7 @@ class World:
         else:
             self.network.kill(host.process)
         self._unlock(host)
+        self._stop_disk(name, power)
 
     def reload(self, name: str, edition: Edition) -> None:
         """Change a node's configuration file, and make the node reload it if it is running."""

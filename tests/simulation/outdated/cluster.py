@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
-from pathlib import Path
 from typing import Any
 
 from tests.simulation.liveness.cluster import Cluster
 from tests.simulation.nodes.network import Network
 from tests.simulation.nodes.world import Host, World
 from tests.simulation.outdated.files import File
-from wampha.config.schema import Settings
 from wampha.state.commands import Incarnation
 
 
@@ -52,13 +50,13 @@ class MixedCluster(Cluster):
         self.visible = {name: set[File]() for name in self.names}  # node -> the files that others may know it by
         self.operated = True
 
-    def settings(self, name: str, certified: bool) -> Settings:
-        given = World.settings(self, name, certified).model_dump(exclude_unset=True, by_alias=True)
+    def sections(self, name: str) -> dict[str, Any]:
+        given = World.sections(self, name)
         given.update(self.files[name].sections())
         given["limits"].update(self.limits)
-        given["node"]["data_dir"] = str(Path(self._folder.name, name))
+        given["node"]["data_dir"] = str(self.data_dir(name))
         given["cluster"]["election_timeout_s"] = self.election_timeout_s
-        return Settings.model_validate(given)
+        return given
 
     def start(self, name: str, *, certified: bool = False, new_address: bool = False) -> Host:
         self._begin_tenure(name, self.files[name]).is_loaded = True

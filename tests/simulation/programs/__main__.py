@@ -11,6 +11,7 @@ import txaio
 
 txaio.use_twisted()
 
+from tests.simulation import defaults  # noqa: E402 - txaio comes first
 from tests.simulation.programs.run import AUTHORIZED, ROUTERS, runs, shrink  # noqa: E402 - txaio comes first
 
 
@@ -22,13 +23,17 @@ def main() -> int:
     parser.add_argument("--trace", action="store_true", help="also print what the sessions sent and received")
     parser.add_argument("--mutant", help="first remove the wait that has this name in `mutants.py`")
     parser.add_argument("--authorizer", action="store_true", help="let a slow authorizer decide about each request")
+    defaults.add_option(parser)
     given = parser.parse_args()
     if given.mutant:
         from tests.simulation.programs.mutants import MUTANTS  # only these depend on the router's internals
 
         MUTANTS[given.mutant](pytest.MonkeyPatch())
     gc.freeze()  # each run ends with a full garbage collection
-    failed = sum(_fails(seed, given) for seed in range(given.seed, given.seed + given.count))
+    failed = 0
+    for seed in range(given.seed, given.seed + given.count):
+        with defaults.for_seed(seed, given.defaults):
+            failed += _fails(seed, given)
     print(f"{failed} of {given.count} seeds failed")
     return int(failed > 0)
 
@@ -43,7 +48,8 @@ def _fails(seed: int, given: argparse.Namespace) -> bool:
     if given.count == 1 or (run.differences and given.shrink):
         print(*[run.trace()] * given.trace, run.report(), sep="\n\n", end="\n\n", flush=True)
     elif run.differences:
-        print(f"seed {seed}, {type(run.stage.router).__name__.lower()}: {run.differences[0]}", flush=True)
+        router = type(run.stage.router).__name__.lower()
+        print(f"seed {seed} {defaults.option()}, {router}: {run.differences[0]}", flush=True)
     return bool(run.differences)
 
 

@@ -8,12 +8,10 @@ from itertools import permutations
 from typing import Any, ClassVar
 
 from tests.simulation.nodes.client import REALM
-from tests.simulation.nodes.editions import PLAIN
 from tests.simulation.nodes.network import Path
 from tests.simulation.nodes.world import Host, World
 from tests.simulation.programs.program import HISTORY_TOPIC
 from wampha.auth.steps import CallProcedure, ProcedureResult
-from wampha.config.schema import Settings
 
 SLOW_S = ((0.002, 0.006), (0.001, 0.02), (0.015, 0.02))  # ranges of a slow link's delay
 BUSY_S = 0.001  # a busy node's time for each event-loop iteration
@@ -43,9 +41,10 @@ class Router(World):
         self.limits = {}
         self.network.reset_loss = 0  # the oracle expects that the router reads all that a client sent before its DROP
 
-    def settings(self, name: str, certified: bool) -> Settings:
-        realms = Settings.model_validate({**PLAIN.sections(operated=False), "realms": [self.realm]}).realms
-        return super().settings(name, certified).model_copy(update={"realms": realms})
+    def sections(self, name: str) -> dict[str, Any]:
+        given = super().sections(name)
+        given["realms"] = [self.realm]
+        return given
 
     def open(self) -> None:
         """Start the nodes, and return when they serve."""
@@ -60,8 +59,10 @@ class Standalone(Router):
     def __init__(self, seed: int) -> None:
         super().__init__(seed, voters=1, observers=0)
 
-    def settings(self, name: str, certified: bool) -> Settings:
-        return super().settings(name, certified).model_copy(update={"cluster": None})
+    def sections(self, name: str) -> dict[str, Any]:
+        given = super().sections(name)
+        del given["cluster"]
+        return given
 
     def __str__(self) -> str:
         return "a standalone node"

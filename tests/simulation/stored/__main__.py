@@ -11,6 +11,7 @@ import txaio
 
 txaio.use_twisted()
 
+from tests.simulation import defaults  # noqa: E402 - txaio comes first
 from tests.simulation.nodes.run import FoundViolationsError  # noqa: E402 - txaio comes first
 from tests.simulation.stored.mutants import MUTANTS  # noqa: E402 - likewise
 from tests.simulation.stored.run import Setting, run  # noqa: E402 - likewise
@@ -21,6 +22,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, required=True)
     parser.add_argument("--count", type=int, default=1, help="so many seeds from there on")
     parser.add_argument("--mutant", choices=MUTANTS, help="break the router, and stop at the first seed that notices")
+    defaults.add_option(parser)
     given = parser.parse_args()
     failures, setting = 0, Setting()
     if given.mutant:
@@ -29,7 +31,8 @@ def main() -> int:
     for seed in range(given.seed, given.seed + given.count):
         began = time.process_time()
         try:
-            counts = run(seed, setting).counts
+            with defaults.for_seed(seed, given.defaults):
+                counts = run(seed, setting).counts
         except FoundViolationsError as found:
             print(f"seed {seed}: {found}\n", flush=True)
             failures += 1

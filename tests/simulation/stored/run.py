@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 from unittest.mock import patch
 
+from tests.simulation import defaults
 from tests.simulation.nodes import faults
 from tests.simulation.nodes.client import REALM
 from tests.simulation.nodes.editions import PLAIN as EDITION
@@ -17,7 +18,6 @@ from tests.simulation.nodes.sockets import Socket
 from tests.simulation.nodes.world import World
 from tests.simulation.stored.checker import ORDERED, Checker
 from tests.simulation.stored.member import PLAIN, RETAINED, UNORDERED, Member
-from wampha.config.schema import Settings
 from wampha.routing.order import log_delivery
 
 TOPICS = ("o.a", "o.a", "o.b")
@@ -48,7 +48,7 @@ class Cluster(World):
         self.watch.check_nothing_left = lambda host: None  # type: ignore[method-assign]  # a migration leaves a timer
         self._history_limit = 12 if small_history else 100_000
 
-    def settings(self, name: str, certified: bool) -> Settings:
+    def sections(self, name: str) -> dict[str, Any]:
         sections = EDITION.sections(operated=False)
         realm = {
             **sections["realms"][0],
@@ -60,8 +60,7 @@ class Cluster(World):
                 {"uri": UNORDERED, "limit": self._history_limit},
             ],
         }
-        realms = Settings.model_validate({**sections, "realms": [realm]}).realms
-        return super().settings(name, certified).model_copy(update={"realms": realms})
+        return super().sections(name) | {"realms": [realm]}
 
     def slow_down(self, lag_s: float) -> None:
         """Make some data and control links slow, so that links and log overtake each other. Make one node busy."""
@@ -185,7 +184,7 @@ def run(seed: int, setting: Setting | None = None) -> Checker:
                 world.violated("liveness", str(error))
     checker.counts["snapshots"] = sum(host.node.counters["stored_events_skipped"] for host in world.hosts.values())
     if world.violations:
-        raise FoundViolationsError(world, f"python -m tests.simulation.stored --seed {seed}")
+        raise FoundViolationsError(world, f"python -m tests.simulation.stored --seed {seed} {defaults.option()}")
     return checker
 
 

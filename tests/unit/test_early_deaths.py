@@ -181,3 +181,17 @@ def test_a_durable_mqtt_session_expires_later(delay_s: float) -> None:
     assert node.connect("early", **options).connack.present
     node.pass_time(3)
     assert not node.connect("late", **options).connack.present
+
+
+def test_an_early_death_costs_a_job_no_attempt() -> None:
+    world = jobs.World("a", "b")
+    world.worker("b")
+    jobs.fill(world, world.client("a"), 1)
+    world.run(0.5)
+    other = world.worker("a")
+    delay_grace(world["a"], 1)
+    world.crash("b")
+    world.bury("b")
+    world.run(5, 0.25)
+    (call,) = jobs.calls(other)
+    assert jobs.attempt_of(call) == 1

@@ -10,6 +10,7 @@ import ssl
 import struct
 import zipfile
 from collections.abc import Callable, Iterator
+from copy import deepcopy
 from functools import partial
 from http import HTTPStatus
 from itertools import chain, product, repeat
@@ -67,7 +68,7 @@ class Collected:
     """A node and its cyclic garbage."""
 
     def __init__(self, folder: Path) -> None:
-        port, self.encrypted, self.asking, self.backend = free_ports(4)
+        port, self.encrypted, self.asking, self.backend, self.in_memory = free_ports(5)
         authority = Authority.new(30)
         write(folder, CA, authority.key, authority.certificate)
         write(folder, "server", *authority.sign("localhost", ["127.0.0.1"], 30))
@@ -116,6 +117,10 @@ class Collected:
         dynamic = {"uri": "dynamic.*", "type": "dynamic", "decoder": "absent.decode", "encoder": "absent.encode"}
         payloads = [{"uri": "native.*", "type": "native"}, dynamic]
         mqtt.accept_mqtt(self.node, realm=META_REALM, payloads=payloads)
+        in_memory = deepcopy(settings["listeners"][0])
+        in_memory["endpoint"] = f"tcp:{self.in_memory}:interface=127.0.0.1"
+        in_memory["mqtt"]["durable_sessions"] = False
+        settings["listeners"].append(in_memory)
         self.uncollected: Final = Uncollected(self.node)
 
     def check(self, do: Callable[[], object], *, staying: int = 0, times: int = TIMES) -> None:
@@ -453,7 +458,8 @@ def mqtt_be_refused(open_client: Connect) -> None:
 def mqtt_have_requests_refused(open_client: Connect) -> None:
     with open_client() as client:
         assert [client.publish(topic, "?", 1) for topic in ("wamp", "native/x", "dynamic/x")] == [0x90, 0x99, 0x80]
-        assert client.subscribe("$share/a/b", "x" * 2000) == (0x9E, 0x8F)
+        assert client.subscribe("x" * 2000) == (0x8F,)
+        client.subscribe("$share/a/b")  # only a listener without durable sessions refuses it
 
 
 def mqtt_have_an_authorizer(open_client: Connect) -> None:
@@ -494,6 +500,7 @@ MQTT_WAYS: Final = [
 
 @pytest.mark.parametrize("live", MQTT_WAYS, ids=lambda way: way.__name__)
 def test_an_mqtt_session_leaves_no_cyclic_garbage(collected: Collected, live: Callable[[Connect], None]) -> None:
+    collected.check(lambda: live(partial(mqtt.connect, collected.in_memory)))
     collected.check(lambda: live(partial(mqtt.connect, collected.node.port)))
 
 

@@ -14,6 +14,7 @@ from typing import Any, Final, Protocol, cast
 from cryptography import x509
 from OpenSSL import SSL, crypto
 from twisted.internet.interfaces import IOpenSSLClientConnectionCreator, IOpenSSLServerConnectionCreator
+from twisted.internet.protocol import Protocol as DiscardingProtocol
 from twisted.protocols.tls import TLSMemoryBIOFactory
 from twisted.python.failure import Failure
 from zope.interface import implementer
@@ -210,6 +211,9 @@ class EncryptedTransport(TlsTransport):
     def detach(self) -> Any:
         """Return the transport below this layer. The caller removes the layer by giving it another protocol."""
         cast(Any, self.factory).unregisterProtocol(self)
+        # This layer gets no `connectionLost`, which would break its reference cycles.
+        self.wrappedProtocol = cast(Any, DiscardingProtocol())
+        self._tlsConnection.set_app_data(None)
         return self.transport
 
     def abortConnection(self) -> None:  # noqa: N802 - Twisted's name

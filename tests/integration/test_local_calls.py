@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from contextlib import ExitStack, suppress
 
+import pytest
+
 from tests.integration.rolling_restart import use_code
 from tests.support.nodes import Cluster, NodeProcess, client_settings, eventually, free_ports
 from tests.support.releases import COMMITS, unpacked
@@ -38,6 +40,7 @@ def answer_one(backends):
     raise AssertionError("No backend has got the call.")
 
 
+@pytest.mark.defaults(None)  # release 0.10.0 refuses the key
 def test_calls_stay_on_their_node_beside_an_older_one_and_leave_a_stuck_backend(tmp_path):
     cluster = Cluster(tmp_path, 1)
     new = cluster["a"]

@@ -80,6 +80,7 @@ def test_positions_and_keys_outlast_a_node_and_a_clean_stop_of_all(
     assert stored(cluster["c"]) == [(first, 1), (second, 2)]
 
 
+@pytest.mark.defaults(None)  # release 0.5.0 refuses the key
 def test_a_standalone_node_keeps_ids_counts_its_downtime_and_can_go_back(
     fresh_node: Callable[..., NodeProcess], tmp_path: Path
 ) -> None:

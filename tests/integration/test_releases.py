@@ -37,7 +37,7 @@ from tests.support import warm
 from tests.support.commands import commands
 from tests.support.nodes import META_REALM, QUEUED_REALM, START_S, Cluster, NodeProcess, eventually
 from tests.support.ports import free_ports
-from tests.support.releases import LAST, V0_2, V0_7, V0_8, reported_version, since, unpacked
+from tests.support.releases import LAST, V0_2, V0_7, V0_8, newest_profile, reported_version, since, unpacked
 from tests.support.wampclient import CALL, EVENT, GOODBYE, INVOCATION, YIELD, AnsweredError, Session
 from wampha import __version__
 from wampha.cluster.handshake import Refusal
@@ -197,8 +197,11 @@ def converse_between(older: NodeProcess, newer: NodeProcess) -> None:
 
 
 @pytest.mark.leases  # a hand-over must fit into the default lease
+@pytest.mark.parametrize(
+    "profile", [pytest.param(each, marks=pytest.mark.defaults(each)) for each in (newest_profile(LAST), None)]
+)
 def test_a_cluster_of_an_earlier_release_is_upgraded_and_rolled_back(
-    fresh_cluster: Callable[[], Cluster], tmp_path: Path
+    fresh_cluster: Callable[[], Cluster], tmp_path: Path, profile: str | None
 ) -> None:
     cluster = fresh_cluster()
     code = unpacked(LAST, tmp_path / "earlier")
@@ -232,6 +235,7 @@ def test_a_cluster_of_an_earlier_release_is_upgraded_and_rolled_back(
 
 
 @pytest.mark.release
+@pytest.mark.defaults(None)  # release 0.2.0 refuses the key
 def test_a_cluster_that_has_turned_on_data_dir_is_rolled_back_to_the_last_release_and_upgraded(
     fresh_cluster: Callable[[], Cluster], tmp_path: Path
 ) -> None:
@@ -269,6 +273,7 @@ def test_a_cluster_that_has_turned_on_data_dir_is_rolled_back_to_the_last_releas
 
 
 @pytest.mark.release
+@pytest.mark.defaults(None)  # release 0.8.0 refuses the key
 def test_an_outdated_release_is_refused_and_keeps_its_cluster_and_data(
     fresh_cluster: Callable[[], Cluster], tmp_path: Path
 ) -> None:

@@ -9,6 +9,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
+import pytest
+
 from tests.endurance.traffic import Traffic
 from tests.endurance.watches.stored import BESIDE_UPGRADES
 from tests.integration.mqtt.durable_clusters import KEPT, agree, durable_cluster, publish, received, sleeper
@@ -16,8 +18,10 @@ from tests.integration.rolling_restart import use_code
 from tests.support.mqtt import connect
 from tests.support.mqtt_cluster import stop, wait_until_ready
 from tests.support.nodes import ALL_RIGHTS, START_S, Cluster, NodeProcess, eventually
-from tests.support.releases import LAST, reported_version, unpacked
+from tests.support.releases import LAST, newest_profile, reported_version, unpacked
 from tests.support.wampclient import ERROR, INVOCATION
+
+pytestmark = pytest.mark.defaults(newest_profile(LAST))
 
 TEMPLATES: Final = {"shops.*": "shops.one", "teams.*": "teams.one"}  # -> a realm of it
 STORES: Final = {

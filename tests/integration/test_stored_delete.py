@@ -104,6 +104,7 @@ def test_a_standalone_node_deletes_topics_histories_and_realms(tmp_path: Path, w
         assert site.listed(node) == []
         node.wait_for_log("stored/delete")
         node.stop()
+        del node.settings["defaults"]
         use_code([node], unpacked(V0_5, tmp_path / "old"))  # the rewritten journal has no new command
         node.launch().wait_until_serving()
 
@@ -144,6 +145,7 @@ def test_deleted_data_leaves_every_voter_even_one_that_was_absent(
 
 
 @pytest.mark.release
+@pytest.mark.defaults(None)  # release 0.5.0 refuses the key
 def test_a_removed_realm_returns_and_an_earlier_release_reads_the_journal_after_a_deletion(
     tmp_path: Path, wampha: Commands
 ) -> None:

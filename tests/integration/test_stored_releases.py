@@ -12,7 +12,7 @@ from tests.support.nodes import META_REALM, START_S, Cluster, NodeProcess, event
 from tests.support.releases import V0_2, V0_4, V0_7, V0_10, unpacked
 from tests.support.wampclient import EVENT
 
-pytestmark = [pytest.mark.integration, pytest.mark.release]
+pytestmark = [pytest.mark.integration, pytest.mark.release, pytest.mark.defaults(None)]  # these releases lack the key
 
 
 def test_journals_with_and_without_a_lineage_work_together(

@@ -11,6 +11,7 @@ from tempfile import TemporaryDirectory
 
 from tests.released import record
 from tests.released.checkout import DECLARED, Checkout
+from tests.support import profiles
 from tests.support.releases import short_id
 
 
@@ -50,7 +51,8 @@ def main() -> None:
     if revision is None:
         check()
         return
-    with TemporaryDirectory() as folder:
+    # Every release accepts a file without `defaults`, and each kind of sample states the settings that it needs.
+    with TemporaryDirectory() as folder, profiles.using(None):
         add(revision, Path(folder))
 
 

@@ -23,9 +23,11 @@ from tests.released.stored import (
     check_sample,
     write_sample,
 )
-from tests.support.releases import ROOT, commits_of
+from tests.support import profiles
+from tests.support.releases import ROOT, commits_of, newest_profile
 from wampha.ledger.disk.journal_file import HEADS
 from wampha.ledger.disk.voter_files import VoterRecord
+from wampha.ledger.disk.voter_list_file import VoterListFile
 from wampha.observe.status.history_file import HistoryFile
 
 LAST: Final = record.parse(record.FILE.read_text())[-1].commit
@@ -38,26 +40,30 @@ def last_release(tmp_path_factory: pytest.TempPathFactory) -> Checkout:
 
 @pytest.mark.integration
 @pytest.mark.parametrize("sample", sorted(each.name for each in SAMPLES.iterdir()))
+@pytest.mark.defaults(None)  # an upgrade keeps the configuration, and the samples were written without the key
 def test_cookies_events_and_decoys_of_a_release_survive_an_upgrade(sample: str, tmp_path: Path) -> None:
     check_sample(sample.partition("-")[2], Checkout(), tmp_path, SAMPLES / sample)
 
 
 @pytest.mark.integration
 @pytest.mark.parametrize(
-    ("kind", "file"),
+    ("kind", "file", "profile"),
     [
-        (STANDALONE, "decoy.key"),
-        (DURABLE, "voter.json"),
-        (QUEUES, "journal"),
-        (DELAYS, "journal"),
-        (MARKS, "journal"),
-        (WITHHELD, "journal"),
+        (STANDALONE, "decoy.key", None),
+        (DURABLE, "voter.json", None),  # a profile would extend its queues
+        (QUEUES, "journal", newest_profile(LAST)),
+        (DELAYS, "journal", newest_profile(LAST)),
+        (MARKS, "journal", newest_profile(LAST)),
+        (WITHHELD, "journal", newest_profile(LAST)),
     ],
 )
-def test_todays_files_survive_a_rollback(kind: str, file: str, last_release: Checkout, tmp_path: Path) -> None:
-    write_sample(kind, Checkout(), tmp_path / "today", tmp_path / "sample", quick=True)
-    assert (tmp_path / "sample" / file).exists()
-    check_sample(kind, last_release, tmp_path / "release", tmp_path / "sample")
+def test_todays_files_survive_a_rollback(
+    kind: str, file: str, profile: str | None, last_release: Checkout, tmp_path: Path
+) -> None:
+    with profiles.using(profile):
+        write_sample(kind, Checkout(), tmp_path / "today", tmp_path / "sample", quick=True)
+        assert (tmp_path / "sample" / file).exists()
+        check_sample(kind, last_release, tmp_path / "release", tmp_path / "sample")
 
 
 @pytest.mark.parametrize("sample", sorted(each.parent.name for each in SAMPLES.glob(f"*/{HISTORY_FILE}")))
@@ -73,6 +79,19 @@ def test_a_voter_reads_its_released_record_whole() -> None:
     for file in SAMPLES.glob("*/voter.json"):
         read = msgspec.json.decode(file.read_bytes(), type=VoterRecord)
         assert _contains(msgspec.to_builtins(read), msgspec.json.decode(file.read_bytes()))
+
+
+def test_the_last_list_of_voters_is_read_only_while_its_checksum_matches(tmp_path: Path) -> None:
+    sample = SAMPLES / f"{LAST}-{VOTER}"
+    content = (sample / "a.voters").read_bytes()
+    stored = msgspec.json.decode(content.partition(b"\n")[2])
+    file = VoterListFile(sample, "a", stored["cluster"])
+    assert not file.lacks_checksum
+    assert dict(file.loaded.voters) == stored["voters"]
+    assert [file.loaded.cluster, file.loaded.term, file.loaded.number] == stored["version"]
+
+    (tmp_path / "a.voters").write_bytes(content.replace(b"127.0.0.1", b"127.0.0.2", 1))
+    assert VoterListFile(tmp_path, "a", stored["cluster"]).loaded is None
 
 
 def test_the_samples_cover_both_journal_formats_and_the_last_release() -> None:

@@ -11,17 +11,22 @@ import pytest
 from tests.released import record
 from tests.released.checkout import DECLARED, OTHER_FILES, Checkout
 from tests.released.observed import Observer
+from tests.support import profiles
 from tests.support.releases import ROOT, commits_of, file_at
+from wampha.config.defaults import NEWEST
 
 RELEASES: Final = record.parse(record.FILE.read_text())
 
 
 @pytest.mark.integration
-def test_the_code_keeps_every_released_interface(tmp_path: Path) -> None:
+@pytest.mark.parametrize("profile", [NEWEST, None])
+def test_the_code_keeps_every_released_interface(profile: str | None, tmp_path: Path) -> None:
     declared = Checkout().declared()
     found = record.breaks(RELEASES, declared, DECLARED)
     assert not found, record.report(found)  # the cluster's steps would only obscure these
-    found = record.breaks(RELEASES, declared | Observer(Checkout(), declared, record.keys(RELEASES), tmp_path).run())
+    with profiles.using(profile):
+        observed = Observer(Checkout(), declared, record.keys(RELEASES), tmp_path).run()
+    found = record.breaks(RELEASES, declared | observed)
     assert not found, record.report(found)
 
 

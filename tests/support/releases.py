@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from wampha.config.defaults import TABLES
 import re
 import shutil
 import subprocess
@@ -10,6 +9,8 @@ from pathlib import Path
 from typing import Final
 
 import pytest
+
+from wampha.config.defaults import TABLES
 
 # Release -> its commit, oldest first. docs/reference/older-upgrades.md lists those without a version too.
 COMMITS: Final = {
@@ -60,6 +61,11 @@ def marks_for(*commits: str) -> list[pytest.MarkDecorator]:
     """Return the markers of a case that runs these commits: `release` if one is a release before the last."""
     older = set(COMMITS.values()) - {LAST}
     return [pytest.mark.release] if older.intersection(commits) else []
+
+
+def profile_marks(commit: str) -> list[pytest.MarkDecorator]:
+    """Return the markers that give a release's nodes their newest profile. Other code needs none."""
+    return [pytest.mark.defaults(newest_profile(commit))] if commit in COMMITS.values() else []
 
 
 def unpacked(commit: str, folder: Path) -> Path:

@@ -33,16 +33,21 @@ async def conversation(reactor: Any, transport: str, serializer: str, first_port
     forced = await caller.call(procedure)
 
     hanging: defer.Deferred[str] = defer.Deferred()
-    await one.register(lambda: hanging, f"{procedure}.limited", RegisterOptions(concurrency=1))
+
+    def answer() -> defer.Deferred[str] | str:
+        return "queued" if hanging.called else hanging
+
+    await one.register(answer, f"{procedure}.limited", RegisterOptions(concurrency=1))
     pending = caller.call(f"{procedure}.limited")
-    full = await failure_of(caller.call(f"{procedure}.limited"))
+    full = caller.call(f"{procedure}.limited").addErrback(lambda failure: failure.value.error)
+    await caller.call(procedure)  # it follows both calls to the first node
     hanging.callback("done")
     seen = {
         "turns": [*sorted(turns[:2]), turns[:2] == turns[2:]],
         "conflict": conflict.error,
         "forced": forced,
         "goes_on": one.is_attached(),
-        "full": full.error,
+        "full": await full,
         "done": await pending,
     }
     for client, session in zip(clients, (one, two, three, caller), strict=True):

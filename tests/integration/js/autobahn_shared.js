@@ -21,14 +21,16 @@ async function main(transport, serializer, firstPort, secondPort) {
   const forced = await caller.call(procedure);
 
   let finish;
-  const hanging = new Promise((done) => { finish = done; });
-  await one.register(`${procedure}.limited`, () => hanging, { concurrency: 1 });
+  let answer = new Promise((done) => { finish = done; });
+  await one.register(`${procedure}.limited`, () => answer, { concurrency: 1 });
   const pending = caller.call(`${procedure}.limited`);
-  const full = await failureOf(caller.call(`${procedure}.limited`));
+  const full = caller.call(`${procedure}.limited`).catch((failure) => failure.error);
+  await caller.call(procedure); // it follows both calls to the first node
+  answer = "queued";
   finish("done");
   const seen = {
     turns: [...turns.slice(0, 2).sort(), turns[0] === turns[2] && turns[1] === turns[3]],
-    conflict: conflict.error, forced, goes_on: one.isOpen, full: full.error, done: await pending,
+    conflict: conflict.error, forced, goes_on: one.isOpen, full: await full, done: await pending,
   };
   for (const client of clients) await client.leave();
   console.log(JSON.stringify(seen));

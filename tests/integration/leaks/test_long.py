@@ -38,6 +38,7 @@ def test_a_leak_of_100_bytes_for_each_session_is_found(tmp_path: Path) -> None:
     assert found == {"a: bytes": pytest.approx(100 * 1000, rel=0.3)}
 
 
+@pytest.mark.defaults(None)
 def test_the_refused_payloads_of_release_0_10_are_found(tmp_path: Path) -> None:
     service = Service(tmp_path, voters=1)
     service.node.environment["PYTHONPATH"] = str(unpacked(V0_10, tmp_path / "release"))

@@ -23,6 +23,7 @@ from wampha.limits import KIB, MIB
 pytestmark = pytest.mark.long("make test-inboxes")
 
 
+@pytest.mark.defaults(None)
 def test_release_0_9_and_this_one_keep_and_drop_the_same_messages(tmp_path: Path) -> None:
     old, rounds = unpacked(COMMITS["0.9.0"], tmp_path / "old"), count()
     limits = {"client_queue_bytes_max": 512 * KIB, "message_bytes_max": 64 * KIB}
@@ -75,6 +76,7 @@ def test_release_0_9_and_this_one_keep_and_drop_the_same_messages(tmp_path: Path
             assert received(full, last) == [*range(last - 49, last + 1)]
 
 
+@pytest.mark.defaults(None)
 def test_release_0_9_replays_a_standalone_journal_like_this_release(tmp_path: Path) -> None:
     old, limits = unpacked(COMMITS["0.9.0"], tmp_path / "old"), {"client_queue_bytes_max": 512 * KIB}
     with durable_cluster(tmp_path, limits | {"message_bytes_max": 64 * KIB}) as cluster:
@@ -102,6 +104,7 @@ def test_release_0_9_replays_a_standalone_journal_like_this_release(tmp_path: Pa
 
 
 @pytest.mark.parametrize("is_extended", [False, True])
+@pytest.mark.defaults(None)
 def test_release_0_11_keeps_and_delivers_the_messages_that_this_one_withheld(is_extended: bool, tmp_path: Path) -> None:
     with durable_cluster(tmp_path, {}, extended_queues=is_extended) as cluster:
         permitting, refusing, withholding = cluster

@@ -28,6 +28,7 @@ def history(node):
 
 
 @pytest.mark.release
+@pytest.mark.defaults(None)
 def test_a_node_of_release_0_10_stores_and_delivers_each_will_once(tmp_path):
     with mqtt_cluster(tmp_path) as cluster:
         a, b, old = cluster

@@ -17,7 +17,7 @@ import pytest
 from tests.released.packages.versions import BUNDLE, PYTHON, copy
 from tests.support.nodes import ALL_RIGHTS, REALM, START_S, NodeProcess, eventually
 from tests.support.ports import free_ports
-from tests.support.releases import ROOT, marks_for, since, unpacked
+from tests.support.releases import ROOT, marks_for, profile_marks, since, unpacked
 from tests.support.wampclient import EVENT, Session
 
 pytestmark = [pytest.mark.integration, pytest.mark.javascript]
@@ -27,8 +27,13 @@ RELEASES: Final = {
 } | {"today": ""}
 NEWEST: Final = list(RELEASES)[-2:]
 # Each case has the release of the router, and those of the workers.
-WITH_ALL: Final = [pytest.param((each, RELEASES), id=each, marks=marks_for(*RELEASES.values())) for each in RELEASES]
-WITH_NEWEST: Final = [pytest.param((each, NEWEST), id=f"{each}-newest") for each in NEWEST]
+WITH_ALL: Final = [
+    pytest.param((each, RELEASES), id=each, marks=marks_for(*RELEASES.values()) + profile_marks(commit))
+    for each, commit in RELEASES.items()
+]
+WITH_NEWEST: Final = [
+    pytest.param((each, NEWEST), id=f"{each}-newest", marks=profile_marks(RELEASES[each])) for each in NEWEST
+]
 PROGRAM: Final = "tests/chaos/programs/timed_worker"
 ROLE: Final = ALL_RIGHTS | {"permissions": [*ALL_RIGHTS["permissions"], {"uri": "wamp.*", "allow": {"call": True}}]}
 LONG, HANGING = 100, 101  # the numbers of two jobs

@@ -11,12 +11,18 @@ import pytest
 from tests.released.packages.peers import NEWEST_PEERS, PEERS, VERSIONS, check_all_pairs, settings_for, start_peer
 from tests.support.nodes import NodeProcess
 from tests.support.ports import free_ports
-from tests.support.releases import marks_for, unpacked
+from tests.support.releases import marks_for, profile_marks, unpacked
 
 pytestmark = [pytest.mark.integration, pytest.mark.javascript]
 
-WITH_ALL: Final = [pytest.param(router, PEERS, id=router, marks=marks_for(*PEERS.values())) for router in VERSIONS]
-WITH_NEWEST: Final = [pytest.param(router, NEWEST_PEERS, id=f"{router}-newest") for router in list(VERSIONS)[-2:]]
+WITH_ALL: Final = [
+    pytest.param(router, PEERS, id=router, marks=marks_for(*PEERS.values()) + profile_marks(commit))
+    for router, commit in VERSIONS.items()
+]
+WITH_NEWEST: Final = [
+    pytest.param(router, NEWEST_PEERS, id=f"{router}-newest", marks=profile_marks(VERSIONS[router]))
+    for router in list(VERSIONS)[-2:]
+]
 
 
 @pytest.mark.parametrize(("router", "peers"), WITH_ALL + WITH_NEWEST)

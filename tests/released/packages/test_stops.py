@@ -12,7 +12,7 @@ import pytest
 
 from tests.released.packages.peers import NEWEST_PEERS, PEERS, check_all_pairs, settings_for, start_peer
 from tests.support.nodes import Cluster, NodeProcess
-from tests.support.releases import COMMITS, LAST, unpacked
+from tests.support.releases import COMMITS, LAST, newest_profile, unpacked
 
 pytestmark = pytest.mark.long(".venv/bin/pytest tests/released/packages/test_stops.py")
 
@@ -59,6 +59,7 @@ def stop_first_node(folder: Path, release: str, new_nodes: str, peers: Collectio
 
 
 @pytest.mark.release
+@pytest.mark.defaults(None)  # release 0.11.0 refuses the key
 def test_only_new_packages_move_between_new_nodes_and_no_stop_waits_for_the_others(tmp_path: Path) -> None:
     release = COMMITS["0.11.0"]
     usual_s, moved = stop_first_node(tmp_path / "old", release, "", PEERS)
@@ -70,6 +71,7 @@ def test_only_new_packages_move_between_new_nodes_and_no_stop_waits_for_the_othe
         assert stop_s < usual_s + NOISE_S
 
 
+@pytest.mark.defaults(newest_profile(LAST))
 def test_sessions_move_from_and_to_the_last_release_without_a_longer_stop(tmp_path: Path) -> None:
     usual_s, moved = stop_first_node(tmp_path / "old", LAST, "", NEWEST_PEERS)
     assert moved == set(NEWEST_PEERS)

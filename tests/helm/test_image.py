@@ -18,6 +18,7 @@ from tests.helm.charts import render
 from tests.helm.containers import START_S, Container, Network, podman, run_once
 from tests.helm.images import build, compressed_bytes
 from tests.support.nodes import ALL_RIGHTS, error_lines, eventually
+from tests.support.profiles import with_profile
 from tests.support.wampclient import EVENT, SUBSCRIBE, ConnectionEndedError
 from wampha import __version__
 
@@ -239,10 +240,13 @@ def three(image: str, network: Network, tmp_path_factory: pytest.TempPathFactory
     for name in NAMES:
         folder = tmp_path_factory.mktemp(name)
         folder.chmod(0o755)
-        (folder / "config.yaml").write_text(json.dumps(settings(name)))
+        (folder / "config.yaml").write_text(json.dumps(with_profile(settings(name))))
+        data = tmp_path_factory.mktemp("data")
+        data.chmod(0o777)
         nodes[name] = network.run(
             *(name, image, *RESTRICTED, "--user", "10001:10001", "--tmpfs", "/run/wampha:mode=1777"),
             *("-e", "WAMPHA_SECRET=only for containers that nobody reaches", "-v", f"{folder}:/etc/wampha:ro"),
+            *("-v", f"{data}:/var/lib/wampha"),
         )
     yield nodes
     logs = {name: node.logs() for name, node in nodes.items()}

@@ -86,7 +86,8 @@ def plan(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Any]]:
     fingerprint = hashlib.sha256(ssl.PEM_cert_to_DER_cert((folder / "device.pem").read_text())).hexdigest()
     cluster = Cluster(folder)
     for node in cluster:
-        node.settings.update(realms=[REALM], limits={"history_events_answered_max": 5})
+        realm = REALM | {"call_queue_max": 0}  # the programs expect the error of a busy callee
+        node.settings.update(realms=[realm], limits={"history_events_answered_max": 5})
         node.settings["listeners"][0]["auth"] = {
             **logins(is_outdated=node is cluster["a"]),
             "anonymous": {"role": "user"},

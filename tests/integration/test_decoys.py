@@ -24,6 +24,7 @@ def test_a_decoy_is_the_same_at_all_workers_and_after_a_restart_with_other_users
     for workers, users in ((1, {"joe": USER}), (2, {"eva": {**USER, "secret": "new", "salt": USER["salt"][::-1]}})):
         settings = client_settings(port)
         settings["node"] = {"name": "a", "workers": workers, "drain": {"spread_s": 0.0}}
+        settings["node"]["data_dir"] = None  # two workers can have none, and both runs must find the same key
         settings["listeners"][0]["auth"]["wampcra"] = {"users": users}
         with NodeProcess(tmp_path, "a", port, settings).serving():
             salts |= {salt(port) for _ in range(20)}

@@ -12,6 +12,7 @@ from tests.support.nodes import START_S, Cluster, NodeProcess, client_settings, 
 from tests.support.wampclient import ConnectionEndedError, Session
 from tools.docs.commands import command_at
 from wampha.cli.operate.admin_client import fetch_status
+from wampha.config.defaults import NEWEST
 
 
 @pytest.fixture
@@ -26,6 +27,7 @@ def run(*words: object) -> str:
     return result.output
 
 
+@pytest.mark.defaults(None)
 def test_a_node_notes_its_data_in_memory_until_it_restarts_with_the_key(folder: Path) -> None:
     (port,) = free_ports(1)
     node = NodeProcess(folder, "a", port, client_settings(port))
@@ -40,7 +42,7 @@ def test_a_node_notes_its_data_in_memory_until_it_restarts_with_the_key(folder: 
         node.wait_for_log("set node.data_dir")
         assert "set node.data_dir" in run("status", "--strict", "--json", "-c", file)
         assert not node.status()["problems"], "earlier releases and installed alerts would take it for a fault"
-        node.settings["defaults"] = "0.12"
+        node.settings["defaults"] = NEWEST
         file.write_text(json.dumps(node.settings))
         assert "limits.acknowledge_on_disk" in json.loads(run("reload", "-c", file))["restart"]
         session.publish("orders", ["kept"])
@@ -52,7 +54,7 @@ def test_a_node_notes_its_data_in_memory_until_it_restarts_with_the_key(folder: 
         assert event["args"] == ["kept"] and "memory_only" not in notes()
 
 
-@pytest.mark.parametrize(("defaults", "level", "exit_code"), [(None, "notes", 0), ("0.12", "problems", 1)])
+@pytest.mark.parametrize(("defaults", "level", "exit_code"), [(None, "notes", 0), (NEWEST, "problems", 1)])
 def test_the_limit_of_realms_fails_a_strict_status_only_with_the_key(
     folder: Path, defaults: str | None, level: str, exit_code: int
 ) -> None:
@@ -72,9 +74,7 @@ def test_the_limit_of_realms_fails_a_strict_status_only_with_the_key(
 
 
 def test_a_second_node_with_the_same_directories_leaves_the_first_alone(folder: Path) -> None:
-    first, second = (
-        NodeProcess(folder, "a", port, client_settings(port) | {"defaults": "0.12"}) for port in free_ports(2)
-    )
+    first, second = (NodeProcess(folder, "a", port, client_settings(port)) for port in free_ports(2))
     first.expect_log("cannot start")  # they share their log too
     with first.serving(), first.session() as session:
         assert second.launch().exit_status() == 1
@@ -84,16 +84,16 @@ def test_a_second_node_with_the_same_directories_leaves_the_first_alone(folder: 
 
 
 @pytest.mark.slow
+@pytest.mark.defaults("0.12")
 def test_a_rolling_restart_changes_to_newer_defaults(folder: Path) -> None:
     cluster = Cluster(folder)
     for node in cluster:
-        node.settings["defaults"] = "0.12"
         node.settings["realms"] = [node.settings["realms"][0] | {"history": [{"uri": "orders"}]}]
     published = []
     try:
         for restarted in cluster.start():
             restarted.stop()
-            restarted.settings["defaults"] = "0.13"
+            restarted.settings["defaults"] = NEWEST
             restarted.launch().wait_until_serving()
             eventually(lambda: not any(each.status()["recovering"] for each in cluster), START_S, "three votes")
             for node in cluster:

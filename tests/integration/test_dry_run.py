@@ -27,6 +27,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     nodes["a"].settings["cluster"] = nodes.cluster_settings("a")
     nodes.observer("b")
     nodes["a"].settings["node"]["workers"] = 2
+    nodes["a"].settings["node"]["data_dir"] = None  # a test adds it
     for node in nodes:
         node.settings["node"]["run_dir"] = str(node.log_path.with_suffix(""))
         realm = node.settings["realms"][0]

@@ -27,6 +27,7 @@ from tests.support.nodes import (
     serves,
     twistd,
 )
+from tests.support.profiles import with_profile
 from tests.support.wampclient import HELLO, ROLES, Session, connect
 
 SECRET, PAYLOAD = "a-ticket-nobody-reads", "a-payload-nobody-reads"
@@ -93,7 +94,9 @@ def test_each_line_is_an_object_with_node_realm_and_session(node: NodeProcess) -
 def test_a_node_keeps_serving_while_its_log_reader_hangs(tmp_path: Path, workers: int) -> None:
     (port,) = free_ports(1)
     config = tmp_path / "node.yaml"
-    config.write_text(json.dumps({**client_settings(port), "node": {"workers": workers}, "monitoring": None}))
+    node = {"workers": workers, "data_dir": None}
+    settings = with_profile({**client_settings(port), "node": node, "monitoring": None})
+    config.write_text(json.dumps(settings))
     read, write = os.pipe()
     fcntl.fcntl(write, fcntl.F_SETPIPE_SZ, 4096)
     command = [twistd(), "-n", "--pidfile=", "wampha", "-c", str(config)]
@@ -118,7 +121,9 @@ def test_a_node_reports_lost_log_lines(tmp_path: Path, workers: int) -> None:
     port, page = free_ports(2)
     config = tmp_path / "node.yaml"
     monitoring = {"endpoint": f"tcp:{page}:interface=127.0.0.1"}
-    config.write_text(json.dumps({**client_settings(port), "node": {"workers": workers}, "monitoring": monitoring}))
+    node = {"workers": workers, "data_dir": None}
+    settings = with_profile({**client_settings(port), "node": node, "monitoring": monitoring})
+    config.write_text(json.dumps(settings))
 
     def lost() -> int:
         with urllib.request.urlopen(f"http://127.0.0.1:{page}/status") as answer:

@@ -47,7 +47,7 @@ def history(node: NodeProcess) -> list[int]:
 def test_clients_and_data_survive_the_step_from_one_node_to_three(cluster: Cluster, data_dir: bool) -> None:
     a, b, c = cluster
     for node in () if data_dir else cluster:
-        del node.settings["node"]["data_dir"]
+        node.settings["node"]["data_dir"] = None
     a.launch().wait_until_serving()
     with a.session(realm=META_REALM) as client, a.session(realm=META_REALM) as sender:
         subscription, registration = client.subscribe("history.count"), client.register("com.sea.depth")
@@ -90,7 +90,8 @@ def test_clients_and_data_survive_the_step_from_one_node_to_three(cluster: Clust
 def test_a_standalone_node_neither_joins_nor_replaces_a_cluster_that_was_founded_without_it(cluster: Cluster) -> None:
     a = cluster["a"]
     for name in "bc":  # with new disks, they would wait a minute for `a`
-        del cluster[name].settings["node"]["data_dir"]
+        cluster[name].settings["node"]["data_dir"] = None
+    a.settings["limits"] = {"acknowledge_on_disk": False}  # its disk alone is no majority
     a.launch().wait_until_serving()
     with a.session(realm=META_REALM) as client:
         client.publish("history.count", [1], acknowledge=True)

@@ -11,6 +11,7 @@ from typing import Any, Final
 import pytest
 from click.testing import CliRunner
 
+from tests.support.profiles import with_profile
 from tests.support.skips import NO_COMPILER
 from wampha.cli import main
 
@@ -78,7 +79,7 @@ def configured(folder: Path, module: Path, config: dict[str, Any]) -> str:
         "realms": [{"name": "realm1", "roles": [{"name": "user"}]}],
         "listeners": [{"endpoint": "tcp:8080", "auth": {"anonymous": {"role": "user"}}}],
     }
-    (folder / "config.yaml").write_text(json.dumps(settings))
+    (folder / "config.yaml").write_text(json.dumps(with_profile(settings)))
     return str(folder / "config.yaml")
 
 

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import pytest
 
-from tests.support.nodes import QUEUED_REALM, REALM, Cluster
+from tests.support.nodes import QUEUED_REALM, REALM, TELLING_REALM, Cluster
 from tests.support.wampclient import (
     CALL,
     CANCEL,
@@ -183,7 +183,7 @@ def test_a_session_renews_its_own_registration(make: Make) -> None:
 @pytest.mark.feature("shared_registration")
 def test_concurrency(make: Make) -> None:
     procedure = fresh()
-    caller, callee = make(1)
+    caller, callee = make(1, TELLING_REALM)  # it has no queue
     callee.register(procedure, concurrency=2)
     requests = [caller.start(CALL, {}, procedure, [number]) for number in range(2)]
     invocations = [callee.next(INVOCATION) for _ in requests]

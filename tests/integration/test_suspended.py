@@ -130,5 +130,5 @@ def test_a_fenced_node_disconnects_its_clients_and_stops_listening_until_it_serv
         subscriber.subscribe("test.topic")
         publisher.publish("test.topic", ["again"])
         assert subscriber.next(EVENT)[4] == ["again"]
-    node.wait_for_log("fenced")
-    assert [each.name for each in cluster if "fenced" in each.log()] == ["c"], "the others only stood still"
+    node.wait_for_log(" fenced")  # without the space, the path of the data directory would match
+    assert [each.name for each in cluster if " fenced" in each.log()] == ["c"], "the others only stood still"

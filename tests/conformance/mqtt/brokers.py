@@ -14,7 +14,7 @@ from tests.support.mqtt import accept_mqtt
 from tests.support.nodes import START_S, Cluster, NodeProcess, client_settings, eventually, free_ports
 
 KIND: Final = os.environ.get("MQTT_BROKER", "node")
-IS_DURABLE: Final = KIND == "mosquitto" or os.environ.get("MQTT_SESSIONS") == "durable"
+IS_DURABLE: Final = KIND == "mosquitto" or os.environ.get("MQTT_SESSIONS") != "memory"
 LOGIN: Final = {"username": "joe", "password": "secret"}  # may use `allowed/#`, but not `forbidden/#`
 
 # For other topics, this role asks an authorizer that never runs.
@@ -46,7 +46,7 @@ class Ports(NamedTuple):
 
 
 def _configure(node: NodeProcess) -> None:
-    accept_mqtt(node, durable_sessions=IS_DURABLE)
+    accept_mqtt(node)
     realm, listener = node.settings["realms"][0], node.settings["listeners"][0]
     realm["roles"] = [*realm["roles"], _ROLE]
     listener["auth"]["ticket"] = {"principals": {LOGIN["username"]: {"ticket": LOGIN["password"], "role": "limited"}}}

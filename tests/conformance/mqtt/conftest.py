@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from tests.conformance.mqtt.brokers import BROKERS, KIND, Ports
+from tests.conformance.mqtt.brokers import BROKERS, IS_DURABLE, KIND, Ports
 from tests.conformance.mqtt.scene import Scene
 from tests.conformance.mqtt.table import differences
-from tests.support import mqtt
+from tests.support import mqtt, profiles
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -27,7 +28,10 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 def ports(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Ports]:
     if KIND not in BROKERS:
         pytest.exit(f"MQTT_BROKER is {KIND!r}; use one of {', '.join(BROKERS)}")
-    with pytest.MonkeyPatch.context() as patch, BROKERS[KIND](tmp_path_factory.mktemp(KIND)) as found:
+    with ExitStack() as stack:
+        with profiles.using(profiles.current() if IS_DURABLE else None):
+            found = stack.enter_context(BROKERS[KIND](tmp_path_factory.mktemp(KIND)))
+        patch = stack.enter_context(pytest.MonkeyPatch.context())
         if KIND == "mosquitto":  # some tests are expected to time out
             patch.setattr(mqtt, "PATIENCE_S", 6.0)
         yield found

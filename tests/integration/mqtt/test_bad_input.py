@@ -33,7 +33,7 @@ class Node(NodeProcess):
         super().__init__(folder, "a", port, client_settings(port))
         mqtt.accept_mqtt(self, payloads=MAPPINGS)
         auth = {"anonymous": {"role": ALL_RIGHTS["name"]}}
-        only_mqtt = {"protocols": ["mqtt"], "mqtt": {"realm": "realm1", "dots": "separator"}}
+        only_mqtt = {"protocols": ["mqtt"], "mqtt": {"realm": "realm1", "dots": "separator", "durable_sessions": False}}
         self.settings["listeners"] += [
             {"endpoint": f"tcp:{self.mqtt_port}:interface=127.0.0.1", "auth": auth, **only_mqtt},
             {"endpoint": f"tcp:{self.wamp_port}:interface=127.0.0.1", "auth": auth},
@@ -169,7 +169,6 @@ def test_dots_do_not_lead_below_sys(node):
 @pytest.mark.parametrize(
     ("filters", "reason", "cause"),
     [
-        (["$share/group/a"], 0x9E, "shared subscriptions"),
         (["x" * 1025], 0x8F, "uri_bytes_max"),
         ([f"+/{number}/#" for number in range(257)], 0x97, "more than 256 filters"),
         ([f"many/{number}" for number in range(301)], 0x97, "session_subscriptions_max"),
@@ -181,6 +180,13 @@ def test_a_filter_that_cannot_be_served_is_refused_alone(node, filters, reason, 
         assert client.subscribe(*filters) == (*[0] * (len(filters) - 1), reason)
         assert client.pending() == []
     assert node.logged("mqtt_refused", "SUBSCRIBE", cause) == 1
+
+
+def test_a_listener_without_durable_sessions_refuses_a_shared_subscription(node):
+    with connect(node.mqtt_port) as client:
+        assert client.subscribe("$share/group/a") == (0x9E,)
+        assert client.pending() == []
+    assert node.logged("mqtt_refused", "SUBSCRIBE", "shared subscriptions") == 1
 
 
 @pytest.mark.limit("FILTERS_MAX", "USER_PROPERTIES_MAX")

@@ -1,4 +1,4 @@
-"""MQTT sessions through reloads, expiring logins, an older member and workers (protocol rules 170-179)."""
+"""MQTT sessions in memory through reloads, expiring logins, an older member and workers (protocol rules 170-179)."""
 
 from __future__ import annotations
 
@@ -51,6 +51,7 @@ def provider():
 def nodes(tmp_path_factory, provider):
     with mqtt_cluster(tmp_path_factory.mktemp("changes"), election_timeout_s=1.5) as cluster:
         for node in cluster:
+            accept_mqtt(node, durable_sessions=False)
             configure(node, provider)
         yield cluster.start()
 
@@ -125,7 +126,7 @@ def test_a_drain_waits_for_a_slow_hand_over_and_the_sessions_still_share_a_messa
 
 def test_sessions_move_between_the_workers_of_a_standalone_node(fresh_node):
     node = fresh_node()
-    accept_mqtt(node)
+    accept_mqtt(node, durable_sessions=False)
     node.settings["node"]["workers"] = 2
     node.launch().wait_until_serving()
     with (traffic := Traffic([node], seed=2)).flowing():

@@ -35,6 +35,7 @@ def _cluster(tmp_path_factory, proxy):
     with mqtt_cluster(tmp_path_factory.mktemp("faults"), proxy=proxy) as cluster:
         for node, port in zip(cluster, free_ports(3), strict=True):
             first = node.settings["listeners"][0]
+            first["mqtt"]["durable_sessions"] = False  # these rules are about sessions in memory
             durable = {"endpoint": f"tcp:{port}:interface=127.0.0.1", "mqtt": {"durable_sessions": True}}
             node.settings["listeners"].append({"auth": first["auth"], "protocols": ["mqtt"], **durable})
             node.durable_port = port

@@ -257,9 +257,7 @@ def test_each_library_reconnects_by_itself_when_its_node_ends(site, devices, tmp
     targets[:] = set("abc") - {victim}
     getattr(node, end)()
     for will, device in fleet.items():
-        assert device.next("connected") == (end == "stop")  # the session is present
-        if end == "kill":
-            device.subscribe(f"{name}/command", 1)
+        assert device.next("connected")  # the session is present
         device.publish(will._replace(payload="online"))
     for sub in subs:
         sub.wait_for("Subscribed", 2)

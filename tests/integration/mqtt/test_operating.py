@@ -22,13 +22,16 @@ PASSWORD = "a password for the test"
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory):
-    """Yield three nodes. Node `a` shows clients to everyone, `b` hides them, and `c` has an operator."""
+    """Yield three nodes. Node `a` shows clients to everyone, `b` hides them, and `c` has an operator.
+
+    Node `b` keeps its sessions in memory.
+    """
     folder = tmp_path_factory.mktemp("operating")
     cluster = Cluster(folder)
     watched = Watched(cluster, folder)
     cluster["c"].settings["monitoring"]["auth"] = {"operators": {"ann": {"ticket": PASSWORD, "access": "act"}}}
     for node in cluster:
-        accept_mqtt(node)
+        accept_mqtt(node, durable_sessions=node.name != "b")
         user = {"ticket": PASSWORD, "role": ALL_RIGHTS["name"]}
         node.settings["listeners"][0]["auth"]["ticket"] = {"principals": {"joe": user}}
     try:
@@ -84,7 +87,7 @@ def test_a_connected_client_shows_its_id_and_version(site, wampha):
         assert details["transport"].items() >= {"type": "mqtt", "protocol": "5.0"}.items()
 
 
-def test_an_offline_session_shows_its_queue_and_can_be_killed(site, wampha):
+def test_an_offline_session_in_memory_shows_its_queue_and_can_be_killed(site, wampha):
     leave_offline(site.cluster["b"], "sleeper", "mail", messages=3)
     row = listed(site, "sleeper")
     assert (row["peer"], row["serializer"], row["waiting_messages"]) == ("offline", "3.1.1", 3)
@@ -160,7 +163,7 @@ def test_the_gauges_and_the_status_add_up_the_workers(fresh_node, tmp_path):
 
 @pytest.mark.skipif(program() is None, reason=HOW)
 def test_the_dashboard_finds_and_ends_an_offline_session(site, tmp_path):
-    leave_offline(site.cluster["b"], MARKUP, "dashboard", messages=2)
+    leave_offline(site.cluster["a"], MARKUP, "dashboard", messages=2)
     with browser(tmp_path) as tab, tab() as page:
         page.show(f"http://127.0.0.1:{site.ports['c']}/")
         log_in(page, "ann", PASSWORD)
@@ -168,14 +171,14 @@ def test_the_dashboard_finds_and_ends_an_offline_session(site, tmp_path):
         assert page.value("[...document.querySelectorAll('.node')].every(card => card.scrollWidth <= card.clientWidth)")
         go(page, "clients?search=onerror")
         text = shows(page, "#list", MARKUP)
-        assert "offline" in text and "MQTT 3.1.1" in text
+        assert "offline" in text
         activate(page, "#list tbody a")
         assert re.search(r"Queued messages\s+2", shows(page, "#session", MARKUP))
         assert page.value("document.querySelectorAll('main img, dialog img').length") == 0
         activate(page, "#session-end")
         fill(page, confirm_input="")
         press(page, "Enter")
-        shows(page, "#notice", "has ended")
+        shows(page, "#notice", "Deleted 1 durable session")
         assert page.complaints == []
     with connect(site.cluster["a"].port, MARKUP, 4, clean=False) as device:
         assert not device.connack.present

@@ -7,9 +7,11 @@ from contextlib import contextmanager, suppress
 
 import pytest
 
+from tests.support import profiles
 from tests.support.mqtt import Message, connect
 from tests.support.nodes import ALL_RIGHTS, free_ports
 from tests.support.wampclient import INVOCATION, YIELD
+from wampha.config.defaults import NEWEST
 
 KEPT = {"clean": False, "session_expiry": 60}
 ID_REFUSED = 0x85
@@ -62,9 +64,10 @@ def authenticator_at(node):
             thread.join()
 
 
-@pytest.fixture(scope="module")
-def site(deploy):
-    site = deploy(configure)
+@pytest.fixture(scope="module", params=[NEWEST, None], ids=["durable", "in memory"])
+def site(deploy, request):
+    with profiles.using(request.param):
+        site = deploy(configure)
     with authenticator_at(site.c):
         yield site
 
@@ -159,7 +162,8 @@ def test_a_client_with_another_login_gets_its_id_but_not_the_session(site, devic
 def test_a_user_with_another_role_gets_no_event_that_was_for_its_former_role(site, device, lists):
     device.leave_mail(ANN, **lists)
     assert device.visit(site.b, ANN) == CONTINUED  # it stays unacknowledged
-    assert device.visit(site.c, ANN_AS_GUEST) == NEW
+    is_durable = "defaults" in site.c.settings  # then the session stays, without that event
+    assert device.visit(site.c, ANN_AS_GUEST) == (is_durable, [])
 
 
 def test_a_user_name_without_a_password_needs_an_authenticator_that_accepts_it(site, device):

@@ -56,12 +56,12 @@ PUBLISHERS: Final = {
 
 @pytest.fixture(scope="module")
 def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    yield from serving(tmp_path_factory, {})
+    yield from serving(tmp_path_factory, {"expire_leftovers": False})
 
 
 @pytest.fixture(scope="module")
 def expiring_url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    yield from serving(tmp_path_factory, {"expire_leftovers": True})
+    yield from serving(tmp_path_factory, {})
 
 
 def serving(tmp_path_factory: pytest.TempPathFactory, limits: dict[str, bool]) -> Iterator[str]:
@@ -90,7 +90,7 @@ def test_the_python_package_frees_payloads_at_once(url: str, library: str) -> No
 
 
 @pytest.mark.parametrize("package", PUBLISHERS)
-def test_by_default_a_job_is_repeated_after_a_long_sleep(url: str, package: str) -> None:
+def test_a_job_whose_key_never_expires_is_repeated_after_a_long_sleep(url: str, package: str) -> None:
     outcome, seen = publish_jobs(url, package)
     assert outcome == "published"
     assert seen == [(job, False) for job in ("own", "patient", "cut", "cut", "cut asleep", "cut asleep")]

@@ -17,6 +17,7 @@ from tests.simulation.nodes.world import World
 from tests.support import mqtt, profiles
 from tests.support.wampclient import EVENT, INVOCATION, PUBLISH, PUBLISHED, REGISTER, SUBSCRIBE, YIELD
 from wampha.ledger.disk import journal
+from wampha.ledger.disk.journal_file import FILE
 from wampha.node import cluster
 
 FAILURES_PER_WORLD = 5
@@ -87,6 +88,14 @@ class DiskSite(Site):
             disk.hanging = False
         for name in self.names:
             self.kill(name, power=True)
+
+    def finish_one_sync(self, name: str) -> None:
+        """Let a hanging disk run its queued operations until it has synced more of the journal."""
+        directory = self._directories[name]
+        before = self.disks[name].synced_content(FILE)
+        while self.disks[name].synced_content(FILE) == before:
+            assert not directory._writer._tasks.empty(), "no sync is queued"
+            directory._step(directory._writer)
 
     def awaited(self, name: str) -> str:
         """Return the node's report of waiting publishers, or an empty string."""

@@ -12,6 +12,7 @@ from tests.simulation.mqtt_site import Site
 from tests.support import profiles
 from tests.support.wampclient import EVENT, PUBLISH, PUBLISHED
 from wampha.config.defaults import NEWEST
+from wampha.ledger.disk.displacement import CHANGED
 from wampha.ledger.disk.journal_file import FILE
 
 STORED = {"acknowledge": True, "retain": True}
@@ -57,7 +58,7 @@ def test_only_a_protected_node_writes_a_deleted_journal_again(is_protected: bool
         del disk.files[FILE]
         del disk.synced_files[FILE]
         site.timeline.run(20)  # `site.run` would fail at the logged error
-        assert all("cannot write" in str(each) for each in site.violations)
+        assert all(CHANGED in str(each) for each in site.violations), site.violations
         site.violations.clear()
         assert survives_a_power_failure(site, "a") == is_protected
 

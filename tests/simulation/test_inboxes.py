@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.simulation.inboxes.mutants import MUTANTS, run
-from tests.simulation.recorded import RECORDED
+from tests.simulation.marks import RECORDED
 
 
 @pytest.mark.slow

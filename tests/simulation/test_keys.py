@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.simulation.keys import run
-from tests.simulation.recorded import RECORDED, recorded
+from tests.simulation.marks import RECORDED, recorded
 from tests.support.seed_search import search
 from wampha.state import apply_testaments
 

@@ -15,8 +15,8 @@ from tests.simulation.liveness.lasting import Fault, Lasting
 from tests.simulation.liveness.mutants import MUTANTS, Mutant
 from tests.simulation.liveness.run import Setting, run
 from tests.simulation.liveness.trial import Clients, Trial, TrialFailedError
+from tests.simulation.marks import RECORDED
 from tests.simulation.nodes.run import FoundViolationsError
-from tests.simulation.recorded import RECORDED
 from tests.support.seed_search import search
 from wampha.system.clock import MonotonicClock
 

@@ -8,9 +8,8 @@ import pytest
 
 from tests.simulation.liveness.cluster import Cluster
 from tests.simulation.liveness.steady import Load, round_trips_max
+from tests.simulation.marks import slow
 from wampha.routing.storage.event_store_writer import EventStoreWriter
-
-pytestmark = pytest.mark.slow
 
 ROUND_TRIP_S = 0.05
 
@@ -36,7 +35,7 @@ def run_until_postponed(world: Cluster, load: Load, name: str) -> None:
     pytest.fail("no batch has waited")
 
 
-@pytest.mark.parametrize("power", [False, True])
+@pytest.mark.parametrize("power", [False, slow(True)])
 def test_a_batch_goes_on_after_the_death_of_the_node_that_it_waits_for(world: Cluster, power: bool) -> None:
     load = Load(world, ROUND_TRIP_S, between=["event"])
     run_until_postponed(world, load, load.bystander.node)
@@ -49,12 +48,14 @@ def test_a_batch_goes_on_after_the_death_of_the_node_that_it_waits_for(world: Cl
     assert max(load.run(15)[1:]) < round_trips_max(world)
 
 
+@pytest.mark.slow
 def test_the_delay_stays_limited_beside_a_node_whose_batches_never_wait(world: Cluster) -> None:
     load = Load(world, ROUND_TRIP_S, between=["event"])
     writer_of(world, world.followers[0])._would_add_delay = lambda: False
     assert max(*load.run(60), load.longest_pending()) < round_trips_max(world)
 
 
+@pytest.mark.slow
 def test_a_full_batch_does_not_wait(world: Cluster) -> None:
     load = Load(world, ROUND_TRIP_S, between=["event"])
     name = load.bystander.node

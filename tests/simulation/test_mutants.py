@@ -15,8 +15,8 @@ import pytest
 from tests.simulation import test_cluster as cluster
 from tests.simulation import test_restarts as restarts
 from tests.simulation import witnesses
+from tests.simulation.marks import RECORDED
 from tests.simulation.mutants import MUTANTS, noticed
-from tests.simulation.recorded import RECORDED
 from tests.simulation.runs import MUTANT_SEEDS, run
 from tests.simulation.world import World
 from tests.support.core import Cluster

@@ -10,8 +10,6 @@ from tests.checkers.registrations import check_registrations
 from tests.simulation.nodes.wire import SPEECHES, Speech
 from tests.simulation.nodes.world import World
 
-pytestmark = pytest.mark.slow
-
 
 def serve_and_stop(seed: int, speeches: list[Speech]) -> World:
     with World(seed) as world:
@@ -50,12 +48,14 @@ def test_clients_of_every_kind_reach_one_another_on_four_nodes_and_nothing_is_le
     assert all(operation.outcome == h.OK for operation in world.history.operations if operation.op != "leave")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [2, 3])
 def test_the_same_seed_gives_the_same_run(seed: int) -> None:
     speeches = list(SPEECHES[:4])
     assert serve_and_stop(seed, speeches).digest() == serve_and_stop(seed, speeches).digest()
 
 
+@pytest.mark.slow
 def test_a_new_cluster_gives_away_the_procedure_of_a_suspended_observer() -> None:
     """Rules 54 and 55: the former owner is still connected, but gets no call."""
     voters = ["v0", "v1", "v2"]

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
+from tests.simulation.marks import RECORDED
 from tests.simulation.nodes.run import FoundViolationsError, Setting, run
-from tests.simulation.recorded import RECORDED
 from wampha.routing.pubsub import subscription
 from wampha.routing.pubsub.broker import Broker
 from wampha.routing.pubsub.subscription import Subscription

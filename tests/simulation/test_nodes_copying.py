@@ -13,8 +13,6 @@ from wampha.ledger.consensus.pysyncobj_adapter import Options
 from wampha.routing.order.link_order import Passed
 from wampha.state import snapshot
 
-pytestmark = pytest.mark.slow
-
 ROWS = 800
 FAR_S = (0.15, 0.15)
 COPIES = {"snapshot": Options(log_entries_max=400), "log": Options(batch_bytes_max=100)}
@@ -54,6 +52,7 @@ def seconds_for(world: Cluster, client: WampVisitor, procedure: str) -> float:
     return world.timeline.time - began
 
 
+@pytest.mark.slow
 def test_other_nodes_report_no_gap_and_delay_no_leave_or_answer(world: Cluster) -> None:
     watcher, leaver = Resident(world, world.leader.name), Resident(world, "w0")  # both publish stored events
     asker = WampVisitor(world, "asker", world.leader.name)
@@ -85,6 +84,7 @@ def test_a_restarted_voter_ends_its_predecessor_at_once_and_joins_right_after_it
     assert world.until_serving() < 2.0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("world", ["log"], indirect=True)
 def test_questions_to_former_processes_in_old_entries_are_no_gap(world: Cluster) -> None:
     restarted, slow = world.followers

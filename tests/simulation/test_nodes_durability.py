@@ -7,8 +7,8 @@ from unittest.mock import patch
 import pytest
 
 from tests.simulation.durability.cluster import MEMORY, MIXED, SYNCED, TWIN, Cluster
+from tests.simulation.marks import RECORDED
 from tests.simulation.nodes.run import Setting, first_found, run
-from tests.simulation.recorded import RECORDED
 from wampha.ledger.disk.storage import Storage
 from wampha.ledger.founding.bootstrap import LONG_WAIT_S
 from wampha.ledger.founding.survivor import Survivor

@@ -21,8 +21,6 @@ from wampha.routing.access.local_procedures import LocalProcedures
 from wampha.routing.realms.realm import Realm
 from wampha.routing.storage.declarations import Declarations
 
-pytestmark = pytest.mark.slow
-
 PLAIN = {"acknowledge": True}
 STORED = {"acknowledge": True, "retain": True}
 
@@ -98,6 +96,7 @@ def test_an_event_stays_plain_if_a_durable_session_subscribes_while_it_waits(sit
     assert [each.payload for each in device.pending()] == [b"3", b"5"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ordered", [False, True])
 def test_an_event_stays_plain_if_a_reload_adds_its_history_while_it_waits(site: DiskSite, ordered: bool) -> None:
     line, _ = site.session("v0")
@@ -115,6 +114,7 @@ def test_an_event_stays_plain_if_a_reload_adds_its_history_while_it_waits(site: 
     assert (len(kept.ordering.since) > complete) == ordered
 
 
+@pytest.mark.slow
 def test_an_overdue_event_stays_out_of_a_new_history_that_is_not_ordered(site: DiskSite) -> None:
     line, _ = site.session("v0")
     seen = watch(site)
@@ -127,6 +127,7 @@ def test_an_overdue_event_stays_out_of_a_new_history_that_is_not_ordered(site: D
     assert topics(seen) == ["t.first", "t.plain", "t.last"]
 
 
+@pytest.mark.slow
 def test_an_event_that_none_has_passed_enters_a_new_ordered_history(site: DiskSite) -> None:
     line, _ = site.session("v0")
     seen = watch(site)
@@ -139,6 +140,7 @@ def test_an_event_that_none_has_passed_enters_a_new_ordered_history(site: DiskSi
     assert "_publication" in seen[-1][3]
 
 
+@pytest.mark.slow
 def test_a_refused_event_lets_none_pass_a_pending_declaration(site: DiskSite) -> None:
     line, _ = site.session("v0")
     seen = watch(site)
@@ -157,6 +159,7 @@ def test_a_refused_event_lets_none_pass_a_pending_declaration(site: DiskSite) ->
     assert topics(seen) == ["t.first", "t.other"]
 
 
+@pytest.mark.slow
 def test_no_event_passes_one_that_has_become_a_stored_one(site: DiskSite) -> None:
     line, _ = site.session("v0")
     seen = watch(site)
@@ -187,6 +190,7 @@ def test_no_event_passes_one_with_a_receipt(site: DiskSite) -> None:
     assert topics(seen) == ["t.plain", "t.last"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [4000, 20_000])
 def test_an_upload_to_a_stalled_callee_delays_no_other_publisher(site: DiskSite, size: int) -> None:
     uploader, _ = site.session("v0", resumable=False)
@@ -204,6 +208,7 @@ def test_an_upload_to_a_stalled_callee_delays_no_other_publisher(site: DiskSite,
     assert site.run(1, lambda: got[-1][0] == PUBLISHED)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("topic", "pause_s", "wait_s"), [("t.other", 0.1, 1), ("t.plain", 2, 25)])
 def test_a_reload_does_not_wait_for_a_paused_call_whose_callee_publishes(
     topic: str, pause_s: float, wait_s: float
@@ -253,6 +258,7 @@ class CheckingSite(DiskSite):
         return given
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "checked_topics"), [(CALL, []), (PUBLISH, ["t.checked"])])
 def test_a_slow_payload_check_delays_no_other_publisher(kind: int, checked_topics: list[str]) -> None:
     checks = []

@@ -12,12 +12,12 @@ import pytest
 
 from tests.checkers.every import check
 from tests.checkers.history import OK, REPEATABLE, Fault, Invocation, Operation
+from tests.simulation.marks import RECORDED
 from tests.simulation.nodes import faults
 from tests.simulation.nodes.client import Client
 from tests.simulation.nodes.load import Load
 from tests.simulation.nodes.run import Setting, run
 from tests.simulation.nodes.world import World
-from tests.simulation.recorded import RECORDED
 from wampha.routing.rpc.waiting.failover import Failovers
 from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
 from wampha.routing.rpc.waiting.for_failover import DelayedCalls

@@ -10,8 +10,6 @@ from tests.checkers.every import check
 from tests.simulation.nodes.load import Load
 from tests.simulation.nodes.world import World
 
-pytestmark = pytest.mark.slow
-
 FIRST, *OTHERS = "v0", "v1", "v2"
 
 
@@ -44,6 +42,7 @@ class GrowingWorld(World):
         return load
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_the_clients_of_a_standalone_node_keep_all_promises_while_it_founds_a_cluster(seed: int) -> None:
     with GrowingWorld(seed) as world:

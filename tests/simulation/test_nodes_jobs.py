@@ -11,8 +11,8 @@ from tests.simulation.jobs.load import Publisher
 from tests.simulation.jobs.mutants import MUTANTS
 from tests.simulation.jobs.oracle import SUCCESS, Job, Oracle, Scope
 from tests.simulation.jobs.workers import HEALTHY, Traits, Worker
+from tests.simulation.marks import RECORDED, recorded
 from tests.simulation.nodes.run import Setting, first_found, run
-from tests.simulation.recorded import RECORDED, recorded
 
 JOBS = Setting(jobs=True)
 SEEDS = range(60)  # searched if a change to the router's timing makes the named seed miss its mutant

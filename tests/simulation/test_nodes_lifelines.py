@@ -11,17 +11,15 @@ import pytest
 
 from tests.simulation import lifelines
 from tests.simulation.file_site import ALLOW_ALL, LISTENER, FileSite, realm
+from tests.simulation.marks import RECORDED, slow
 from tests.simulation.nodes.run import Setting, run
 from tests.simulation.nodes.sockets import Socket
-from tests.simulation.recorded import RECORDED
 from tests.support.wampclient import CALL, EVENT, INVOCATION, PUBLISH, ConnectionEndedError
 from wampha.cluster.lifelines import Lifeline
 from wampha.config.schema import Settings
 from wampha.routing.relay import Relay
 from wampha.routing.resume.takeover import Takeovers
 from wampha.system import sealed_sockets
-
-pytestmark = pytest.mark.slow
 
 AT_ONCE_S = 0.4  # with an election
 USUAL_S = 1.45
@@ -99,6 +97,7 @@ def test_a_crashed_node_is_dead_at_once(site: Site, role: str) -> None:
     assert counters["exits_proven"] == counters["early_deaths"] == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("certified", [False, True])
 def test_a_node_that_restarts_at_once_is_not_taken_for_its_predecessor(site: Site, certified: bool) -> None:
     former = site.hosts[site.z].node.ledger.incarnation
@@ -144,6 +143,7 @@ def test_a_subscriber_on_the_crashed_node_still_gets_the_events_of_its_death(sit
     assert len(site.logged("only after the usual wait")) == 1
 
 
+@pytest.mark.slow
 def test_a_subscriber_on_another_node_gets_a_testament_at_once(site: Site) -> None:
     site.join(site.x).call("wamp.session.add_testament", ["last.words", [], {}])
     subscriber = site.join(site.y)
@@ -152,6 +152,7 @@ def test_a_subscriber_on_another_node_gets_a_testament_at_once(site: Site) -> No
     assert subscriber.next(EVENT)
 
 
+@pytest.mark.slow
 @RECORDED
 def test_a_crash_during_a_move_fails_no_call(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lifelines.LifelineChoice, "draw", lambda _: True)
@@ -172,6 +173,7 @@ def test_resets_and_closes_by_a_running_node_prove_nothing(site: Site) -> None:
     assert site.crash(site.x) < AT_ONCE_S
 
 
+@pytest.mark.slow
 def test_a_false_proof_fails_the_run_and_a_handshake_withdraws_it(site: Site) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Socket, "say_farewell", lambda _: None)
@@ -202,6 +204,7 @@ def drop_signed_packets(socket: Socket, *_: object) -> None:
     socket.arrived = lambda *_: None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("function", "replacement", "reason", "dials"),
     [
@@ -230,6 +233,7 @@ def test_an_obstacle_shows_only_in_the_status(
         assert site.leader.node.ledger.grace_delay_s() == 0
 
 
+@pytest.mark.slow
 def test_a_power_failure_leaves_no_lifeline_behind(site: Site) -> None:
     site.kill(site.x, power=True)
     site.run(9)
@@ -281,9 +285,10 @@ def authorization(site: Site, victim: str) -> Condition:
 @pytest.mark.parametrize(
     ("start", "role", "hang_s"),
     [
-        *((start, "x", 0) for start in (group_queue, singleton, running_job, authorization)),
-        *((start, "z", 0) for start in (group_queue, running_job)),
-        (group_queue, "x", 0.8),  # rule 26 then waits for D
+        (group_queue, "x", 0),
+        *(slow(start, "x", 0) for start in (singleton, running_job, authorization)),
+        *(slow(start, "z", 0) for start in (group_queue, running_job)),
+        slow(group_queue, "x", 0.8),  # rule 26 then waits for D
     ],
 )
 def test_a_grace_period_ends_as_without_lifelines(
@@ -316,7 +321,8 @@ def test_a_shorter_limit_of_silence_shortens_the_delay() -> None:
 
 
 @pytest.mark.parametrize(
-    ("wait_s", "without"), [(0, ()), (0.5, ()), (10, ()), (0, ("v0", "v1", "v2")), (0.5, ("v0", "v1", "v2"))]
+    ("wait_s", "without"),
+    [slow(0, ()), (0.5, ()), (10, ()), slow(0, ("v0", "v1", "v2")), slow(0.5, ("v0", "v1", "v2"))],
 )
 def test_a_running_call_outlasts_a_short_failover_wait(wait_s: float, without: tuple[str, ...]) -> None:
     procedure = f"waits.{wait_s}"
@@ -338,7 +344,7 @@ def test_a_running_call_outlasts_a_short_failover_wait(wait_s: float, without: t
         assert was_early == (wait_s == 10)
 
 
-@pytest.mark.parametrize("procedure", ["api.users", "waits.0"])
+@pytest.mark.parametrize("procedure", ["api.users", slow("waits.0")])
 def test_a_new_call_reaches_a_callee_that_returns_within_the_usual_wait(site: Site, procedure: str) -> None:
     site.join(site.z).register("api.", match="prefix")
     site.join(site.x).register(procedure, invoke="roundrobin")
@@ -353,6 +359,7 @@ def test_a_new_call_reaches_a_callee_that_returns_within_the_usual_wait(site: Si
     assert caller.answer(request)[3] == ["done"]
 
 
+@pytest.mark.slow
 def test_a_pattern_delays_no_death_unless_it_would_take_calls(site: Site) -> None:
     lost = site.join(site.x)
     lost.register("own.", match="prefix")
@@ -364,6 +371,7 @@ def test_a_pattern_delays_no_death_unless_it_would_take_calls(site: Site) -> Non
     assert site.crash(site.x) < AT_ONCE_S
 
 
+@pytest.mark.slow
 def test_a_job_loses_no_attempt_with_its_workers_node(site: Site) -> None:
     worker = site.join(site.x)
     worker.register("mail.send")

@@ -8,13 +8,11 @@ from typing import Any
 import pytest
 
 from tests.checkers import history as h
+from tests.simulation.marks import RECORDED
 from tests.simulation.nodes.load import Load
 from tests.simulation.nodes.meta import Told, Watcher, answers, check_lives, expected
 from tests.simulation.nodes.run import run
 from tests.simulation.nodes.world import World
-from tests.simulation.recorded import RECORDED
-
-pytestmark = pytest.mark.slow
 
 DEATHS = 3
 CALM_S = 12.0
@@ -90,6 +88,7 @@ def test_a_snapshot_is_announced_as_a_gap_and_later_events_are_in_order() -> Non
     check_lives(watcher.heard)
 
 
+@pytest.mark.slow
 @RECORDED
 @pytest.mark.parametrize("seed", [1006, 1029, 1046, 1055])
 def test_meta_events_stay_in_order_under_faults_and_gaps_are_announced(seed: int) -> None:
@@ -100,6 +99,7 @@ def test_meta_events_stay_in_order_under_faults_and_gaps_are_announced(seed: int
         check_lives(told)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_answers_are_equal_at_rest_and_each_event_comes_once_on_every_node(seed: int) -> None:
     options = {"log_entries_max": 60, "batch_bytes_max": 4000} if seed % 3 == 0 else {}

@@ -6,10 +6,10 @@ from unittest.mock import patch
 
 import pytest
 
+from tests.simulation.marks import RECORDED
 from tests.simulation.minority.cluster import CPU, DOWNLINK, LINKS, UPLINK, Cluster
 from tests.simulation.minority.users import Users, waited_s
 from tests.simulation.nodes.run import Setting, first_found, run
-from tests.simulation.recorded import RECORDED
 from wampha.ledger.consensus import slow_leader
 
 MINORITY = Setting(minority=True)

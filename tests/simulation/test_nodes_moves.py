@@ -7,8 +7,8 @@ from unittest.mock import patch
 
 import pytest
 
+from tests.simulation.marks import RECORDED, slow
 from tests.simulation.nodes.run import Setting, first_found, run
-from tests.simulation.recorded import RECORDED
 from wampha.routing.meta.flush import Flushes
 from wampha.routing.resume import takeover
 from wampha.routing.resume.takeover import Takeovers
@@ -16,8 +16,7 @@ from wampha.routing.resume.takeover import Takeovers
 MOVES = Setting(moves=True)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", [18, 27, 48, 72, 93, 111])
+@pytest.mark.parametrize("seed", [18, 48, *map(slow, (27, 72, 93, 111))])
 def test_a_seed_with_each_fault(seed: int) -> None:
     run(seed, MOVES)
 

@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
+from tests.simulation.marks import RECORDED
 from tests.simulation.nodes import faults
 from tests.simulation.nodes.run import Setting, first_found
-from tests.simulation.recorded import RECORDED
 from wampha.cluster.streams import Streams
 from wampha.ledger.lease import LeaseBook
 from wampha.ledger.raft import RaftLedger

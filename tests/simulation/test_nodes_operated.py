@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 
 from tests.checkers import history as h
+from tests.simulation.marks import RECORDED
 from tests.simulation.nodes.faults import EVERYTHING
 from tests.simulation.nodes.run import Setting, first_found, run
 from tests.simulation.nodes.world import World
-from tests.simulation.recorded import RECORDED
 from tests.support.seed_search import search
 from wampha.errors import TooFast, WampError
 from wampha.node.lifecycle import Lifecycle

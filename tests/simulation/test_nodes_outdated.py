@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import pytest
 
+from tests.simulation.marks import RECORDED
 from tests.simulation.nodes.client import REALM
 from tests.simulation.nodes.run import Setting, first_found, run
 from tests.simulation.outdated.cluster import MixedCluster
@@ -14,10 +15,7 @@ from tests.simulation.outdated.files import KIB, PROBE, TENANT, File, History, Q
 from tests.simulation.outdated.mutants import MUTANTS
 from tests.simulation.outdated.run import Trial
 from tests.simulation.outdated.stores import INBOX, LARGE_BYTES, Store
-from tests.simulation.recorded import RECORDED
 from wampha.routing.storage import settings_exchange
-
-pytestmark = pytest.mark.slow
 
 OUTDATED = Setting(outdated=True)
 SEEDS = range(60)  # searched if a change to the router's timing makes the named seed miss its mutant
@@ -52,6 +50,7 @@ SMALL = File("small", (_SMALL, replace(_SMALL, name="tenants.*")), at_start=_LOW
 FOREIGN = File("foreign", (replace(_SMALL, name="shop"),), retained_topics_max=1, at_start=_LOW)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_nodes_change_their_files_among_faults(seed: int) -> None:
     counts = run(seed, OUTDATED).counts
@@ -133,6 +132,7 @@ def outdate_two_voters(trial: Trial) -> None:
     trial.restart_all(late="v2")
 
 
+@pytest.mark.slow
 def test_the_file_of_one_voter_protects_all_data(trial: Trial) -> None:
     before = sizes(trial)
     outdate_two_voters(trial)
@@ -151,6 +151,7 @@ def test_a_scene_notices_a_wrong_variant(name: str, trial: Trial, monkeypatch: p
     world.violations.clear()
 
 
+@pytest.mark.slow
 def test_a_voter_that_never_returns_delays_lower_settings_for_a_limited_time(trial: Trial) -> None:
     world = trial.world
     for node in ("v0", "v1"):
@@ -194,6 +195,7 @@ def test_a_leader_with_the_file_of_another_application_deletes_nothing(trial: Tr
     assert not any(waits(trial, node) for node in world.names)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_clean", [True, False], ids=["stop", "power failure"])
 @pytest.mark.parametrize("second", [LARGE, SMALL], ids=["one outdated", "two outdated"])
 def test_the_outdated_node_starts_first_after_a_stop_of_all(trial: Trial, second: File, is_clean: bool) -> None:

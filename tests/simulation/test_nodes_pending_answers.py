@@ -96,9 +96,7 @@ def test_each_sync_prolongs_the_wait_of_a_goodbye(site: DiskSite) -> None:
     line.send([PUBLISH, 2, STORED, "a"])
     line.send([GOODBYE, {}, "wamp.close.normal"])
     site.run(sync_s)
-    hang(site, False)
-    assert site.run(0.1, lambda: bool(answered(got)))
-    hang(site)
+    site.finish_one_sync("v0")
     site.run(sync_s)
     assert kinds(got) == [PUBLISHED]
     hang(site, False)

@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 from tests.checkers.history import OK, SINGLE, Invocation, Operation
+from tests.simulation.marks import RECORDED
 from tests.simulation.nodes.client import Client
 from tests.simulation.nodes.world import World
-from tests.simulation.recorded import RECORDED
 from wampha.routing.rpc import call_router
 from wampha.routing.rpc.waiting.failover import Failovers
 from wampha.routing.rpc.waiting.failover_policy import WaitPolicy

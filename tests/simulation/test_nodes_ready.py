@@ -7,11 +7,10 @@ from typing import Any
 
 import pytest
 
+from tests.simulation.marks import slow
 from tests.simulation.nodes.world import World
 from wampha.node.direct_links import WAIT_S
 from wampha.observe.status.health import checks
-
-pytestmark = pytest.mark.slow
 
 SETTLE_S = 5.0  # enough to regain a vote or a link
 
@@ -53,7 +52,7 @@ class Cluster(World):
         return self.is_ready(name)
 
 
-@pytest.mark.parametrize(("name", "other"), [("v1", "v2"), ("v2", "v1")])
+@pytest.mark.parametrize(("name", "other"), [("v1", "v2"), slow("v2", "v1")])
 def test_a_voter_is_ready_once_the_intermediary_may_stop(name: str, other: str) -> None:
     with Cluster() as world:
         world.restart_apart(name, other)
@@ -66,6 +65,7 @@ def test_a_voter_is_ready_once_the_intermediary_may_stop(name: str, other: str) 
         world.network.heal("apart")
         assert world.becomes_ready(name)
         world.hosts["v0"].stop()
+        world.run(0.05)  # if v0 leads, its successor has no lease during the hand-over
         assert not world.run(SETTLE_S, lambda: not world.hosts[name].serves())
 
 
@@ -95,6 +95,7 @@ def test_a_later_detour_leaves_a_voter_ready_even_with_a_new_lease() -> None:
         assert world.becomes_ready(name, 2 * SETTLE_S)
 
 
+@pytest.mark.slow
 def test_a_voter_that_is_down_is_not_awaited() -> None:
     with Cluster(voters=5) as world:
         world.restart_apart("v1", "v2")
@@ -103,6 +104,7 @@ def test_a_voter_that_is_down_is_not_awaited() -> None:
         assert world.becomes_ready("v1", 1)
 
 
+@pytest.mark.slow
 def test_the_wait_outlasts_a_fence_and_ends_with_the_node() -> None:
     with Cluster() as world:
         world.restart_apart("v1", "v2")

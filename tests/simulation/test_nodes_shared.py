@@ -10,9 +10,9 @@ from typing import Any
 import msgspec
 import pytest
 
+from tests.simulation.marks import RECORDED
 from tests.simulation.nodes.run import Setting, first_found, run
 from tests.simulation.nodes.world import World
-from tests.simulation.recorded import RECORDED
 from wampha.routing.rpc.choice import invocation_policy
 from wampha.routing.rpc.dealer import Dealer
 

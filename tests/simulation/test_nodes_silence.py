@@ -7,11 +7,10 @@ from typing import Any
 
 import pytest
 
+from tests.simulation.marks import slow
 from tests.simulation.moves.cluster import ORDERED, Machine, MovingCluster
 from tests.simulation.nodes.world import World
 from wampha.components.extension import singleton_grace_s
-
-pytestmark = pytest.mark.slow
 
 
 class Cluster(World):
@@ -49,7 +48,7 @@ class Cluster(World):
         return [line for line in self.trace if "log fenced" in line]
 
 
-@pytest.mark.parametrize("dead_after_s", [2, 3.5])
+@pytest.mark.parametrize("dead_after_s", [2, slow(3.5)])
 def test_a_partitioned_node_is_declared_dead_and_fenced_after_its_limit(dead_after_s: float) -> None:
     with Cluster(dead_after_s) as world:
         victim = world.followers[0]
@@ -70,7 +69,7 @@ def test_a_new_leader_knows_the_limits_of_nodes_that_never_pinged_it() -> None:
         assert world.run(0.5, lambda: len(members) == 2)
 
 
-@pytest.mark.parametrize(("before", "after", "expected_s"), [(None, 2, 2), (2, None, 5), (2, 3, 3)])
+@pytest.mark.parametrize(("before", "after", "expected_s"), [slow(None, 2, 2), (2, None, 5), slow(2, 3, 3)])
 def test_a_restarted_node_has_its_own_limit_whatever_the_leader_has(
     before: float | None, after: float | None, expected_s: float
 ) -> None:
@@ -96,6 +95,7 @@ def test_a_long_election_fences_no_node_that_reaches_a_majority(monkeypatch: pyt
         assert not world.fences()
 
 
+@pytest.mark.slow
 def test_a_shorter_pause_and_a_cut_link_end_no_session() -> None:
     with Cluster(2) as world:
         for name in (world.followers[0], world.leader.name):
@@ -161,6 +161,7 @@ def longest_wait_s(seed: int, *, of_leader: bool) -> float:
         return max(wait_s for each in partners for wait_s in each.waits_s)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("of_leader", [True, False])
 def test_a_power_failure_costs_three_seconds_and_no_call_or_stored_event(of_leader: bool) -> None:
     assert 2 < longest_wait_s(1, of_leader=of_leader) <= 3

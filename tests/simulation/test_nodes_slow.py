@@ -15,8 +15,6 @@ from wampha.names.workers import node_of
 from wampha.observe.status.health import cluster_notes, cluster_problems
 from wampha.status import ClusterReport
 
-pytestmark = pytest.mark.slow
-
 Findings = set[tuple[str, str]]  # (node, cause)
 
 
@@ -117,6 +115,7 @@ def _late(report: ClusterReport) -> list[dict[str, Any]]:
     return [each for each in cluster_problems(report) if each["kind"] == "leader_late"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("role", "round_trip_s"), [("leader", 1.2), ("follower", 0.2), ("observer", 1.2)])
 def test_a_slow_link_is_named_even_if_its_node_misses_leases_and_queries(role: str, round_trip_s: float) -> None:
     with Watched(observers=1) as world:
@@ -125,7 +124,7 @@ def test_a_slow_link_is_named_even_if_its_node_misses_leases_and_queries(role: s
         world.expect_until_repair({(slow, "link")})
 
 
-@pytest.mark.parametrize(("role", "pause_s"), [("leader", 0.2), ("follower", 0.4)])
+@pytest.mark.parametrize(("role", "pause_s"), [("leader", 0.2), pytest.param("follower", 0.4, marks=pytest.mark.slow)])
 def test_a_starved_process_is_not_blamed_on_a_link(role: str, pause_s: float) -> None:
     with Watched() as world:
         slow = world.in_role(role)
@@ -133,6 +132,7 @@ def test_a_starved_process_is_not_blamed_on_a_link(role: str, pause_s: float) ->
         world.expect_until_repair({(slow, "cpu")})
 
 
+@pytest.mark.slow
 def test_packet_loss_is_a_slow_link() -> None:
     with Watched() as world:
         slow = world.followers[0]
@@ -140,6 +140,7 @@ def test_packet_loss_is_a_slow_link() -> None:
         world.expect_until_repair({(slow, "link")})
 
 
+@pytest.mark.slow
 def test_a_slow_disk_is_no_problem_but_a_note() -> None:
     with Watched() as world:
         world.sync_slowly("v1")
@@ -147,6 +148,7 @@ def test_a_slow_disk_is_no_problem_but_a_note() -> None:
         assert not any(map(cluster_problems, world.reports))
 
 
+@pytest.mark.slow
 def test_two_of_five_voters_are_slow() -> None:
     with Watched(voters=5) as world:
         far, starved = world.leader.name, world.followers[0]
@@ -155,6 +157,7 @@ def test_two_of_five_voters_are_slow() -> None:
         world.expect({(far, "link"), (starved, "cpu")})
 
 
+@pytest.mark.slow
 def test_equally_far_nodes_have_no_culprit() -> None:
     with Watched() as world:
         for name in world.nodes:
@@ -163,6 +166,7 @@ def test_equally_far_nodes_have_no_culprit() -> None:
         assert ["both nodes" in each["message"] for each in _late(world.reports[0])] == [True, True]
 
 
+@pytest.mark.slow
 def test_observers_are_not_blamed_for_their_only_voter() -> None:
     with Watched(voters=1, observers=2, doubled=1) as world:
         world.delay("v0", 0.2)
@@ -171,6 +175,7 @@ def test_observers_are_not_blamed_for_their_only_voter() -> None:
         world.expect({("w0", "link")})
 
 
+@pytest.mark.slow
 def test_the_former_round_trips_to_a_stopped_voter_blame_no_follower() -> None:
     with Watched() as world:
         world.ask()
@@ -179,6 +184,7 @@ def test_the_former_round_trips_to_a_stopped_voter_blame_no_follower() -> None:
         assert world.observe(set()) == [set(), set()]
 
 
+@pytest.mark.slow
 def test_packet_loss_everywhere_is_not_blamed_on_the_leader() -> None:
     with Watched() as world:
         for name in world.nodes:
@@ -188,6 +194,7 @@ def test_packet_loss_everywhere_is_not_blamed_on_the_leader() -> None:
         world.expect(set())
 
 
+@pytest.mark.slow
 def test_a_node_that_loses_its_membership_under_load_is_named() -> None:
     with Watched() as world:
         slow = world.followers[0]
@@ -199,12 +206,14 @@ def test_a_node_that_loses_its_membership_under_load_is_named() -> None:
         assert world.hosts[slow].node.counters["fences"]
 
 
+@pytest.mark.slow
 def test_a_starved_worker_stands_for_its_node() -> None:
     with Watched(doubled=3) as world:
         world.starve(world.members_of("v1")[1], 0.3)
         world.expect({("v1", "cpu")})
 
 
+@pytest.mark.slow
 def test_one_pause_makes_no_node_slow() -> None:
     with Watched() as world:
         world.pause(world.followers[0])
@@ -212,6 +221,7 @@ def test_one_pause_makes_no_node_slow() -> None:
         world.expect(set())
 
 
+@pytest.mark.slow
 def test_late_followers_name_their_slow_leader_until_it_stops() -> None:
     with Watched() as world:
         slow = world.leader.name

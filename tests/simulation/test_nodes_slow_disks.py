@@ -15,8 +15,6 @@ from wampha.ledger.disk import rewrite_lag
 from wampha.ledger.disk.journal import Journal
 from wampha.state import snapshot
 
-pytestmark = pytest.mark.slow
-
 SCALE = 256  # all sizes and speeds are so many times smaller than in reality
 EVENT_BYTES = 4000
 EVENTS_PER_S = 8
@@ -86,6 +84,7 @@ class SlowSite(DiskSite):
         return (self.sent - before) / (seconds * EVENTS_PER_S)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("states", "pauses"),
     [
@@ -130,6 +129,7 @@ def test_an_outpaced_rewrite_frees_its_memory_and_loses_no_acknowledged_event() 
         assert f"{site.sent:{EVENT_BYTES}}".encode() in site.disks[slow].synced_content("journal")
 
 
+@pytest.mark.slow
 def test_a_disk_that_becomes_needed_slows_the_publishers_but_does_not_stop_them() -> None:
     with SlowSite(on_disk=False) as site:
         site.fill(abandons=True)
@@ -142,6 +142,7 @@ def test_a_disk_that_becomes_needed_slows_the_publishers_but_does_not_stop_them(
         assert site.accepted_share(1) == 1 and not site.journal(site.order[0]).is_slow
 
 
+@pytest.mark.slow
 def test_a_restarted_voter_is_not_ready_until_its_slow_disk_has_a_journal() -> None:
     with SlowSite(on_disk=False) as site, pytest.MonkeyPatch.context() as patch:
         site.fill(abandons=True)
@@ -158,6 +159,7 @@ def test_a_restarted_voter_is_not_ready_until_its_slow_disk_has_a_journal() -> N
         assert site.run(15, lambda: ledger.storing) and not ledger.journal.failure
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
 def test_by_default_the_first_rewrite_ends_under_a_steady_load(restarts: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     with SlowSite(on_disk=False) as site:
@@ -179,6 +181,7 @@ def test_by_default_the_first_rewrite_ends_under_a_steady_load(restarts: bool, m
         assert not journal.busy and site.hosts[slow].node.ledger.storing
 
 
+@pytest.mark.slow
 def test_turning_the_setting_off_lets_an_abandoned_rewrite_end() -> None:
     with SlowSite(on_disk=False) as site:
         site.fill(abandons=True)

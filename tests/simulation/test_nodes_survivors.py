@@ -6,8 +6,7 @@ import pytest
 
 from tests.simulation.disks import Disk
 from tests.simulation.durability.cluster import SYNCED, Cluster
-
-pytestmark = pytest.mark.slow
+from tests.simulation.marks import slow
 
 
 def take_down(cluster: Cluster, *names: str) -> None:
@@ -26,8 +25,8 @@ def assert_waits(cluster: Cluster, name: str, reason: str) -> None:
 # ---- with disks
 
 
-@pytest.mark.parametrize(("voters", "down"), [(3, 1), (5, 2), (5, 1)])
-@pytest.mark.parametrize(("leads", "power"), [(True, True), (False, False)])
+@pytest.mark.parametrize(("voters", "down"), [(3, 1), slow(5, 2), slow(5, 1)])
+@pytest.mark.parametrize(("leads", "power"), [(True, True), slow(False, False)])
 def test_a_majority_with_intact_journals_serves_soon(voters: int, down: int, leads: bool, power: bool) -> None:
     with Cluster(voters=voters, storage=SYNCED) as cluster:
         take_down(cluster, *cluster.voters[:down])
@@ -60,6 +59,7 @@ def test_without_the_setting_the_voters_wait_until_a_reload_turns_it_on() -> Non
         assert cluster.read("v1") == ({1}, {1})
 
 
+@pytest.mark.slow
 def test_a_survivors_memory_repairs_a_shortened_journal() -> None:
     with Cluster(storage=SYNCED) as cluster:
         take_down(cluster, "v2")
@@ -72,7 +72,7 @@ def test_a_survivors_memory_repairs_a_shortened_journal() -> None:
         assert cluster.read("v0") == ({1}, {1})
 
 
-@pytest.mark.parametrize("voters", [3, 5])
+@pytest.mark.parametrize("voters", [3, slow(5)])
 def test_a_lagging_survivor_and_a_shortened_journal_wait_for_the_good_one(voters: int) -> None:
     with Cluster(voters=voters, storage=SYNCED) as cluster:
         shortened, *good = cluster.voters[voters // 2 :]
@@ -107,6 +107,7 @@ def test_a_survivor_waits_if_a_journal_shows_that_the_absent_voter_has_returned(
         assert cluster.read("v0") == ({0, 1, 2}, {1, 2})
 
 
+@pytest.mark.slow
 def test_a_journal_shows_the_first_change_after_a_voters_return_at_once() -> None:
     with Cluster(storage=SYNCED) as cluster:
         assert all(cluster.put("v1", key) for key in range(9))
@@ -127,7 +128,7 @@ def test_a_journal_shows_the_first_change_after_a_voters_return_at_once() -> Non
         assert cluster.read("v0") == (set(range(9)), set())
 
 
-@pytest.mark.parametrize("name", ["v0", "v1", "v2"], ids=["survivor", "restarted", "missing"])
+@pytest.mark.parametrize("name", [slow("v0"), slow("v1"), "v2"], ids=["survivor", "restarted", "missing"])
 def test_the_voters_wait_if_one_does_not_acknowledge_on_disk(name: str) -> None:
     with Cluster(storage=SYNCED) as cluster:
         cluster.unsynced.add(name)
@@ -155,7 +156,7 @@ def test_a_survivor_keeps_its_vote_beside_a_new_disk() -> None:
 
 @pytest.mark.parametrize(
     ("voters", "stopped", "starts"),
-    [(3, "v1", "v1 v2"), (3, "v1", "v2 v1"), (3, "v2", "v1 v2"), (5, "v1 v2", "v3 v1 v2")],
+    [(3, "v1", "v1 v2"), slow(3, "v1", "v2 v1"), slow(3, "v2", "v1 v2"), slow(5, "v1 v2", "v3 v1 v2")],
 )
 def test_a_survivor_keeps_its_copy_after_clean_stops(voters: int, stopped: str, starts: str) -> None:
     with Cluster(voters=voters) as cluster:
@@ -184,6 +185,7 @@ def test_without_the_setting_clean_stops_prove_nothing() -> None:
         assert cluster.read("v0") == (set(), set())
 
 
+@pytest.mark.slow
 def test_the_advice_keeps_the_data_after_crashes() -> None:
     with Cluster() as cluster:
         take_down(cluster, "v2")
@@ -205,6 +207,7 @@ def delete_without_v0_and_restart(cluster: Cluster) -> None:
     cluster.until_ready(cluster.voters)
 
 
+@pytest.mark.slow
 def test_one_clean_stop_among_five_voters_proves_nothing() -> None:
     with Cluster(voters=5) as cluster:
         assert cluster.put("v0", 1)
@@ -214,6 +217,7 @@ def test_one_clean_stop_among_five_voters_proves_nothing() -> None:
         assert cluster.read("v0") == (set(), set())
 
 
+@pytest.mark.slow
 def test_a_clean_stop_proves_nothing_after_the_voters_return() -> None:
     with Cluster() as cluster:
         assert cluster.put("v0", 1)
@@ -235,12 +239,15 @@ def test_a_clean_stop_proves_nothing_once_the_survivor_has_seen_another_cluster(
         cluster.restart("v1", "v2")
         cluster.until_ready(["v1", "v2"])
         cluster.split([])
-        assert cluster.run(20, lambda: cluster.hosts["v0"].node.ledger.recovering)
-        cluster.run(0.3)
+        ledger = cluster.hosts["v0"].node.ledger
+        assert cluster.run(20, lambda: ledger.recovering)
+        # Rule 417 counts only the reports that arrive after the survivor has left its cluster.
+        assert cluster.run(2, lambda: bool(ledger._bootstrap._reports.linked))
         delete_without_v0_and_restart(cluster)
         assert cluster.read("v0") == (set(), set())
 
 
+@pytest.mark.slow
 def test_a_clean_stop_proves_nothing_once_the_others_could_have_continued_with_the_data() -> None:
     with Cluster() as cluster:
         assert cluster.put("v0", 1)
@@ -248,7 +255,7 @@ def test_a_clean_stop_proves_nothing_once_the_others_could_have_continued_with_t
         cluster.run(2)
         cluster.split(["v0"])
         cluster.start("v2")
-        cluster.until_ready(["v2"], 80)
+        cluster.until_ready(["v1", "v2"], 80)
         assert cluster.read("v1") == ({1}, {1})
         delete_without_v0_and_restart(cluster)
         assert cluster.read("v0") == (set(), set())

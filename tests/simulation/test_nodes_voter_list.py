@@ -8,9 +8,8 @@ from typing import Any
 
 import pytest
 
+from tests.simulation.marks import slow
 from tests.simulation.nodes.world import World
-
-pytestmark = pytest.mark.slow
 
 
 def damage(world: World, name: str, part: str) -> None:
@@ -39,7 +38,7 @@ def lists(world: World) -> set[Any]:
 DAMAGES = ["v0 to v4", "v1 to v5", "v2 to v6", "v0 to v1", "v0: to v0;", "cluster", "term", "number"]
 
 
-@pytest.mark.parametrize("part", DAMAGES)
+@pytest.mark.parametrize("part", [DAMAGES[0], *map(slow, DAMAGES[1:])])
 def test_the_running_voters_keep_their_list_and_their_leader(part: str) -> None:
     with World(1, observers=0) as world:
         world.start_all(certified=True)
@@ -55,6 +54,7 @@ def test_the_running_voters_keep_their_list_and_their_leader(part: str) -> None:
             assert all(host.node.cluster.linked() for host in world.running)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part", ["v0 to v4", "v1 to v5", "v0 to v1", "term"])
 def test_a_new_cluster_has_the_right_voters(part: str) -> None:
     with World(1, observers=0) as world:

@@ -8,8 +8,6 @@ from tests.checkers import history as h
 from tests.simulation.nodes.client import Client
 from tests.simulation.nodes.world import World
 
-pytestmark = pytest.mark.slow
-
 
 def clients_on(world: World, *names: str) -> list[Client]:
     clients = [world.client(node=name) for name in names]
@@ -40,6 +38,7 @@ def reach_one_another(world: World, *names: str) -> None:
     world.run(0.5)
 
 
+@pytest.mark.slow
 def test_observers_come_serve_one_another_and_go_and_nobody_else_is_configured() -> None:
     with World(1, voters=3, observers=2) as world:
         world.start_all()
@@ -82,6 +81,7 @@ def test_observers_alone_reach_one_another_while_the_voters_elect() -> None:
         world.run(0.5)
 
 
+@pytest.mark.slow
 def test_the_leader_remembers_only_the_latest_of_many_past_observers() -> None:
     with World(1, voters=3, observers=0) as world:
         world.start_all()

@@ -6,10 +6,10 @@ from functools import cache
 
 import pytest
 
+from tests.simulation.marks import RECORDED
 from tests.simulation.programs.mutants import MUTANTS
 from tests.simulation.programs.routers import Cluster
 from tests.simulation.programs.run import first_failure
-from tests.simulation.recorded import RECORDED
 
 SEEDS = range(2000)  # searched if the named seed's program misses its mutant with each timing
 

@@ -12,8 +12,6 @@ from tests.simulation.nodes.client import Client
 from tests.simulation.regions import Regions
 from wampha.limits import KIB, MIB
 
-pytestmark = pytest.mark.slow
-
 KILOBYTE = "x" * 1000
 
 
@@ -31,6 +29,7 @@ def unfinished_bytes(world: Regions, name: str) -> list[int]:
     return [queue.bytes for queue in broker._queues.values()]
 
 
+@pytest.mark.slow
 def test_one_distant_publisher_fills_a_batch_in_each_round_trip() -> None:
     with Regions(1, 0.5, (0.02, 0.02, 0.02)) as world:
         world.network.window_bytes = 4 * MIB
@@ -53,6 +52,7 @@ def test_a_window_has_a_limit_however_fast_the_log_was() -> None:
         assert 256 * KIB < size < 512 * KIB + 21_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("megabits", [2, 3, 5])
 def test_one_publisher_costs_no_lease_on_slow_links(megabits: int) -> None:
     with Narrow(megabits) as world:
@@ -63,6 +63,7 @@ def test_one_publisher_costs_no_lease_on_slow_links(megabits: int) -> None:
         assert world.count("leases_lost") == lost
 
 
+@pytest.mark.slow
 def test_a_thousand_publishers_behind_a_hanging_leader_stay_within_the_limit_of_the_queue() -> None:
     with Regions(1, 2.0) as world:
         name = world.followers[0]

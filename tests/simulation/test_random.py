@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.simulation.recorded import recorded
+from tests.simulation.marks import recorded
 from tests.simulation.runs import MUTANT_SEEDS, SNAPSHOTS, repeat
 
 pytestmark = pytest.mark.slow

@@ -5,15 +5,13 @@ from __future__ import annotations
 import pytest
 
 from tests.simulation.acknowledged import DiskSite
+from tests.simulation.marks import RECORDED
 from tests.simulation.nodes.network import Path
 from tests.simulation.nodes.run import FoundViolationsError
-from tests.simulation.recorded import RECORDED
 from tests.simulation.stored.mutants import LAGS, MUTANTS, OVERFLOWS, STALLS, TESTAMENTS
 from tests.simulation.stored.run import Setting, links_of, run
 from tests.support.seed_search import search
 from tests.support.wampclient import EVENT, PUBLISH, SUBSCRIBE
-
-pytestmark = pytest.mark.slow
 
 SEEDS = range(60)  # searched if a change to the router's timing makes the named seed miss its mutant
 DIRECTED = "move-ignores-the-log"  # few seeds notice this mutant, so it has its own scene
@@ -24,17 +22,20 @@ FIRST_SEEDS = {  # 0 for the others
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [2, 3])
 def test_with_faults_no_event_is_missed_without_notice(seed: int) -> None:
     counts = run(seed).counts
     assert counts["live"] > 100 and counts["replayed"] > 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("setting", [STALLS, LAGS, OVERFLOWS], ids=["slow clients", "snapshots", "lost events"])
 def test_slow_clients_and_lagging_nodes_miss_none_without_notice(setting: Setting) -> None:
     assert any(run(seed, setting).counts["snapshots"] > 0 or setting is STALLS for seed in SEEDS)
 
 
+@pytest.mark.slow
 def test_testaments_keep_an_ordered_history_complete() -> None:
     assert run(0, TESTAMENTS).counts["live"] > 100
 

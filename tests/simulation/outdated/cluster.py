@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from tests.simulation.defaults import profile_sets
+from tests.simulation.disks import SimulatedDirectory
 from tests.simulation.liveness.cluster import Cluster
 from tests.simulation.nodes.network import Network
 from tests.simulation.nodes.world import Host, World
@@ -57,6 +59,11 @@ class MixedCluster(Cluster):
         given["node"]["data_dir"] = str(self.data_dir(name))
         given["cluster"]["election_timeout_s"] = self.election_timeout_s
         return given
+
+    def _new_directory(self, name: str) -> SimulatedDirectory:
+        if profile_sets("limits.acknowledge_on_disk"):  # `Trial.settle` expects each answer within one of its steps
+            return World._new_directory(self, name)
+        return super()._new_directory(name)
 
     def start(self, name: str, *, certified: bool = False, new_address: bool = False) -> Host:
         self._begin_tenure(name, self.files[name]).is_loaded = True

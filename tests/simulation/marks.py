@@ -1,0 +1,19 @@
+"""Markers for single seeds and cases."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import pytest
+
+# For seeds that have found a fault without a profile, or notice a planted one. A profile would change their runs.
+RECORDED: Final = pytest.mark.defaults(None)
+
+
+def recorded(*seeds: int) -> list[Any]:
+    return [pytest.param(seed, marks=RECORDED) for seed in seeds]
+
+
+def slow(*values: object) -> Any:
+    """Return a case for the second tier."""
+    return pytest.param(*values, marks=pytest.mark.slow)

@@ -9,7 +9,6 @@ import argparse
 import re
 from collections.abc import Iterator
 from dataclasses import replace
-from itertools import cycle
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -17,7 +16,7 @@ import pytest
 
 from tests.simulation.applications import checklist, command, comparisons
 from tests.simulation.applications.comparisons import Comparison, Side
-from tests.simulation.applications.kinds import generate
+from tests.simulation.applications.kinds import Seed, generate
 from tests.simulation.applications.model import disk
 from tests.simulation.applications.model.application import Incident, Load, Visit
 from tests.simulation.applications.model.changes import UNCHANGED, Changes
@@ -110,13 +109,14 @@ def _fails(old: Tree, new: Tree, seed: int = 0) -> bool:
     return report.has_failed
 
 
-def test_no_application_is_worse(release: Tree, checkout: Tree) -> None:
+@pytest.mark.parametrize("seed", SEEDS)
+def test_no_application_is_worse(release: Tree, checkout: Tree, seed: Seed) -> None:
     """To save time, the comparisons take turns, and each seed goes through only one."""
-    reports = [command.Report([each]) for each in comparisons.in_both_ways(release, checkout)]
-    for seed, report in zip(SEEDS, cycle(reports)):
-        report.add(seed)
-    has_failed = any(report.has_failed for report in reports)
-    assert not has_failed, "look at a seed with `python -m tests.simulation compare SEED --details`"
+    chosen = comparisons.in_both_ways(release, checkout)
+    turn = SEEDS.index(seed) % len(chosen)
+    report = command.Report([chosen[turn]])
+    report.add(seed)
+    assert not report.has_failed, f"run `python -m tests.simulation compare {seed} --details`"
 
 
 def _profile_of(changes: Changes) -> str | None:

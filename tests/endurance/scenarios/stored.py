@@ -28,7 +28,8 @@ def power(size: Size) -> Rows:
     kept, rounds = {"age of": stops.PROMISE_S}, size(1, 10)
     whole, majority = kept | {"time until all serve, worst": 5.0}, kept | {"time until two serve, worst": 15.0}
     yield Row(Setup(), [Writers()], [_kill("all")] * rounds, whole, "all killed")
-    yield Row(Setup(), [Writers()], [_kill("all", stops.CutJournals())] * rounds, whole, "power failure")
+    unsynced = Setup(defaults=None)  # with that key, the cut would remove records that the nodes have synced
+    yield Row(unsynced, [Writers()], [_kill("all", stops.CutJournals())] * rounds, whole, "power failure")
     if size(True, False):
         return
     steps = [_kill("b c", Outdated("a"), Returning(names)) for names in ("ab", "ac")]

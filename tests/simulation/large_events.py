@@ -24,6 +24,7 @@ from tests.checkers.history import OK
 from tests.simulation.nodes.network import Path
 from tests.simulation.nodes.timeline import Process
 from tests.simulation.regions import Regions
+from wampha.config.schema import Settings
 from wampha.limits import KIB, MIB
 
 _RATES: Final = (1000, 100, 50, 20, 10, 5, 2)  # Mbit/s
@@ -42,10 +43,10 @@ class Narrow(Regions):
         self._schedule: Final = self.network._schedule
         self.network._schedule = self._send  # type: ignore[assignment, method-assign]
 
-    def sections(self, name: str) -> dict[str, Any]:
-        given = super().sections(name)
-        given["limits"].update(kept_event_bytes_max=MIB, retained_bytes_max=64 * MIB)
-        return given
+    def settings(self, name: str, certified: bool) -> Settings:
+        settings = super().settings(name, certified)
+        raised = {"kept_event_bytes_max": MIB, "retained_bytes_max": 64 * MIB}
+        return settings.model_copy(update={"limits": settings.limits.model_copy(update=raised)})
 
     def _send(self, path: Path, socket: Any, kind: str, data: Any, extra_s: float) -> None:
         if kind != "data" or not {socket.here, socket.there} <= {*self.names}:

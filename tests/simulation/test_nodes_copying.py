@@ -8,6 +8,7 @@ import pytest
 
 from tests.simulation.liveness.clients import LOBBY, Resident, WampVisitor
 from tests.simulation.liveness.cluster import Cluster
+from tests.simulation.marks import slow
 from wampha.ledger.consensus import snapshots
 from wampha.ledger.consensus.pysyncobj_adapter import Options
 from wampha.routing.order.link_order import Passed
@@ -19,7 +20,7 @@ COPIES = {"snapshot": Options(log_entries_max=400), "log": Options(batch_bytes_m
 COPY_S = 13.0  # the copy takes longer than this, and so outlasts the wait of a stream for its link
 
 
-@pytest.fixture(params=COPIES)
+@pytest.fixture(params=["snapshot", slow("log")])
 def world(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
     """Return a cluster whose tables take long to copy. Of its two observers, `w1` must dial `w0`."""
     monkeypatch.setattr(snapshot, "_ROWS_MAX", 8)

@@ -120,7 +120,7 @@ def test_the_setting_needs_a_directory(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_a_publishers_window_does_not_grow_since_disks_can_hang() -> None:
-    with DiskSite() as site:
+    with DiskSite(only_answers=False) as site:  # test_nodes_pending_answers.py has the limit with that setting
         site.serve()
         line, got = site.session("v0")
         site.run(2)

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from itertools import combinations
 from typing import NamedTuple
 
+from tests.simulation.defaults import profile_sets
 from tests.simulation.programs import program as p
 from tests.simulation.programs.program import Expected, Kind, Observation, Program, Step, Wait
 
@@ -174,11 +175,19 @@ class Oracle:
             return kinds != {Kind.TRAFFIC}
         if Kind.RESULT in kinds:  # libraries match results by their request id
             return True
+        if self._waits_for_the_disk(earlier):
+            return not self._waits_for_the_disk(later) and second.code != p.GOODBYE
         if earlier.text.startswith("PUBLISHED") and later.kind is Kind.TRAFFIC and second.code == p.PUBLISH:
             return _is_stored(first) and _is_stored(second)  # delivery does not wait for all nodes, as PUBLISHED does
         if Kind.TRAFFIC in kinds:
             return self._is_early_revocation(later, earlier)
         return self._are_consecutive(first, second)
+
+    def _waits_for_the_disk(self, message: Observation) -> bool:
+        """Return True if this acknowledgement waits for a sync while its session continues (protocol rule 440)."""
+        if not profile_sets("limits.only_acknowledgements_wait"):
+            return False
+        return message.text.startswith("PUBLISHED") and _is_stored(self.expected[message])
 
     def _is_early_revocation(self, notice: Observation, traffic: Observation) -> bool:
         """Return True if a forced REGISTER causes `notice`. Its log entry may overtake traffic to another node."""

@@ -200,7 +200,7 @@ class Limits(BaseModel):
     options_bytes_max: int = Field(
         1 * MIB,
         ge=1 * KIB,
-        description="maximum size of a message's options, in bytes; larger options are a protocol violation, because "
+        description="maximum size of a message's options, in bytes; a request with larger options fails, because "
         "parsing them blocks other clients. It also limits a whole HELLO or AUTHENTICATE, but 16 KiB are always "
         "allowed for those",
     )

@@ -36,7 +36,11 @@ _ROUTER_ONLY: Final = frozenset(
 )
 
 
-class TooDeep(ProtocolViolation):
+class BadOptions(ProtocolViolation):
+    """A message's options exceed a limit, or cannot be forwarded. If possible, only its request fails."""
+
+
+class TooDeep(BadOptions):
     """The message exceeds the nesting limit outside its payload."""
 
 
@@ -148,7 +152,7 @@ class OptionsReader:
     def read(self, data: bytes) -> Options:
         """Decode and check the options. Return the `NO_OPTIONS` object if none remain.
 
-        Raise WrongArgument if a known option has the wrong type. Raise ProtocolViolation if a value cannot be converted
+        Raise WrongArgument if a known option has the wrong type. Raise BadOptions if a value cannot be converted
         to all formats, or the data is too long or nested too deeply. Raise ValueError or `cbor2.CBORError` if the data
         is not a map.
         """
@@ -156,8 +160,8 @@ class OptionsReader:
         return self._decode(data) if cached is None else cached
 
     def refuse_length(self) -> NoReturn:
-        """Raise `ProtocolViolation` for options of more than `bytes_max` bytes."""
-        raise ProtocolViolation(f"{self._message} has options of more than {self.bytes_max} bytes")
+        """Raise `BadOptions` for options of more than `bytes_max` bytes."""
+        raise BadOptions(f"{self._message} has options of more than {self.bytes_max} bytes (limits.options_bytes_max)")
 
     def _decode(self, data: bytes) -> Options:
         if len(data) > self.bytes_max:
@@ -165,7 +169,7 @@ class OptionsReader:
         try:
             options = self.checked(load_untrusted(self._family, data, depth_max=self._depth_max))
         except Untranscodable as error:
-            raise ProtocolViolation(f"{self._message} has options that cannot be forwarded: {error}") from None
+            raise BadOptions(f"{self._message} has options that cannot be forwarded: {error}") from None
         if len(data) <= _REMEMBERED_BYTES_MAX:
             if len(self._cache) >= _REMEMBERED_MAX:
                 self._cache = {**self._empty_forms}

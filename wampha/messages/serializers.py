@@ -17,7 +17,7 @@ from wampha.messages import validation
 from wampha.messages.cbor_reading import CborReader
 from wampha.messages.loading import check_libraries
 from wampha.messages.openings import is_impersonal
-from wampha.messages.options import OptionsReader, TooDeep
+from wampha.messages.options import BadOptions, OptionsReader, TooDeep
 from wampha.messages.payload import Family, Transcoder
 from wampha.messages.reading import ElementLimitExceeded, JsonReader, MsgpackReader
 from wampha.messages.unusual import FORMAT_NAMES, FallbackReader, TooManyElements
@@ -76,6 +76,8 @@ class Wire:
                 return self._fallback.refuse_argument(data, wrong)
         except ProtocolViolation as violation:
             self._counters.add(_COUNTERS.get(type(violation), "messages_malformed"))
+            if isinstance(violation, BadOptions) and (refusal := self._fallback.refuse_options(data, violation)):
+                return refusal
             raise
 
     def _read_fallback(self, data: bytes, error: Exception) -> Any:

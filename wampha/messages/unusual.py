@@ -9,12 +9,13 @@ import msgspec
 from wampha.errors import InvalidArgument, PayloadSizeExceeded, ProtocolViolation, WampError
 from wampha.limits import KIB, Limits
 from wampha.messages import openings, validation
+from wampha.messages.bare_requests import bare_request
 from wampha.messages.carrying import MalformedPayload, PayloadTooDeep, payload_of
 from wampha.messages.cbor_items import SELF_DESCRIBED
 from wampha.messages.cbor_reading import CborReader
 from wampha.messages.loading import load_untrusted, portable, reason_of
 from wampha.messages.model import InvalidPayload
-from wampha.messages.options import TooDeep, is_transparent
+from wampha.messages.options import BadOptions, TooDeep, is_transparent
 from wampha.messages.parts import Parts, split
 from wampha.messages.reading import JsonReader, MsgpackReader
 from wampha.messages.validation import WrongArgument, json_exceeds, tree_exceeds
@@ -31,7 +32,7 @@ def opening_bytes_max(limits: Limits) -> int:
     return max(limits.options_bytes_max, OPENING_BYTES)
 
 
-class TooManyElements(ProtocolViolation):
+class TooManyElements(BadOptions):
     """The message has too many lists, maps, keys and scalars outside its payload."""
 
 
@@ -39,7 +40,8 @@ class FallbackReader:
     """Parses the messages that a format's fast reader rejects.
 
     If only the payload is unacceptable, it returns the header and the error, as `InvalidPayload`. For any other error
-    it raises ProtocolViolation. If that is a WrongArgument, call `refuse_argument` next.
+    it raises ProtocolViolation. If that is a WrongArgument, call `refuse_argument` next. If it is BadOptions, call
+    `refuse_options`.
     """
 
     def __init__(
@@ -77,6 +79,13 @@ class FallbackReader:
         message = self._reread(header, wrong)
         self._counters.add("payloads_refused")
         return InvalidPayload(message, InvalidArgument(f"{wrong}."), wrong_argument=True)
+
+    def refuse_options(self, data: bytes, bad: BadOptions) -> InvalidPayload | None:
+        """Return `InvalidPayload` to fail only the message's request, or None if its session must end."""
+        request = bare_request(self._family, data)
+        if request is None:
+            return None
+        return InvalidPayload(request, InvalidArgument(f"{bad}."), wrong_argument=True)
 
     def read(self, data: bytes, error: Exception) -> Any:
         """Parse a message after the fast reader raised `error`. Return `InvalidPayload` if only the payload is refused.
@@ -169,7 +178,7 @@ class FallbackReader:
         except RecursionError:
             raise TooDeep(too_deep) from None
         except Untranscodable as error:
-            raise ProtocolViolation(f"the message cannot be read: {error}") from None
+            raise BadOptions(f"the message cannot be read: {error}") from None
         except Exception as error:  # libraries raise all kinds of errors for untrusted input
             name = FORMAT_NAMES[self._family]
             raise ProtocolViolation(f"the message is not valid {name}: {reason_of(error)}") from None

@@ -3,7 +3,7 @@ import type { Host } from "./host.js";
 import { encodePayload } from "./json.js";
 import type { Kwargs } from "./types.js";
 
-const CHARACTERS_MAX = 16 << 10; // a node ends a session whose options exceed `limits.options_bytes_max`
+const CHARACTERS_MAX = 16 << 10; // a node refuses a request whose options exceed `limits.options_bytes_max`
 const DEPTH_MAX = 16; // or `limits.nesting_depth_max`
 const CUSTOM = /^_(?!(acknowledge|retain|publication|key|delay_s)$)/; // the others are the router's
 

@@ -116,7 +116,8 @@ def test_the_limit_is_exact_for_args_and_session_messages(family: Family) -> Non
         subscribe = [32, 1, {"_x": [300] * (993 + count)}, "a"]
         if refused:
             assert "more than 1000 " in wire.refusal(family, ENCODE[family](publish))
-            for message in (hello, subscribe, [16, 1, subscribe[2], "a", []]):
+            assert "more than 1000 " in str(wire.parse(family, subscribe).error)
+            for message in (hello, [16, 1, subscribe[2], "a", []]):
                 with pytest.raises(ProtocolViolation, match="more than 1000 "):
                     wire.parse(family, message)
         else:

@@ -184,7 +184,7 @@ JSON_WRONG = [
     (b'[16,1,{},"a",[],{1:2}]', "the message is not valid JSON"),
     (b"[16," + b"9" * 5000 + b',{},"a"]', "the message is not valid JSON"),
     (b"[16," + b"9" * 400 + b',{},"a"]', f"PUBLISH.Request must be {ID}, not an integer of more than 128 bits"),
-    (b'[32,1,{"_x":"\\u0000***"},"a"]', "the message cannot be read: a JSON string begins with NUL"),
+    (b'[64,1,{"_x":"\\u0000***"},"a"]', "the message cannot be read: a JSON string begins with NUL"),
 ]
 
 MSGPACK_WRONG = [

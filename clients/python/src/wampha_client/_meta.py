@@ -9,7 +9,7 @@ from typing import Any, Final
 from wampha_client._json import encode_payload
 from wampha_client._values import Encoder
 
-_BYTES_MAX: Final = 16 << 10  # a node ends a session whose options exceed `limits.options_bytes_max`
+_BYTES_MAX: Final = 16 << 10  # a node refuses a request whose options exceed `limits.options_bytes_max`
 _DEPTH_MAX: Final = 16  # or `limits.nesting_depth_max`
 _ROUTERS: Final = frozenset(("_acknowledge", "_retain", "_publication", "_key", "_delay_s"))
 

@@ -415,6 +415,9 @@ class RecorderClient:
     def channel_data(self, binding: str) -> bytes:
         return no_channel(binding)
 
+    def message_bytes_max(self) -> int | None:
+        return None
+
     def connection_details(self) -> Mapping[str, Any]:
         return {"peer": "tcp4:192.0.2.1:50000"}
 

@@ -80,6 +80,10 @@ class Wire:
                 return refusal
             raise
 
+    def parse_head(self, head: bytes) -> Any:
+        """Return the request that an oversized message begins with, or None if that request cannot fail alone."""
+        return self._fallback.read_head(head)
+
     def _read_fallback(self, data: bytes, error: Exception) -> Any:
         """Parse a message that the fast reader rejected, such as HELLO. Cache a short HELLO that names no user."""
         message = self._fallback.read(data, error)

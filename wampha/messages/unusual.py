@@ -11,15 +11,15 @@ from wampha.limits import KIB, Limits
 from wampha.messages import openings, validation
 from wampha.messages.bare_requests import bare_request
 from wampha.messages.carrying import MalformedPayload, PayloadTooDeep, payload_of
-from wampha.messages.cbor_items import SELF_DESCRIBED
+from wampha.messages.cbor_items import BREAK, SELF_DESCRIBED
 from wampha.messages.cbor_reading import CborReader
 from wampha.messages.loading import load_untrusted, portable, reason_of
-from wampha.messages.model import InvalidPayload
+from wampha.messages.model import Call, InvalidPayload, Publish
 from wampha.messages.options import BadOptions, TooDeep, is_transparent
 from wampha.messages.parts import Parts, split
 from wampha.messages.reading import JsonReader, MsgpackReader
 from wampha.messages.validation import WrongArgument, json_exceeds, tree_exceeds
-from wampha.messages.values import CBOR, JSON, Family, Untranscodable, dump
+from wampha.messages.values import CBOR, JSON, MSGPACK, Family, Untranscodable, dump
 from wampha.metrics import Counters
 
 FORMAT_NAMES: Final = {Family.JSON: "JSON", Family.MSGPACK: "MessagePack", Family.CBOR: "CBOR"}
@@ -86,6 +86,22 @@ class FallbackReader:
         if request is None:
             return None
         return InvalidPayload(request, InvalidArgument(f"{bad}."), wrong_argument=True)
+
+    def read_head(self, head: bytes) -> Any:
+        """Return the request that `head` begins, without its payload. Return None if it cannot fail alone."""
+        request = bare_request(self._family, head)
+        if request is None:
+            return None
+        parts = self._split(head + _LIST_ENDS[self._family])
+        if parts is None or not parts.payload:
+            # A CALL's option `progress` may be cut off. The rest of its upload would then start a new call.
+            return None if isinstance(request, Call) else request
+        try:
+            message = self._header(parts)
+        except ProtocolViolation:
+            return request
+        is_unanswered = isinstance(message, Publish) and not message.options.get("acknowledge")
+        return None if is_unanswered else message
 
     def read(self, data: bytes, error: Exception) -> Any:
         """Parse a message after the fast reader raised `error`. Return `InvalidPayload` if only the payload is refused.
@@ -189,3 +205,4 @@ class FallbackReader:
 
 
 _ERROR: Final = 8
+_LIST_ENDS: Final = {JSON: b"]", MSGPACK: b"", CBOR: bytes((BREAK,))}

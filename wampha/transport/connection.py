@@ -18,6 +18,7 @@ from wampha.messages.validation import SESSION_FORMS
 from wampha.routing.replies import CALL, INVOCATION
 from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.routing.sessions.end_reasons import EVENTS_MISSED, LOST, Ending, EndReason
+from wampha.routing.sessions.session import Session
 from wampha.system.logger import Logger
 from wampha.system.sockets import client_address, close_system_socket, has_unread_data
 from wampha.system.twisted_internals import is_direct, read_direct
@@ -27,6 +28,7 @@ from wampha.transport.liveness import KEEPALIVE_MIN_S, NO_TCP_RESPONSE, Silence,
 from wampha.transport.output.delivery import log_undelivered
 from wampha.transport.output.frames import Serializer, TooLarge
 from wampha.transport.output.outbox import NO_OUTBOX, ClientOutbox
+from wampha.transport.oversized import refusal_of
 from wampha.transport.proxies.forwarded_client import ForwardedClient, forwarded_client
 from wampha.transport.timeouts import Deadlines
 from wampha.transport.tls import channel_data, client_certificate
@@ -331,6 +333,36 @@ class ClientConnection:
                 self._client_handler.receive(message)
             except RetryLater as later:
                 self._wait_with(message, later)
+
+    def _callee(self) -> Session | None:
+        """Return the connection's open session, if that has a procedure or owes an answer."""
+        if self.phase is not OPEN or self._client_handler is None or not self._client_handler.established:
+            return None
+        session = self._client_handler.session
+        return session if session is not None and (session.registrations or session.invocations) else None
+
+    def _refuse_oversized(self, head: bytes, size: str, *, closes: bool) -> bool:
+        """Fail the request of a callee's oversized message. Return False if the caller must close the connection.
+
+        `oversized.refusal_of` explains the arguments.
+        """
+        session = self._callee()
+        if session is None:
+            return False
+        assert self._client_handler is not None and self._serializer is not None
+        bytes_max = self.message_bytes_max()
+        refusal = refusal_of(head, self._serializer, session, size=size, bytes_max=bytes_max, closes=closes)
+        if refusal is None:
+            return False
+        try:
+            self._client_handler.receive(refusal)
+        except RetryLater as later:
+            if not closes:
+                self._wait_with(refusal, later)
+        return not closes
+
+    def message_bytes_max(self) -> int:
+        return self.service.limits.message_bytes_max
 
     def _malformed(self, body: bytes, violation: ProtocolViolation) -> None:
         assert self._client_handler is not None

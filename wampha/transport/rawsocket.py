@@ -26,6 +26,7 @@ from wampha.transport.output.frames import (
     rawsocket_message,
 )
 from wampha.transport.output.write_batching import PORTION
+from wampha.transport.oversized import HEAD_BYTES
 
 MAGIC: Final = 0x7F
 MAY_BLOCK: Final = b"may block"  # a hosted component's first PONG: an unanswered ping must not disconnect it
@@ -86,7 +87,7 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
             length = RAWSOCKET_PREFIX.unpack_from(data, at)[0] & RAWSOCKET_LENGTH_MAX
             if kind > RAWSOCKET_PONG or length > self._receives_max:
                 if length or kind not in _KINDS_WITH_25TH_BIT or self._receives_max < RAWSOCKET_16_MIB:
-                    self._refuse_frame(kind, length)
+                    self._refuse_frame(kind, length, data[at:])
                     return
                 kind = kind - RAWSOCKET_25TH_BIT
                 length = RAWSOCKET_16_MIB
@@ -117,12 +118,25 @@ class RawSocketConnection(ClientConnection, WampRawSocketServerProtocol):
         else:
             self.outbox.write(rawsocket_frame(RAWSOCKET_PONG, payload))
 
-    def _refuse_frame(self, kind: int, length: int) -> None:
+    def _refuse_frame(self, kind: int, length: int, frame: bytes) -> None:
+        """Send ABORT and close, as the specification demands. `frame` has the bytes that have arrived so far.
+
+        From a callee, first wait for the message's head, and fail the call that it answers.
+        """
+        if kind == RAWSOCKET_MESSAGE and self._callee() is not None:
+            head_end = _PREFIX + min(length, HEAD_BYTES)
+            if len(frame) < head_end:
+                self._keep(frame, head_end - len(frame))
+                return
+            self._refuse_oversized(frame[_PREFIX:head_end], str(length), closes=True)
         if kind > RAWSOCKET_PONG:
             self.violated(f"unknown frame type 0x{kind:02x}; expected 0 (message), 1 (PING) or 2 (PONG)")
         else:
             self.service.counters.add("messages_too_large")
             self.violated(f"the message has {length} bytes, this router accepts at most {self._receives_max}")
+
+    def message_bytes_max(self) -> int:
+        return self._receives_max
 
     # ---- opening handshake
 

@@ -459,6 +459,7 @@ export class Client<A extends types.Api = types.Untyped> {
     this.#requests.joined(link);
     this.#login.keepAlive(link);
     link.onBeat = () => this.#askPosition(link).catch(ignore);
+    link.onError = (error) => this.#host.report(error);
     link.onGap = () => this.#feeds().forEach((feed) => feed.onGap());
     this.#isConnected.set(true);
     this.#setState("connected");

@@ -44,6 +44,8 @@ export class Connection extends Scope {
   readonly unread: string[] = [];
   hasSession = false;
   wasTooLarge = false;
+  /** A node before 0.14.0 does not announce it. */
+  messageBytesMax = Infinity;
   onAccept: () => void = ignore;
   onOpen: () => void = ignore;
   onUnread: () => void = ignore;

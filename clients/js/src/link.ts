@@ -108,8 +108,8 @@ export class Link extends Scope implements Listener {
   identity?: string;
   expiresInS?: number;
   wasTooLarge = false;
-  /** The largest message that was sent. `request` is 0 for an answer to a call. */
-  largest = { bytes: 0, uri: "", request: 0 };
+  /** The largest message that was sent, or the latest one above the node's limit. `request` is 0 for an answer to a call. */
+  largest = { bytes: 0, uri: "", request: 0, isReported: false };
   /** The lifetime of a finished job's expiring key, or 0 if the node lets none expire. */
   keyLifetimeS = 0;
   /** The node knows delayed jobs. */
@@ -128,6 +128,7 @@ export class Link extends Scope implements Listener {
   onOffer: (seconds: number) => void = ignore;
   onMoved: () => void = ignore;
   onGap: () => void = ignore;
+  onError: (error: WampError) => void = ignore;
 
   readonly #asked = new Map<number, Asked>(); // by request id
   readonly #topics = new Map<string, Topic>(); // by match and topic
@@ -211,11 +212,15 @@ export class Link extends Scope implements Listener {
     const { payload, uri = "", request = 0 } = message;
     const head = JSON.stringify(message.head);
     const text = payload ? `${head.slice(0, -1)},${payload}]` : head;
-    const mayBeLargest = text.length * 3 > this.largest.bytes; // in UTF-8
-    const bytes = mayBeLargest && /[^ -~]/.test(text) ? new TextEncoder().encode(text).length : text.length;
-    if (bytes > this.largest.bytes) this.largest = { bytes, uri, request };
     message.connection ??= this.connection;
+    const bytesMax = message.connection.messageBytesMax;
+    const needsExactSize = text.length * 3 > Math.min(this.largest.bytes, bytesMax); // in UTF-8
+    const bytes = needsExactSize && /[^ -~]/.test(text) ? new TextEncoder().encode(text).length : text.length;
+    const isReported = bytes > bytesMax && (message.head[0] === YIELD || message.head[0] === ERROR);
+    if (bytes > bytesMax || bytes > this.largest.bytes) this.largest = { bytes, uri, request, isReported };
     message.connection.send(text);
+    // The node reports it only to the caller.
+    if (isReported) this.onError(tooLarge(`The result of ${uri} was too large: ${bytes} bytes, and the limit is ${bytesMax}.`));
   }
 
   /** End the session at once. */
@@ -532,6 +537,7 @@ export class Link extends Scope implements Listener {
   #readWelcome(id: number, details: Kwargs): void {
     const { authid, authrole, authmethod = "anonymous", authextra, x_handle = "" } = details;
     this.connection.hasSession = true;
+    this.connection.messageBytesMax = details.x_message_bytes_max ?? Infinity;
     this.#handle = x_handle;
     this.registerBytesMax = details.x_register_bytes_max;
     this.keyLifetimeS = details.x_key_lifetime_s ?? 0;
@@ -572,4 +578,8 @@ export class Link extends Scope implements Listener {
     const flush = () => (this.tail?.connection === connection ? this.tail.pace(request) : this.#flush(connection));
     handler({ call, link: this, job: details.x_job, sendPart, flush, finish });
   }
+}
+
+export function tooLarge(text: string): WampError {
+  return new WampError("wamp.error.payload_size_exceeded", [`${text} Send less, or raise \`limits.message_bytes_max\`.`]);
 }

@@ -2,7 +2,7 @@ import { Command, type Replies } from "./commands.js";
 import { Lost } from "./connection.js";
 import type { Host } from "./host.js";
 import { encodePayload } from "./json.js";
-import { type Link, type OnPart, Undelivered } from "./link.js";
+import { type Link, type OnPart, tooLarge, Undelivered } from "./link.js";
 import { optionsOf } from "./meta.js";
 import { inSnakeCase, readOptions } from "./options.js";
 import { Flag, ignore, later } from "./scope.js";
@@ -234,10 +234,10 @@ export class Requests {
     this.#link = undefined;
     this.#paused.clear();
     const sent = [...this.#pending].filter((request) => request.sentOn === link);
-    if (link.wasTooLarge) {
+    if (link.wasTooLarge && !link.largest.isReported) {
       const { bytes, uri, request } = link.largest;
       const message = `The node closed the connection because the ${request ? "request for" : "result of"} ${uri} was too large: ${bytes} bytes.`;
-      const error = new WampError("wamp.error.payload_size_exceeded", [`${message} Send less, or raise \`limits.message_bytes_max\`.`]);
+      const error = tooLarge(message);
       const cause = sent.find(({ id }) => id === request);
       if (cause) this.#fail(cause, error); // a repeat would end the next connection too
       else this.#host.report(error);

@@ -190,6 +190,20 @@ const checks = {
     assert.equal(await client.call("wamp.subscription.lookup", [`${pump}.reply`]), null);
     await Promise.all([assert.rejects(client.request("nobody"), { uri: "wamp.error.canceled" }), client.close()]);
   },
+
+  async aBackendOutlastsItsOversizedMessages() {
+    const [backend, user] = [create(), create()];
+    backend.register("large.result", () => "é".repeat(40_000));
+    await backend.register("large.event", () => backend.publish("news", ["x".repeat(80_000)])).ready();
+    const { id } = backend.session;
+    for (let count = 0; count < 2; count++) {
+      await assert.rejects(user.call("large.result", [], { repeatable: true }), { uri: "wamp.error.payload_size_exceeded" });
+      assert.match(errors.pop()[0].message, /The result of large.result was too large: 800\d\d bytes/);
+    }
+    await assert.rejects(user.call("large.event", [], { repeatable: true }));
+    assert.match(errors.pop()[0].message, /The PUBLISH has/);
+    assert.equal(backend.session.id, id);
+  },
 };
 
 for (const [name, check] of Object.entries(checks)) {

@@ -245,6 +245,19 @@ async def a_request_gets_only_its_own_reply():
     assert (await error_of(unanswered)).uri == "wamp.error.canceled"
 
 
+async def a_backend_outlasts_its_oversized_messages():
+    async with create() as backend, create() as user:
+        session = await backend.ready()
+        backend.register("large.result", lambda _: "é" * 40_000)
+        await backend.register("large.event", lambda _: backend.publish("news", "x" * 80_000)).ready()
+        error = await error_of(user.call("large.result", repeatable=True))
+        assert error.uri == "wamp.error.payload_size_exceeded", error
+        assert "The result of large.result was too large" in str(errors.pop())
+        await error_of(user.call("large.event", repeatable=True))
+        assert "The PUBLISH has" in str(errors.pop())
+        assert backend.session == session
+
+
 def the_blocking_client_has_hooks_and_requests():
     @contextmanager
     def note(request):
@@ -266,6 +279,7 @@ async def main():
     for each in (
         metadata_arrives_and_imitates_nothing,
         binary_metadata_keeps_its_bytes,
+        a_backend_outlasts_its_oversized_messages,
         a_callee_that_is_removed_without_a_reason_keeps_its_session,
         hooks_nest_and_keep_the_order,
         a_hook_that_raises_fails_only_its_own_request,

@@ -6,7 +6,7 @@ from typing import Any
 
 from tests.support.wire import FAMILIES, Wire
 from wampha.errors import ProtocolViolation
-from wampha.messages.model import NO_OPTIONS, Event
+from wampha.messages.model import NO_OPTIONS, Event, InvalidPayload
 from wampha.messages.payload import Family, Payload, Untranscodable
 
 SEEDS: list[Any] = [
@@ -29,11 +29,15 @@ SEEDS: list[Any] = [
 
 def judge(wire: Wire, family: Family, data: bytes) -> bool:
     """Return True if the bytes are a message. Any exception other than a violation is a bug."""
+    head = wire[family].parse_head(data)  # as if an oversized message began with these bytes
     try:
         message = wire[family].parse(data)
     except ProtocolViolation as refused:
         assert 0 < len(str(refused)) <= 300
         return False
+    if head is not None:
+        sent = message.message if isinstance(message, InvalidPayload) else message
+        assert (type(head), head.request) == (type(sent), sent.request)
     deliver(wire, getattr(message, "payload", None), getattr(message, "options", NO_OPTIONS))
     return True
 

@@ -91,7 +91,7 @@ class Login:
             self._authentication.check_expiry(grant)
         session, details = session_manager.join(hello, self._request, grant, connection)
         if type(handle) is str:
-            details = {**details, **session_manager.package_details(session)}
+            details = {**details, **session_manager.package_details(session, connection.client)}
         connection.welcome(session, details)
         session_manager.welcomed(session, self._request)
         self._authentication.granted(self._request, grant, session)

@@ -302,11 +302,12 @@ class SessionManager(Part):
             details["authextra"] = welcome_authextra(authextra, self._ledger.incarnation, peer)
         return details
 
-    def package_details(self, session: Session) -> Options:
+    def package_details(self, session: Session, client: Client) -> Options:
         """Build the further WELCOME.Details for a client package."""
         details: dict[str, Any] = {
             "x_handle": self.former_sessions.handle(session),
             "x_register_bytes_max": self.register_bytes_max,
+            "x_message_bytes_max": client.message_bytes_max(),
         }
         if self._limits.expire_leftovers and self.realm_of(session).rules.queues:
             details["x_key_lifetime_s"] = KEY_LIFETIME_S

@@ -58,7 +58,7 @@ class Manager(SessionEnder, Protocol):
 
     def welcome_details(self, realm: Realm, session: Session, peer: ClientAddress) -> Options: ...
 
-    def package_details(self, session: Session) -> Options: ...
+    def package_details(self, session: Session, client: Client) -> Options: ...
 
 
 class ResumeCoordinator:
@@ -342,7 +342,8 @@ class ResumeCoordinator:
         dropped = resumption.session_outbox.dropped - used.dropped
         move = {"repeat": remainder.repeat, "dropped": dropped}
         self._counters.add("moves_arrived")
-        self._welcome(resumption, takeover.connection, {**self._manager.package_details(session), "x_handover": move})
+        details = self._manager.package_details(session, takeover.connection.client)
+        self._welcome(resumption, takeover.connection, {**details, "x_handover": move})
         self._make_ordinary(resumption)
 
     # ---- resuming and migrating

@@ -321,6 +321,9 @@ class SessionOutbox:
     def channel_data(self, binding: str) -> bytes:
         return no_channel(binding) if self._client is None else self._client.channel_data(binding)
 
+    def message_bytes_max(self) -> int | None:
+        return None if self._client is None else self._client.message_bytes_max()
+
     def connection_details(self) -> Mapping[str, Any]:
         client = self._client or self._muted
         return {} if client is None else client.connection_details()

@@ -61,6 +61,9 @@ class Unconnected(Client):
     def channel_data(self, binding: str) -> bytes:
         return no_channel(binding)
 
+    def message_bytes_max(self) -> int | None:
+        return None
+
     def connection_details(self) -> Mapping[str, Any]:
         return {}
 

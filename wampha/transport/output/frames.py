@@ -50,6 +50,8 @@ class Serializer(Protocol):
     @property
     def BINARY(self) -> bool: ...  # noqa: N802
 
+    def parse_head(self, head: bytes) -> Any: ...
+
     def parse(self, data: bytes) -> Any:
         """Parse one message. Raises ProtocolViolation for any invalid input."""
 

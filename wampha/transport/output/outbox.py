@@ -53,6 +53,8 @@ class OutboxConnection(Protocol):
 
     def channel_data(self, binding: str) -> bytes: ...
 
+    def message_bytes_max(self) -> int: ...
+
     def connection_details(self) -> Mapping[str, Any]: ...
 
     def cookie(self) -> BrowserCookie | None: ...
@@ -173,6 +175,9 @@ class ClientOutbox:
 
     def channel_data(self, binding: str) -> bytes:
         return self._connection.channel_data(binding)
+
+    def message_bytes_max(self) -> int:
+        return self._connection.message_bytes_max()
 
     def connection_details(self) -> Mapping[str, Any]:
         return self._connection.connection_details()

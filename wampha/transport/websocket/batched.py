@@ -10,6 +10,7 @@ from twisted.python.failure import Failure
 from wampha.errors import ProtocolViolation
 from wampha.transport.connection import Phase
 from wampha.transport.output.frames import MASKED_HEADER_MIN
+from wampha.transport.oversized import SkippedMessage
 from wampha.transport.websocket import message_batching
 from wampha.transport.websocket.message_batching import Batching
 from wampha.transport.websocket.protocol import UNBOUNDED, WebSocketConnection
@@ -53,6 +54,24 @@ class BatchedWebSocketConnection(WebSocketConnection):
 
     def _split(self, body: bytes) -> Iterator[bytes]:
         return self._batching.split(body)
+
+    def _skip(self, skipped: SkippedMessage, data: bytes) -> None:
+        offset = skipped.received
+        skipped.add(data)
+        if skipped.first_ends_at is None:
+            skipped.first_ends_at = self._batching.end_of_first(skipped.head, data, offset)
+
+    def _may_skip(self, skipped: SkippedMessage) -> bool:
+        """Skip only a batch of one message. Further messages would vanish without an error."""
+        has_more = skipped.first_ends_at is not None and skipped.first_ends_at < self.message_data_total_length
+        return not has_more and super()._may_skip(skipped)
+
+    def _wamp_head(self, head: bytes) -> bytes:
+        """Return the start of the batch's first message, or nothing if that one is known to be within the limit."""
+        end = self._batching.end_of_first(head, head, 0)
+        if end is not None and end <= self.maxMessagePayloadSize:
+            return b""
+        return head[message_batching.PREFIX :] if self._batching is message_batching.BINARY else head
 
     def on_closed(self, reason: Failure | None = None) -> None:
         """Discard the unrouted messages of the current batch. Then clean up as for any closed connection."""

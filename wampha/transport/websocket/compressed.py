@@ -6,6 +6,7 @@ other compressed messages unchanged, and `route` inflates all messages in the sa
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Callable, Iterable, Iterator
 from itertools import starmap
 from typing import Any, Final, NamedTuple
@@ -18,6 +19,7 @@ from wampha.messages.unusual import opening_bytes_max
 from wampha.transport.connection import OPEN
 from wampha.transport.output.frames import Serializer, header_length, websocket_frame
 from wampha.transport.output.write_batching import PORTION
+from wampha.transport.oversized import HEAD_BYTES, SkippedMessage
 from wampha.transport.websocket.batched import BatchedWebSocketConnection
 from wampha.transport.websocket.compression_limits import CompressionLimits, InflationQueue
 from wampha.transport.websocket.deflate import (
@@ -63,10 +65,18 @@ class _PassThrough:
 _PASS_THROUGH: Final = _PassThrough()
 
 
+def _inflated_head(data: bytes) -> bytes:
+    try:
+        return inflated_prefix(data, HEAD_BYTES)
+    except zlib.error:
+        return b""
+
+
 class CompressedWebSocketConnection(WebSocketConnection):
     """A connection that may negotiate compression. If it does not, its class changes to `WebSocketConnection`."""
 
     READS_AHEAD = False  # a long frame may inflate to megabytes
+    SKIPS_COMPRESSED = True  # the connection can outlast an oversized compressed message
 
     _agreement: Agreement | None = None
     _inflated_bytes = 0  # since the last call of `consume`
@@ -156,8 +166,7 @@ class CompressedWebSocketConnection(WebSocketConnection):
     def _inflate(self, deflated: _Deflated) -> bytes | None:
         """Return the inflated message, or None if it must wait in an `InflationQueue`, is corrupt, or is too large.
 
-        A corrupt or oversized message closes the connection. Only inflating reveals the size, so this tries increasing
-        size limits.
+        A corrupt message closes the connection. Only inflating reveals the size, so this tries increasing size limits.
         """
         assert self._client_handler is not None
         body, exceeds, _ = deflated
@@ -192,9 +201,26 @@ class CompressedWebSocketConnection(WebSocketConnection):
             finally:
                 if queue is not None:
                     queue.spend(allowed)
+        self._refuse_inflated(body, bytes_max)
+        return None
+
+    # ---- oversized messages
+
+    def _refuse_inflated(self, body: bytes, bytes_max: int) -> None:
+        """Fail the request of a message that inflates beyond the limit, or close the connection."""
+        head = super()._wamp_head(_inflated_head(body))
+        if self._refuse_oversized(head, f"more than {bytes_max}", closes=not self.SKIPS_COMPRESSED):
+            self.service.counters.add("messages_too_large")
+            self._count(bytes_max)
+            return
         reason = f"a compressed message is too large: it inflates to more than {bytes_max} bytes"
         self._max_message_size_exceeded(bytes_max + 1, bytes_max, reason)
-        return None
+
+    def _may_skip(self, skipped: SkippedMessage) -> bool:
+        return (self.SKIPS_COMPRESSED or not self._isMessageCompressed) and super()._may_skip(skipped)
+
+    def _wamp_head(self, head: bytes) -> bytes:
+        return super()._wamp_head(_inflated_head(head) if self._isMessageCompressed else head)
 
     # ---- messages that wait
 
@@ -247,6 +273,8 @@ class CompressedWebSocketConnection(WebSocketConnection):
 
 
 class BatchedCompressedWebSocketConnection(CompressedWebSocketConnection, BatchedWebSocketConnection):  # type: ignore[misc]  # as `WebSocketConnection`
+    SKIPS_COMPRESSED = False  # only inflating all of a batch would show that it has no further message
+
     def use(self, batching: Batching) -> None:
         """Switch to this batch format. Each outgoing message is compressed separately, so clients can share it."""
         super().use(batching)

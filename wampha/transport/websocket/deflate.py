@@ -130,7 +130,7 @@ def _decompressor(before: bytes) -> zlib._Decompress:
 
 
 def inflated_prefix(data: bytes, bytes_max: int) -> bytes:
-    """Inflate only the first `bytes_max` bytes of a message that this node compressed."""
+    """Inflate only the first `bytes_max` bytes of a message. Raises zlib.error if they are corrupt."""
     return zlib.decompressobj(-_LARGEST_WINDOW_BITS).decompress(data, bytes_max)
 
 

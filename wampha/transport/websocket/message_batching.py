@@ -37,6 +37,13 @@ class Batching:
         self.split: Final = partial(_split_separated, separator) if separator else _split_prefixed
         self.join: Final[Callable[[Sequence[bytes]], bytes]] = partial(joined, first)
 
+    def end_of_first(self, head: bytes | bytearray, piece: bytes, offset: int) -> int | None:
+        """Return the end of a batch's first message, if the batch's `head` or its `piece` at `offset` shows it."""
+        if not self._separator:
+            return PREFIX + int.from_bytes(head[:PREFIX], "big") if len(head) >= PREFIX else None
+        at = piece.find(self._separator)
+        return None if at < 0 else offset + at + 1
+
     def split_pieces(self, pieces: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
         """Split a batch that comes in pieces, and yield (offset in the batch, message). Raises ProtocolViolation.
 

@@ -36,6 +36,7 @@ from wampha.transport.output.frames import (
     whole_text,
 )
 from wampha.transport.output.write_batching import PORTION
+from wampha.transport.oversized import HEAD_BYTES, SKIPPED_BYTES_MAX, SKIPPING_MAX_S, SkippedMessage
 from wampha.transport.proxies.forwarded_client import ForwardingError
 from wampha.transport.websocket import autobahn_overrides as overrides
 
@@ -73,6 +74,9 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol, metacla
     _named_subprotocol = True
     _framings = websocket_text, websocket_binary
     _close_code = WampWebSocketServerProtocol.CLOSE_STATUS_CODE_NORMAL
+    _skipped: SkippedMessage | None = None
+    message_data: list[bytes]
+    message_data_total_length: int
     current_frame: Any = None
     inside_message = False
     data: bytes
@@ -418,9 +422,74 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol, metacla
 
     def onMessageEnd(self) -> None:  # noqa: N802 - Autobahn's name
         """Deliver the message as Autobahn does, but without notifying its unused listeners."""
-        if not self.failedByMe:
+        if self._skipped is not None:
+            self._end_skipping(self._skipped)
+        elif not self.failedByMe:
             self.onMessage(b"".join(self.message_data), self.message_is_binary)
         self.message_data = []
+
+    # ---- a callee's oversized message
+
+    def onMessageFrameBegin(self, length: int) -> None:  # noqa: N802 - Autobahn's name
+        """Start to skip a callee's message once it exceeds the limit. For other clients, Autobahn then closes."""
+        is_oversized = self.message_data_total_length + length > self.maxMessagePayloadSize
+        if is_oversized and self._skipped is None and self._callee() is not None:
+            self._skipped = SkippedMessage(deadline=self.service.reactor.seconds() + SKIPPING_MAX_S)
+            self._skip(self._skipped, b"".join(self.message_data))
+            self.message_data = []
+        if self._skipped is None:
+            super().onMessageFrameBegin(length)
+        else:
+            self.message_data_total_length += length
+            self.frame_data = []
+
+    def onFrameData(self, payload: bytes) -> bool | None:  # noqa: N802 - Autobahn's name
+        """Discard the data of a skipped message, and pass all other data to Autobahn."""
+        skipped = self._skipped
+        result: bool | None = None
+        if skipped is None or self.current_frame.opcode & _CONTROL:
+            result = super().onFrameData(payload)
+        else:
+            self._skip(skipped, payload)
+        if skipped is not None and (len(skipped.head) == HEAD_BYTES or self._is_overdue(skipped)):
+            self._check_skipped(skipped)
+        return result
+
+    def _skip(self, skipped: SkippedMessage, data: bytes) -> None:
+        skipped.add(data)
+
+    def _end_skipping(self, skipped: SkippedMessage) -> None:
+        self._check_skipped(skipped)
+        if self._skipped is not None:
+            self._skipped = None
+            self.service.counters.add("messages_too_large")
+
+    def _check_skipped(self, skipped: SkippedMessage) -> None:
+        """Fail the skipped message's request, once. Close the connection if that is not enough."""
+        if self.phase is not OPEN:
+            return
+        size = self.message_data_total_length
+        stays_open = self._may_skip(skipped)
+        if not skipped.is_refused:
+            skipped.is_refused = True
+            is_exact = self.current_frame.fin and not self._isMessageCompressed
+            shown_size = str(size) if is_exact else f"at least {size}"
+            stays_open = self._refuse_oversized(self._wamp_head(bytes(skipped.head)), shown_size, closes=not stays_open)
+        if not stays_open:
+            self._skipped = None
+            bytes_max = self.maxMessagePayloadSize
+            reason = f"received WebSocket message size {size} exceeds payload limit of {bytes_max} octets"
+            self._max_message_size_exceeded(size, bytes_max, reason)
+
+    def _may_skip(self, skipped: SkippedMessage) -> bool:
+        return self.message_data_total_length <= SKIPPED_BYTES_MAX and not self._is_overdue(skipped)
+
+    def _is_overdue(self, skipped: SkippedMessage) -> bool:
+        return self.service.reactor.seconds() > skipped.deadline
+
+    def _wamp_head(self, head: bytes) -> bytes:
+        """Return the start of the WAMP message, given the start of the skipped WebSocket message."""
+        return head
 
     # ---- output
 

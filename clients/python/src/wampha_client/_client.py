@@ -608,6 +608,7 @@ class BaseClient:
         run(self._credentials.keep_alive(link)).when_failed(self._host.report)
         link.on_heartbeat = lambda: run(self._ask_position(link))
         link.on_gap = self._on_gap
+        link.on_error = self._host.report
         link.on_offer = lambda offer_s: self._move(link, offer_s)
         link.on_moved = self._set_session
         if not self._scope.error:

@@ -46,6 +46,7 @@ class Connection(Scope):
         self._heartbeat_s: Final = heartbeat_s
         self._listener: Listener | None = None
         self._silent_beats = 1
+        self.message_bytes_max: int | None = None  # a node before 0.14.0 does not announce it
         self._stop_timer = loop.later(heartbeat_s, self._beat)
 
     @property

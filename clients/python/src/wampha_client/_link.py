@@ -72,6 +72,11 @@ class Sent(NamedTuple):
     size: int = 0  # bytes
     uri: str = ""
     request: int = 0  # 0 for an answer to a call
+    is_reported: bool = False  # `on_error` has learned that it is too large
+
+
+def too_large(text: str) -> WampError:
+    return WampError("wamp.error.payload_size_exceeded", f"{text} Send less, or raise `limits.message_bytes_max`.")
 
 
 @dataclass(slots=True)
@@ -179,13 +184,14 @@ class Link(Scope):
         self._size = 0  # of the current message
         self._farewell: WampError | None = None
         self._is_callee = False  # it has sent a REGISTER
-        self.largest = Sent()
+        self.largest = Sent()  # or the latest one above the node's limit, because the node can skip earlier ones
         self.was_too_large = False  # the node has closed the connection for that message
         self.may_retry = False  # the node has refused the login because its authenticator crashed
         self.welcome: Final = Welcome()
         self.has_sent = False  # a publication or a call of the application
         self.joined: Final[Outcome[Session]] = self.guard(Outcome())
         self.on_heartbeat: Callable[[], object] = lambda: None
+        self.on_error: Callable[[WampError], object] = lambda _: None
         self.on_gap: Callable[[], object] = lambda: None
         self.on_offer: Callable[[float], object] = lambda _seconds: None
         self.on_moved: Callable[[Session], object] = lambda _session: None
@@ -247,10 +253,16 @@ class Link(Scope):
 
     def _write(self, message: _Message) -> None:
         data = encode(message.head, message.payload)
-        if len(data) > self.largest.size:
-            self.largest = Sent(len(data), message.uri, message.request)
         message.connection = message.connection or self.connection
+        bytes_max = message.connection.message_bytes_max
+        is_oversized = bytes_max is not None and len(data) > bytes_max
+        is_reported = is_oversized and message.head[0] in (YIELD, ERROR)
+        if is_oversized or len(data) > self.largest.size:
+            self.largest = Sent(len(data), message.uri, message.request, is_reported)
         message.connection.socket.send(data)
+        if is_reported:  # the node reports it only to the caller
+            text = f"The result of {message.uri} was too large: {len(data)} bytes, and the limit is {bytes_max}."
+            self.on_error(too_large(text))
 
     def drop(self, reason: str) -> None:
         """End the session at once."""
@@ -559,6 +571,7 @@ class Link(Scope):
 
     def _read_welcome(self, session: int, details: dict[str, Any]) -> Session:
         self.welcome.read(details)
+        self.connection.message_bytes_max = details.get("x_message_bytes_max")
         extra = details.get("authextra") or {}
         return Session(session, details["authid"], details["authrole"], self.url, extra.get("x_cb_node"))
 

@@ -13,7 +13,7 @@ from typing import Any, Final, Literal
 
 from wampha_client._commands import Command, Replies
 from wampha_client._host import Host
-from wampha_client._link import Link, Sent, Undelivered
+from wampha_client._link import Link, Sent, Undelivered, too_large
 from wampha_client._meta import options_of
 from wampha_client._scope import Outcome, Undo, run
 from wampha_client._values import CANCELED, LEFT, UNAVAILABLE, Outgoing, WampError, failure, unknown_outcome
@@ -321,7 +321,7 @@ class Requests:
         self._link = None
         self._paused = set()
         sent = [request for request in self._pending if request.sent_on is link]
-        if link.was_too_large:
+        if link.was_too_large and not link.largest.is_reported:
             self._report_too_large(link.largest, sent)
         for request in sent:
             request.sent_on = None
@@ -334,10 +334,9 @@ class Requests:
                 request.give_up()
 
     def _report_too_large(self, largest: Sent, sent: list[Request]) -> None:
-        error = WampError(
-            "wamp.error.payload_size_exceeded",
+        error = too_large(
             f"The node closed the connection because the {'request for' if largest.request else 'result of'} "
-            f"{largest.uri} was too large: {largest.size} bytes. Send less, or raise `limits.message_bytes_max`.",
+            f"{largest.uri} was too large: {largest.size} bytes."
         )
         if cause := next((request for request in sent if request.id == largest.request), None):
             cause.fail(error, may_have_run=True)  # a repeat would end the next connection too

@@ -113,7 +113,7 @@ def leaves_calls_waiting_when_a_node_is_lost(patch: Patch) -> None:
 
 
 def leaves_calls_waiting_when_a_callee_is_lost(patch: Patch) -> None:
-    patch.setattr(Callees, "leave", lambda self, session: None)
+    patch.setattr(Callees, "leave", lambda self, session, is_abrupt: None)
 
 
 def ends_a_call_that_is_still_forwarded(patch: Patch) -> None:

@@ -230,6 +230,14 @@ ENTRIES: Final = (
         price="You cannot accept the rare losses of [G7h](guarantees.md#g7-stored-data-survives), or [undone "
         "deletions](storage.md#without-a-data-directory) without a data directory.",
     ),
+    Entry(
+        setting="realms[].procedures[].limit_repeats",
+        value=True,
+        release="0.14",
+        former="A client library repeats a `repeatable` call until its timeout, even if that call [ends each "
+        "backend](repetitions.md#a-call-that-ends-its-backend) that runs it.",
+        price="Callees often lose their connection during a call, as devices on a mobile network do.",
+    ),
 )
 
 

@@ -157,6 +157,11 @@ class ProcedureSettings(UriEntry):
         description="repeat a running call if its callee or that callee's node is lost; set this only if running a "
         "call twice does no harm",
     )
+    limit_repeats: Added[bool] = Field(
+        False,
+        description="make the client libraries stop repeating a call once three callees have lost their connection "
+        "while they ran it",
+    )
     wait_s: float | None = Field(
         None,
         ge=0,

@@ -68,6 +68,7 @@ def _procedure_rule(entry: realms.ProcedureSettings) -> ProcedureRule:
         match=entry.match,
         uri=entry.uri,
         repeatable=entry.repeatable,
+        limits_repeats=entry.limit_repeats,
         wait_s=entry.wait_s,
         silence_s=entry.silence_s,
         timeout_s=entry.timeout_s,

@@ -1,16 +1,27 @@
+import type { Failure } from "./host.js";
+import { LOST_CALLEES_MAX, lostCallees } from "./losses.js";
 import { ignore, type Scope } from "./scope.js";
 
 const BACKLOG_MAX = 10_000;
 const RETRY_MIN_S = 0.5;
 const RETRY_MAX_S = 10;
+const AFTER_LOSSES_S = 300; // the pause of a handler whose calls keep ending their backends
 
-/** Runs a handler once, and reports its exception. Resolves with true after a success. */
-type Step = () => Promise<boolean>;
+/** Runs a handler once, and reports its exception. */
+type Step = () => Promise<Failure | undefined>;
 
 /** Run a handler with backoff until it succeeds, or is no longer needed. Rejects if the scope ends in a pause. */
 export async function persist(scope: Scope, handler: Step, isNeeded = () => true): Promise<void> {
-  for (let pauseS = RETRY_MIN_S; !scope.error && isNeeded() && !(await handler()); pauseS *= 2) {
-    await scope.sleep(Math.min(pauseS, RETRY_MAX_S) * (0.5 + Math.random()));
+  let pauseS = RETRY_MIN_S;
+  let losses = 0;
+  while (!scope.error && isNeeded()) {
+    const failure = await handler();
+    if (!failure) return;
+    const newLosses = lostCallees(failure.error);
+    losses += newLosses;
+    if (newLosses && losses >= LOST_CALLEES_MAX) pauseS = AFTER_LOSSES_S;
+    await scope.sleep(pauseS * (0.5 + Math.random()));
+    pauseS = Math.min(2 * pauseS, RETRY_MAX_S);
   }
 }
 

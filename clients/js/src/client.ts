@@ -298,10 +298,10 @@ export class Client<A extends types.Api = types.Untyped> {
     const attempt = async (handler: () => unknown, failed: (error: unknown) => void) => {
       try {
         await this.runIsolated(handler);
-        return true;
+        return undefined;
       } catch (error) {
         failed(error);
-        return false;
+        return { error };
       }
     };
     const report = (error: unknown, source?: Source) =>

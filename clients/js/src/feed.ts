@@ -1,7 +1,7 @@
 import { Attachment } from "./attachment.js";
 import { Backlog, persist } from "./backlog.js";
 import { Lost } from "./connection.js";
-import type { Host } from "./host.js";
+import type { Failure, Host } from "./host.js";
 import { encodePayload } from "./json.js";
 import type { Link, RawEvent } from "./link.js";
 import { metaOf } from "./meta.js";
@@ -40,7 +40,7 @@ export class Feed extends Attachment {
   cursor?: Cursor;
   readonly #match: Match;
   readonly #onEvent: (event: Event) => unknown;
-  readonly #onMissed: () => Promise<boolean>;
+  readonly #onMissed: () => Promise<Failure | undefined>;
   readonly #getRetained: boolean;
   readonly #takesRemaining: boolean;
   readonly #backlog?: Backlog;

@@ -5,6 +5,11 @@ import type { WampError } from "./values.js";
 /** The call or event that has caused an error. */
 export type Source = Omit<Origin, "realm">;
 
+/** The exception or rejection of a handler. */
+export interface Failure {
+  error: unknown;
+}
+
 /** The services of the client for its parts. */
 export interface Host {
   readonly timeoutS: number;
@@ -20,8 +25,8 @@ export interface Host {
   report(error: unknown, source?: Source): void;
   /** Log a probable mistake of the application, once for each `subject`. */
   warn(message: string, subject?: string): void;
-  /** Run a handler of the application, and report its exception or rejection. Resolves with true after a success. */
-  notify(handler: () => unknown, source?: Source): Promise<boolean>;
+  /** Run a handler of the application, and report its exception or rejection. Resolves with undefined after a success. */
+  notify(handler: () => unknown, source?: Source): Promise<Failure | undefined>;
   /** Build the error for something that took too long. It names the connection's problem, if there is one. */
   timedOut(what: string): WampError;
 }

@@ -3,6 +3,7 @@ import { Lost } from "./connection.js";
 import type { Host } from "./host.js";
 import { encodePayload } from "./json.js";
 import { type Link, type OnPart, tooLarge, Undelivered } from "./link.js";
+import { LOST_CALLEES_MAX, lostCallees, tooManyLosses } from "./losses.js";
 import { optionsOf } from "./meta.js";
 import { inSnakeCase, readOptions } from "./options.js";
 import { Flag, ignore, later } from "./scope.js";
@@ -61,6 +62,7 @@ interface Request {
   stopListening?: () => void; // for a command's reply
   timer?: ReturnType<typeof later>;
   refusal?: WampError; // the reason for the latest repeat
+  lostCallees?: number; // in all its repeats
   sentOn?: Link; // set while it awaits an answer
   id?: number; // on that link
   cancel?: (reason?: string) => void;
@@ -294,7 +296,10 @@ export class Requests {
     request.sentOn = undefined;
     request.mayHaveRun ||= error.mayHaveRun && !declined;
     request.refusal = error;
-    if (declined && error instanceof Undelivered) {
+    request.lostCallees = (request.lostCallees ?? 0) + lostCallees(error);
+    if (request.lostCallees >= LOST_CALLEES_MAX) {
+      this.#fail(request, tooManyLosses(request.uri, request.lostCallees));
+    } else if (declined && error instanceof Undelivered) {
       this.#pause(request.uri, link);
     } else if (request.repeatable && (isUnavailable || (error.uri === CANCELED && error.kwargs.outcome === "unknown"))) {
       link.sleep(REPEAT_PAUSE_S).then(() => this.#pending.has(request) && this.#send(request, link), ignore);

@@ -191,6 +191,21 @@ const checks = {
     await Promise.all([assert.rejects(client.request("nobody"), { uri: "wamp.error.canceled" }), client.close()]);
   },
 
+  async workThatEndsItsBackendsIsNotRepeated() {
+    const client = create();
+    let runs = 0;
+    client.register("fatal", () => {
+      runs++;
+      throw new WampError("wamp.error.canceled", ["As the router would answer."], { outcome: "unknown", lost_callees: 1 });
+    });
+    await client.subscribe("kept.fatal", () => client.call("fatal", [], { repeatable: true }), { sequential: true }).ready();
+    await client.publish("kept.fatal");
+    await until(() => errors.length);
+    assert.equal(errors.pop()[0].kwargs.lost_callees, 3);
+    await sleep(1000); // longer than the usual first pause
+    assert.equal(runs, 3);
+  },
+
   async aBackendOutlastsItsOversizedMessages() {
     const [backend, user] = [create(), create()];
     backend.register("large.result", () => "é".repeat(40_000));

@@ -63,8 +63,8 @@ def test_each_released_or_recommended_profile_is_frozen():
     assert list(FROZEN)[-1] == RECOMMENDED
 
 
-def test_0_14_has_the_values_of_0_13():
-    assert added_by("0.14") == V0_13
+def test_0_14_adds_to_the_values_of_0_13():
+    assert added_by("0.14") == {**V0_13, "realms[].procedures[].limit_repeats": True}
 
 
 def test_each_setting_is_declared_once_and_differs_from_the_schemas_default():

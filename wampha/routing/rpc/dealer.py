@@ -20,7 +20,7 @@ from typing import Final
 from wampha.errors import Canceled, ConcurrencyReached, ProtocolViolation, TimedOut, Unavailable, Untaken
 from wampha.messages.model import NO_OPTIONS, Call, Cancel, Error
 from wampha.messages.options import BINARY
-from wampha.messages.relayed import PROGRESS, RESULT, CallEnd, Reply
+from wampha.messages.relayed import ABRUPT, PROGRESS, RESULT, CallEnd, Reply
 from wampha.names.uri import OPEN_PROCEDURES, is_reserved
 from wampha.routing.ports import Ports
 from wampha.routing.rpc import call_limit
@@ -95,14 +95,14 @@ class Dealer:
         self.choice.adapt(rules, self.waits.rules)
         self.callees.adapt(rules)
 
-    def leave(self, session: Session) -> None:
+    def leave(self, session: Session, *, is_abrupt: bool) -> None:
         """End the calls that an ended session made, and fail those that it was serving.
 
         A call that it served is rerouted instead if it is repeatable.
         """
         self._away.discard(session)
         self._calls.caller_left(session)
-        self.callees.leave(session)
+        self.callees.leave(session, is_abrupt=is_abrupt)
 
     # ---- CALL
 
@@ -243,8 +243,16 @@ class Dealer:
             self._router.requeue(pending)
         elif answer is CallEnd.NOT_DELIVERED:
             self.declined(pending, _not_delivered(reply.error, pending.ensure_history().may_wait))
+        elif answer is CallEnd.UNAVAILABLE:
+            self.declined(pending, NotTaken.UNAVAILABLE)
         else:
-            self.declined(pending, NotTaken.UNAVAILABLE if answer is CallEnd.UNAVAILABLE else NotTaken.LOST)
+            self.callee_left(pending, is_abrupt=reply.error == ABRUPT)
+
+    def callee_left(self, pending: PendingCall, *, is_abrupt: bool) -> None:
+        """Repeat or end a running call whose callee's session has ended."""
+        if is_abrupt and self.waits.rules.limits_repeats(pending.call.procedure):
+            pending.ensure_history().add_abrupt_loss()
+        self.declined(pending, NotTaken.LOST)
 
     def declined(self, pending: PendingCall, reason: NotTaken) -> None:
         """Reroute or end a call that its callee has not taken, or has lost. A pinned call always ends."""

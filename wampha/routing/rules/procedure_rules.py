@@ -23,6 +23,7 @@ class ProcedureRule(NamedTuple):
     least_busy: bool = False
     one_queue: bool = True
     local: bool = False  # only together with `least_busy`, whose rules apply if no local callee is usable
+    limits_repeats: bool = False
 
 
 class ProcedureRules:
@@ -47,6 +48,9 @@ class ProcedureRules:
         """Return True if the best entry declares the procedure repeatable. Equally specific entries must all do so."""
         rules = self._rules.narrowest(procedure)
         return bool(rules) and all(rule.repeatable for rule in rules)
+
+    def limits_repeats(self, procedure: str) -> bool:
+        return any(rule.limits_repeats for rule in self.of(procedure))
 
     def of_registration(self, match: str, uri: str) -> Sequence[ProcedureRule]:
         """Return the entries that can apply to the calls of a registered procedure or pattern."""

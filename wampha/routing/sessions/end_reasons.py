@@ -41,6 +41,11 @@ class EndReason(enum.Enum):
         """True if the client should reconnect."""
         return self in _TEMPORARY
 
+    @property
+    def is_abrupt(self) -> bool:
+        """True if the client has failed: neither it nor an operator has chosen the end."""
+        return self in (EndReason.LOST, EndReason.CUT, EndReason.ABORTED, EndReason.VIOLATION)
+
 
 _TEMPORARY: Final = frozenset((EndReason.SENT_AWAY, EndReason.UNAVAILABLE))
 

@@ -7,11 +7,13 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final
 
+from wampha_client._losses import LOST_CALLEES_MAX, lost_callees
 from wampha_client._scope import Outcome, Scope, run
 
 _BACKLOG_MAX: Final = 10_000
 _RETRY_MIN_S: Final = 0.5
 _RETRY_MAX_S: Final = 10.0
+_AFTER_LOSSES_S: Final = 300.0  # the pause of a handler whose calls keep ending their backends
 
 Step = Callable[[], object]
 Attempt = Callable[[], Outcome[Any]]  # runs a handler once, and reports its exception
@@ -20,11 +22,16 @@ Attempt = Callable[[], Outcome[Any]]  # runs a handler once, and reports its exc
 async def persist(scope: Scope, handler: Attempt, is_needed: Callable[[], bool] = lambda: True) -> None:
     """Run a handler with backoff until it succeeds, or is no longer needed. Raises the scope's error at its end."""
     pause_s = _RETRY_MIN_S
+    losses = 0
     while is_needed():
         try:
             await scope.guard(handler())
             return
-        except Exception:
+        except Exception as error:
+            new_losses = lost_callees(error)
+            losses += new_losses
+            if new_losses and losses >= LOST_CALLEES_MAX:
+                pause_s = _AFTER_LOSSES_S
             await scope.sleep(pause_s * (0.5 + random.random()))
             pause_s = min(2 * pause_s, _RETRY_MAX_S)
 

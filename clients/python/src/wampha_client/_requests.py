@@ -14,6 +14,7 @@ from typing import Any, Final, Literal
 from wampha_client._commands import Command, Replies
 from wampha_client._host import Host
 from wampha_client._link import Link, Sent, Undelivered, too_large
+from wampha_client._losses import LOST_CALLEES_MAX, lost_callees, too_many_losses
 from wampha_client._meta import options_of
 from wampha_client._scope import Outcome, Undo, run
 from wampha_client._values import CANCELED, LEFT, UNAVAILABLE, Outgoing, WampError, failure, unknown_outcome
@@ -55,6 +56,7 @@ class Request:
     cancel: Callable[..., object] | None = None
     stop_timer: Undo = lambda: None
     refusal: WampError | None = None  # the reason for the latest repeat
+    lost_callees: int = 0  # in all its repeats
     may_have_run: bool = False  # in an earlier attempt
     was_untaken: bool = False  # its last session has ended before the node took it
     sender: object = None  # the identity of that attempt or session
@@ -405,7 +407,10 @@ class Requests:
         request.may_have_run |= error.may_have_run and not declined
         is_unknown = error.uri == CANCELED and error.kwargs.get("outcome") == "unknown"
         request.refusal = error
-        if declined and isinstance(error, Undelivered):
+        request.lost_callees += lost_callees(error)
+        if request.lost_callees >= LOST_CALLEES_MAX:
+            request.fail(too_many_losses(request.uri, request.lost_callees), may_have_run=True)
+        elif declined and isinstance(error, Undelivered):
             self._pause(request.uri, link)
         elif request.repeatable and (is_unavailable or is_unknown):
             link.sleep(_REPEAT_PAUSE_S).when_done(lambda: self._send(request, link))

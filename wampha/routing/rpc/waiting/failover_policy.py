@@ -139,10 +139,11 @@ class WaitPolicy:
     @staticmethod
     def lost(pending: PendingCall) -> WampError:
         """Build the ERROR for a call whose callee was lost, and that is not repeated."""
-        losses = pending.ensure_history().losses
+        history = pending.ensure_history()
+        losses = history.losses
         if losses <= REPEATS_MAX:
-            return callee_lost()
-        return callee_lost(
+            return history.lost_error()
+        return history.lost_error(
             f" This happened {losses} times, so the router stopped repeating the call. Check if the call crashes its "
             "callees."
         )
@@ -185,8 +186,9 @@ class WaitPolicy:
     def overflow(self, pending: PendingCall) -> WampError:
         """Build the ERROR for a call that would exceed the limits on waiting calls, and count it."""
         self._counters.add("calls_crowded_out")
-        if pending.ensure_history().invoked:
-            return callee_lost(" It was not repeated, because too many calls wait for a failover.")
+        history = pending.ensure_history()
+        if history.invoked:
+            return history.lost_error(" It was not repeated, because too many calls wait for a failover.")
         return Unavailable(
             f"Too many calls wait for a failover, so this call of {pending.call.procedure!r} was not delivered. Try "
             "again later, or raise `limits.calls_waiting_max` and `limits.calls_waiting_bytes_max`."

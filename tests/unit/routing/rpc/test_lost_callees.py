@@ -1,0 +1,71 @@
+"""With `procedures[].limit_repeats`, a call's error says how many callees have failed while they ran it."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.core import Peer
+from tests.support.profiles import settings_from
+from tests.unit.routing.backends import WAIT_S, Scene, invoked
+from wampha.config.rules import realm_rules
+
+USER = {"name": "user", "permissions": [{"uri": "*", "allow": {"call": True, "register": True}}]}
+UNKNOWN = {"outcome": "unknown"}
+
+
+def scene_with(**procedure):
+    realm = {"name": "realm1", "roles": [USER], "procedures": [{"uri": "read", **procedure}]}
+    scene = Scene()
+    scene.configure(realm_rules(settings_from({"realms": [realm], "listeners": []}).realms[0]))
+    return scene
+
+
+def error_after(scene, home, *endings, **options):
+    """Make a call, end each callee that gets it, and return the keywords of its error."""
+    backends = [scene.backend(home, "read", invoke="first", **options) for _ in endings]
+    scene.call("read", 1)
+    for backend, end in zip(backends, endings, strict=True):
+        assert invoked(backend) == [1]
+        end(backend)
+        scene.run()
+    if not scene.caller.client.sent:
+        scene.run(WAIT_S + 1)
+    return scene.caller.one().payload.kwargs()
+
+
+@pytest.mark.parametrize("home", "ab")
+@pytest.mark.parametrize(("second", "count"), [(Peer.client_leaves, 3), (Peer.second_hello, 3), (Peer.goodbye, 2)])
+def test_only_abrupt_ends_count(home, second, count):
+    error = error_after(scene_with(repeatable=True), home, Peer.client_leaves, second, Peer.client_leaves)
+    assert error == {**UNKNOWN, "lost_callees": count}
+
+
+@pytest.mark.parametrize("repeatable", [False, True], ids=["at once", "after a vain wait"])
+def test_the_loss_of_the_only_callee_counts(repeatable):
+    assert error_after(scene_with(repeatable=repeatable), "b", Peer.client_leaves) == {**UNKNOWN, "lost_callees": 1}
+
+
+def test_callees_that_declare_their_procedure_repeatable_count():
+    error = error_after(scene_with(), "b", Peer.client_leaves, Peer.client_leaves, _repeatable=True)
+    assert error == {**UNKNOWN, "lost_callees": 2}
+
+
+def test_a_lost_node_does_not_count():
+    scene = scene_with()
+    assert error_after(scene, "b", lambda _: scene.kill("b")) == UNKNOWN
+
+
+def test_a_drained_callee_does_not_count():
+    scene = scene_with()
+
+    def drain(backend):
+        scene["b"].drain(spread_s=0, answer_s=1, calls_s=5, done=lambda: None)
+        scene.run(0.2)
+        backend.client_leaves()
+
+    assert error_after(scene, "b", drain) == UNKNOWN
+
+
+@pytest.mark.parametrize("procedure", [{"limit_repeats": False}, pytest.param({}, marks=pytest.mark.defaults("0.13"))])
+def test_without_the_setting_the_error_has_no_count(procedure):
+    assert error_after(scene_with(**procedure), "b", Peer.client_leaves) == UNKNOWN

@@ -29,7 +29,7 @@ _READERS: Final[Mapping[Family, Any]] = {
     Family.MSGPACK: MsgpackReader,
     Family.CBOR: CborReader,
 }
-_COUNTERS: Final = {TooDeep: "messages_too_deep", TooManyElements: "messages_too_many_elements"}
+_COUNTERS: Final[Mapping[type, str]] = {TooDeep: "messages_too_deep", TooManyElements: "messages_too_many_elements"}
 # Clients of one program send the same HELLO, and all at once after a restart. These limit the cache of parsed HELLOs.
 _HELLOS_MAX: Final = 100
 _HELLO_BYTES_MAX: Final = 2 * KIB

@@ -82,7 +82,6 @@ class CompressedWebSocketConnection(WebSocketConnection):
     _inflated_bytes = 0  # since the last call of `consume`
     _source: _Deflated | None = None  # compressed form of the message that is being routed or is pending
     _used_bytes = 0  # its share of `CompressionLimits.used_bytes`
-    _isMessageCompressed: bool  # Autobahn's  # noqa: N815
 
     # ---- opening handshake
 

@@ -75,6 +75,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol, metacla
     _framings = websocket_text, websocket_binary
     _close_code = WampWebSocketServerProtocol.CLOSE_STATUS_CODE_NORMAL
     _skipped: SkippedMessage | None = None
+    _isMessageCompressed: bool  # this and the next two are Autobahn's  # noqa: N815
     message_data: list[bytes]
     message_data_total_length: int
     current_frame: Any = None

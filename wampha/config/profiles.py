@@ -236,7 +236,8 @@ ENTRIES: Final = (
         release="0.14",
         former="A client library repeats a `repeatable` call until its timeout, even if that call [ends each "
         "backend](repetitions.md#a-call-that-ends-its-backend) that runs it.",
-        price="Callees often lose their connection during a call, as devices on a mobile network do.",
+        price="Callees often lose their connection during a call, as devices on a mobile network do. Or a "
+        "subscription's handler must run again within seconds after its call has lost a callee.",
     ),
 )
 

@@ -159,8 +159,8 @@ class ProcedureSettings(UriEntry):
     )
     limit_repeats: Added[bool] = Field(
         False,
-        description="make the client libraries stop repeating a call once three callees have lost their connection "
-        "while they ran it",
+        description="let neither the router nor a client library repeat a call once three callees have lost their "
+        "connection while they ran it",
     )
     wait_s: float | None = Field(
         None,

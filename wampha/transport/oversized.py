@@ -47,7 +47,7 @@ def refusal_of(
         return None
     is_answer = isinstance(message, Yield | Error)
     # The released client libraries expect the close after any other oversized request.
-    if not is_answer and (closes or not session.serves_others):
+    if not is_answer and (closes or not session.has_served_others):
         return None
     subject = "The callee's answer" if is_answer else f"The {type(message).__name__.upper()}"
     text = f"{subject} has {size} bytes, and the limit is {bytes_max}. Send less, or raise `limits.message_bytes_max`."

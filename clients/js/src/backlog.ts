@@ -1,11 +1,12 @@
 import type { Failure } from "./host.js";
-import { LOST_CALLEES_MAX, lostCallees } from "./losses.js";
+import { lostCallees } from "./losses.js";
 import { ignore, type Scope } from "./scope.js";
 
 const BACKLOG_MAX = 10_000;
 const RETRY_MIN_S = 0.5;
 const RETRY_MAX_S = 10;
-const AFTER_LOSSES_S = 300; // the pause of a handler whose calls keep ending their backends
+// The pauses of a handler whose calls lose their callees. The first is short, because another call may be the cause.
+const AFTER_LOSSES_S = [5, 60, 300];
 
 /** Runs a handler once, and reports its exception. */
 type Step = () => Promise<Failure | undefined>;
@@ -13,13 +14,11 @@ type Step = () => Promise<Failure | undefined>;
 /** Run a handler with backoff until it succeeds, or is no longer needed. Rejects if the scope ends in a pause. */
 export async function persist(scope: Scope, handler: Step, isNeeded = () => true): Promise<void> {
   let pauseS = RETRY_MIN_S;
-  let losses = 0;
+  const longPausesS = [...AFTER_LOSSES_S];
   while (!scope.error && isNeeded()) {
     const failure = await handler();
     if (!failure) return;
-    const newLosses = lostCallees(failure.error);
-    losses += newLosses;
-    if (newLosses && losses >= LOST_CALLEES_MAX) pauseS = AFTER_LOSSES_S;
+    if (lostCallees(failure.error)) pauseS = longPausesS.shift() ?? AFTER_LOSSES_S.at(-1)!;
     await scope.sleep(pauseS * (0.5 + Math.random()));
     pauseS = Math.min(2 * pauseS, RETRY_MAX_S);
   }

@@ -33,12 +33,11 @@ def test_a_reload_that_ends_its_backends_pauses_for_minutes(network: Network, re
     line = network.fail_over(line)
     line.answer(POSITION, {})
     line.confirm(SUBSCRIBE, 5)
-    for _ in range(3):
-        lose(line, 1)
-        network.wait(2)
-    network.wait(290)
-    assert line.unread == []
-    network.wait(10)
+    for pause_s in (5, 60, 300, 300):
+        lose(line, 3 if repeatable else 1)
+        network.wait(pause_s - 1)
+        assert line.unread == []
+        network.wait(1)
     line.answer("read")
     assert {each.uri for each in network.errors} == {CANCELED}
     network.errors.clear()

@@ -40,7 +40,7 @@ def frame(first, body):
 class Scene:
     """A backend on a real protocol stack, which serves the first call of a user."""
 
-    def __init__(self, family=Family.JSON, *, websocket=True, batched=False, compressed=False):
+    def __init__(self, family=Family.JSON, *, websocket=True, batched=False, compressed=False, is_called=True):
         self.node = MqttNode(Limits(message_bytes_max=LIMIT))
         self.is_compressed = compressed
         self.backend = Seat(self._connect(family, websocket, batched), family, websocket=websocket, batched=batched)
@@ -49,7 +49,8 @@ class Scene:
         self.backend.say([REGISTER, 1, {}, "read"])
         self.node.pass_time(0.1)
         self.user = self.node.core.join(features=EVERYTHING)
-        self.user.call("read", receive_progress=True)
+        if is_called:
+            self.user.call("read", receive_progress=True)
         self.node.rest()
         self.opening = self.backend.transport.taken()
 
@@ -161,11 +162,21 @@ def test_a_large_part_ends_its_stream_on_both_sides():
     scene.check_still_serves()
 
 
-def test_a_large_result_of_a_canceled_call_is_skipped_too():
+def test_other_clients_run_between_two_messages_that_inflate_too_far():
+    scene = Scene(compressed=True)
+    (bomb,) = scene.frames([YIELD, 1, {}, [LARGE]])
+    scene.backend.transport.protocol.dataReceived(2 * bomb)
+    assert scene.node.core.counters["messages_too_large"] == 1
+    scene.node.pass_time(0.2)
+    assert scene.node.core.counters["messages_too_large"] == 2
+
+
+@pytest.mark.parametrize("header", [[YIELD, 1, {}], [PUBLISH, 2, {"acknowledge": True}, "news"]])
+def test_a_large_message_after_a_canceled_call_is_skipped_too(header):
     scene = Scene()
     scene.user.cancel(1)
     scene.user.take()
-    scene.send([YIELD, 1, {}, [LARGE]])
+    scene.send([*header, [LARGE]])
     scene.check_still_serves()
 
 
@@ -204,8 +215,8 @@ def test_a_message_that_cannot_fail_alone_closes_the_connection(family, message)
 
 
 def test_a_large_request_closes_the_connection_of_a_callee_that_serves_only_itself():
-    scene = Scene()
-    scene.backend.say([YIELD, 1, {}], [CALL, 2, {}, "read"])
+    scene = Scene(is_called=False)
+    scene.backend.say([CALL, 2, {}, "read"])
     scene.send([CALL, 3, {}, "other", [LARGE]])
     scene.check_closed()
 

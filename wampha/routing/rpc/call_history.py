@@ -39,10 +39,10 @@ class CallHistory:
     """The facts that a call keeps across its states: the callees that did not take it, and where it has waited."""
 
     __slots__ = (
-        "_abrupt_losses",
         "_absent",
         "_reasons",
         "_waited_at",
+        "abrupt_losses",
         "has_progressed",
         "has_queue",
         "has_waited",
@@ -66,7 +66,7 @@ class CallHistory:
         self.sent_in: list[int] | None = None  # the list of `Session.sent_calls` that has its last attempt
         self.has_waited = False  # the call has waited for a failover
         self.losses = 0  # callees that were lost during a call that the configuration declares repeatable
-        self._abrupt_losses = 0  # callees that failed while they ran it; counted only with `limit_repeats`
+        self.abrupt_losses = 0  # callees that failed while they ran it; counted only with `limit_repeats`
         self.returned: Returned | None = None
         self._waited_at: float = math.inf  # it waits for callees above this log index, until its next attempt fails
         self.kept_parts: list[tuple[bool, Payload]] = []  # later parts that arrived while the call was delayed
@@ -97,7 +97,7 @@ class CallHistory:
         self.losses += 1
 
     def add_abrupt_loss(self) -> None:
-        self._abrupt_losses += 1
+        self.abrupt_losses += 1
 
     def allow_callee_queue(self) -> None:
         self.may_wait = True
@@ -192,16 +192,16 @@ class CallHistory:
 
     def error(self, procedure: str) -> WampError:
         """Build the caller's ERROR for a call that no callee took."""
-        if self.losses or self._abrupt_losses:
+        if self.losses or self.abrupt_losses:
             return self.lost_error()
         return _ERRORS[max(self._reasons.values(), default=NotTaken.ABSENT)](procedure)
 
     def lost_error(self, more: str = "") -> Canceled:
         """Build the ERROR for a call that has lost a callee. The client libraries add up its `lost_callees`."""
         error = callee_lost(more)
-        if not self._abrupt_losses:
+        if not self.abrupt_losses:
             return error
-        return Canceled(error.message, {"outcome": "unknown", "lost_callees": self._abrupt_losses})
+        return Canceled(error.message, {"outcome": "unknown", "lost_callees": self.abrupt_losses})
 
 
 def not_registered(procedure: str) -> NoSuchProcedure:

@@ -55,7 +55,7 @@ class BatchedWebSocketConnection(WebSocketConnection):
     def _split(self, body: bytes) -> Iterator[bytes]:
         return self._batching.split(body)
 
-    def _skip(self, skipped: SkippedMessage, data: bytes) -> None:
+    def _add_skipped(self, skipped: SkippedMessage, data: bytes) -> None:
         offset = skipped.received
         skipped.add(data)
         if skipped.first_ends_at is None:

@@ -436,7 +436,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol, metacla
         is_oversized = self.message_data_total_length + length > self.maxMessagePayloadSize
         if is_oversized and self._skipped is None and self._callee() is not None:
             self._skipped = SkippedMessage(deadline=self.service.reactor.seconds() + SKIPPING_MAX_S)
-            self._skip(self._skipped, b"".join(self.message_data))
+            self._add_skipped(self._skipped, b"".join(self.message_data))
             self.message_data = []
         if self._skipped is None:
             super().onMessageFrameBegin(length)
@@ -451,12 +451,12 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol, metacla
         if skipped is None or self.current_frame.opcode & _CONTROL:
             result = super().onFrameData(payload)
         else:
-            self._skip(skipped, payload)
+            self._add_skipped(skipped, payload)
         if skipped is not None and (len(skipped.head) == HEAD_BYTES or self._is_overdue(skipped)):
             self._check_skipped(skipped)
         return result
 
-    def _skip(self, skipped: SkippedMessage, data: bytes) -> None:
+    def _add_skipped(self, skipped: SkippedMessage, data: bytes) -> None:
         skipped.add(data)
 
     def _end_skipping(self, skipped: SkippedMessage) -> None:

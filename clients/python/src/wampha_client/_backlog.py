@@ -7,13 +7,14 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final
 
-from wampha_client._losses import LOST_CALLEES_MAX, lost_callees
+from wampha_client._losses import lost_callees
 from wampha_client._scope import Outcome, Scope, run
 
 _BACKLOG_MAX: Final = 10_000
 _RETRY_MIN_S: Final = 0.5
 _RETRY_MAX_S: Final = 10.0
-_AFTER_LOSSES_S: Final = 300.0  # the pause of a handler whose calls keep ending their backends
+# The pauses of a handler whose calls lose their callees. The first is short, because another call may be the cause.
+_AFTER_LOSSES_S: Final = (5.0, 60.0, 300.0)
 
 Step = Callable[[], object]
 Attempt = Callable[[], Outcome[Any]]  # runs a handler once, and reports its exception
@@ -22,16 +23,14 @@ Attempt = Callable[[], Outcome[Any]]  # runs a handler once, and reports its exc
 async def persist(scope: Scope, handler: Attempt, is_needed: Callable[[], bool] = lambda: True) -> None:
     """Run a handler with backoff until it succeeds, or is no longer needed. Raises the scope's error at its end."""
     pause_s = _RETRY_MIN_S
-    losses = 0
+    long_pauses_s = iter(_AFTER_LOSSES_S)
     while is_needed():
         try:
             await scope.guard(handler())
             return
         except Exception as error:
-            new_losses = lost_callees(error)
-            losses += new_losses
-            if new_losses and losses >= LOST_CALLEES_MAX:
-                pause_s = _AFTER_LOSSES_S
+            if lost_callees(error):
+                pause_s = next(long_pauses_s, _AFTER_LOSSES_S[-1])
             await scope.sleep(pause_s * (0.5 + random.random()))
             pause_s = min(2 * pause_s, _RETRY_MAX_S)
 

@@ -50,6 +50,17 @@ def test_callees_that_declare_their_procedure_repeatable_count():
     assert error == {**UNKNOWN, "lost_callees": 2}
 
 
+def test_a_fourth_such_callee_does_not_get_the_call():
+    scene = scene_with()
+    *doomed, spared = [scene.backend("b", "read", invoke="first", _repeatable=True) for _ in range(4)]
+    scene.call("read", 1)
+    for backend in doomed:
+        backend.client_leaves()
+        scene.run()
+    assert invoked(spared) == []
+    assert scene.caller.one().payload.kwargs() == {**UNKNOWN, "lost_callees": 3}
+
+
 def test_a_lost_node_does_not_count():
     scene = scene_with()
     assert error_after(scene, "b", lambda _: scene.kill("b")) == UNKNOWN

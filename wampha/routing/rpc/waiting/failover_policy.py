@@ -137,10 +137,16 @@ class WaitPolicy:
         return True
 
     @staticmethod
+    def may_reroute(pending: PendingCall, lost: Callee) -> bool:
+        """Return True if a lost callee's option `_repeatable` lets another callee get the call."""
+        history = pending.ensure_history()
+        return lost.repeatable and not history.losses and history.abrupt_losses <= REPEATS_MAX
+
+    @staticmethod
     def lost(pending: PendingCall) -> WampError:
         """Build the ERROR for a call whose callee was lost, and that is not repeated."""
         history = pending.ensure_history()
-        losses = history.losses
+        losses = max(history.losses, history.abrupt_losses)
         if losses <= REPEATS_MAX:
             return history.lost_error()
         return history.lost_error(

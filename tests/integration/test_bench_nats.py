@@ -11,7 +11,10 @@ from bench.rig.command import Report
 pytestmark = [pytest.mark.benchmark, pytest.mark.long("make test-bench")]
 
 
-@pytest.mark.parametrize(("options", "cases"), [([], ["plain", "stored"] * 2), (["--jobs"], ["jobs"] * 2)])
+@pytest.mark.parametrize(
+    ("options", "cases"),
+    [([], ["plain", "stored on disk", "stored in memory"] * 2), (["--jobs"], ["jobs on disk", "jobs in memory"] * 2)],
+)
 def test_a_short_run_measures_both_clusters_under_each_load(options: list[str], cases: list[str]) -> None:
     if program("nats-server") is None:
         pytest.skip("nats-server is not installed")

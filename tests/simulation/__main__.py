@@ -13,6 +13,7 @@ import time
 
 import txaio
 
+from tests.simulation import defaults
 from tests.simulation.applications import command
 from tests.simulation.runs import run
 from tests.simulation.world import World
@@ -28,6 +29,7 @@ def main() -> int:
     parser.add_argument("--voters", type=int, default=3)
     parser.add_argument("--observers", type=int, default=1)
     parser.add_argument("--trace", action="store_true", help="tell what happened")
+    defaults.add_option(parser)
     modes = parser.add_subparsers(dest="mode", title="other modes")
     compare = modes.add_parser("compare", help="compare releases, or profiles", description=command.__doc__)
     command.add_arguments(compare)
@@ -42,11 +44,12 @@ def _run_ledgers(options: argparse.Namespace) -> int:
             break
         ran += 1
         worlds: list[World] = []
-        try:
-            run(seed, options.voters, options.observers, made=worlds.append)
-        except Exception as error:
-            failed.append(seed)
-            print(f"seed {seed}: {type(error).__name__}: {str(error)[:1000]}", flush=True)
+        with defaults.for_seed(seed, options.defaults):
+            try:
+                run(seed, options.voters, options.observers, made=worlds.append)
+            except Exception as error:
+                failed.append(seed)
+                print(f"seed {seed} {defaults.option()}: {type(error).__name__}: {str(error)[:1000]}", flush=True)
         if options.trace:
             print("\n".join(worlds[0].trace), flush=True)
     print(

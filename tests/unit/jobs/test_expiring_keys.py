@@ -14,7 +14,8 @@ def test_a_package_learns_the_lifetime_only_with_the_setting(is_on: bool, announ
     world = World("a")
     world["a"].limits.replace(limits_with(expire_leftovers=is_on))
     session = world.client("a").client_handler.session
-    assert world["a"].router.session_manager.package_details(session).get("x_key_lifetime_s") == announced
+    details = world["a"].router.session_manager.package_details(session, session.client)
+    assert details.get("x_key_lifetime_s") == announced
 
 
 def test_only_a_marked_key_expires_and_never_early() -> None:

@@ -33,6 +33,14 @@ def test_failures_expire() -> None:
     assert len(throttle) == 0
 
 
+def test_a_long_pause_earns_only_one_burst() -> None:
+    throttle = Throttle(burst=3, per_minute=10)
+    throttle.failed("joe", 0.0)
+    for _ in range(3):
+        throttle.failed("joe", 600.0)
+    assert throttle.wait_s("joe", 600.0) == 6
+
+
 def test_a_burst_of_zero_disables_the_limit() -> None:
     throttle = Throttle(burst=0, per_minute=10)
     for _ in range(1000):

@@ -108,6 +108,19 @@ def test_a_link_that_flaps_but_makes_progress_loses_nothing_and_is_reported(netw
     assert _problems(one) == _problems(two) == {}
 
 
+def test_restarts_of_a_peer_are_no_fault_of_its_link(network, clock):
+    one, two = _pair(network)
+    for life in range(1, 5):
+        two.links.stop()
+        settle(clock, 0.1)
+        two = Peer(network, "n2")
+        two.identity = (life, life)
+        two.start()
+        settle(clock, 1)
+        assert one.links.connected() == ["n2"]
+    assert _problems(one) == {}
+
+
 @pytest.mark.usefixtures("small_mtu")
 def test_a_control_link_that_breaks_at_large_frames_names_the_size_and_the_mtu(network, clock):
     one, _two = _pair(network, on_up=lambda *_: None)

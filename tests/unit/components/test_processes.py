@@ -18,9 +18,11 @@ from twisted.internet import defer, reactor
 from twisted.internet.task import deferLater
 from twisted.logger import LogEvent, formatEvent, globalLogPublisher
 
+from tests.support.core import FakeClock
 from tests.unit.components.waiting import TIMEOUT_S, alive, until
 from wampha.supervisor import processes
 from wampha.supervisor.child_process import Variables, hidden_variables
+from wampha.supervisor.output import PERIOD_S, OutputLog
 from wampha.supervisor.processes import ChildOwner, ChildProcess, ChildProcesses, State
 
 
@@ -273,6 +275,20 @@ def test_endless_output_is_suppressed_and_throttled(
     assert log.count("it: line") == 10
     left_out = next(line for line in log if "lines were not logged" in line)
     assert int(left_out.split()[1]) < 150_000 / len("line\n"), "reading was paused"
+
+
+def test_each_period_has_its_own_limit_on_output(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("wampha.supervisor.output.PRINTED_BYTES_MAX", 8)
+    clock = FakeClock()
+    output = OutputLog("it", clock)
+    pauses: list[float] = []
+    output.add(1, b"line\n", pauses.append)
+    clock.advance(PERIOD_S)
+    output.add(1, b"line\n", pauses.append)
+    assert pauses == []
+    clock.advance(1)
+    output.add(1, b"line\n", pauses.append)
+    assert pauses == [PERIOD_S - 1]
 
 
 def spare_pid(children: ChildProcesses) -> int | None:

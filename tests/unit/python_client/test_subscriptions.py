@@ -221,3 +221,13 @@ def test_presence_keeps_its_list_until_the_next_one_is_complete(network: Network
     report(joined=["ann"])
     report(left=["cy"])
     assert lists == [("ann", "bob"), ("ann", "cy"), ("ann",)]
+
+
+def test_presence_reports_an_empty_room_once(network: Network) -> None:
+    line = network.connect()
+    lists: list[tuple[str, ...]] = []
+    network.client.presence("room", lambda users, _: lists.append(users))
+    line.confirm(SUBSCRIBE, SUBSCRIPTION)
+    for _ in range(2):
+        line.send(EVENT, SUBSCRIPTION, 1, {}, [{"reset": True, "more": False, "joined": [], "left": []}])
+    assert lists == [()]

@@ -173,3 +173,16 @@ def test_a_lowered_limit_counts_the_cookies_that_it_cuts_but_not_their_bindings(
         bench.remember(b"%d" % number)
     bench.remember(b"new", most=1)
     assert [cut.realm for cut in bench.machine.tables.kept.cuts] == ["realm1"]
+
+
+def test_an_expired_binding_no_longer_counts() -> None:
+    bench = Bench()
+    binding = Identity(f"{BINDING}realm1", "joe", "ticket", b"")
+    bench.remember(b"short", binding, periods=1)
+    bench.remember(b"long", binding, periods=9)
+    bench.remember(b"cookie", periods=1)
+    cookies = bench.machine.tables.cookies
+    assert (len(cookies), cookies.bindings) == (3, 2)
+    for period in range(2):
+        bench.end_period(period)
+    assert (len(cookies), cookies.bindings) == (1, 1)

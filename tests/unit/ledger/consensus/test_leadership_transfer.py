@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import Any, cast
 
 from wampha.ledger.consensus.leadership_transfer import LeadershipTransfer, LeadershipTransfers
@@ -59,3 +60,18 @@ def test_leaving_the_cluster_ends_the_transfer() -> None:
     assert callbacks(leadership_transfers) == [first]
     leadership_transfers.request(second, attempt.begin)
     assert attempt.begun == 2
+
+
+def test_the_leader_asks_the_voters_in_rotation_until_one_takes_over() -> None:
+    asked: list[str] = []
+    timing = SimpleNamespace(hand_over_s=1.0, hand_over_step_s=0.25)
+    context: Any = SimpleNamespace(timing=timing, voters=("a", "b", "c"))
+    sender: Any = SimpleNamespace(send_raft=lambda voter, _: asked.append(voter))
+    engine: Any = SimpleNamespace(
+        term=1, is_leader=True, hold_commands=lambda _: None, caught_up_voters=lambda: ["b", "c"]
+    )
+    book: Any = SimpleNamespace(echo=lambda _: 0.0)
+    transfer = LeadershipTransfer(context, sender, engine, 0.0, preferred={"c"})
+    for step in range(3):
+        assert transfer.advance(book, step * timing.hand_over_step_s)
+    assert asked == ["c", "b", "c"]

@@ -115,6 +115,18 @@ def test_an_unprotected_node_only_adds_a_note(tmp_path: Path, harm: str) -> None
     assert 1 not in stored(data)
 
 
+def test_a_node_creates_the_deleted_target_of_a_symbolic_link_again(tmp_path: Path) -> None:
+    target = tmp_path / "target"
+    target.mkdir()
+    link = tmp_path / "data"
+    link.symlink_to(target)
+    node = IdleNode(link)
+    shutil.rmtree(target)
+    node.retry()
+    node.end()
+    assert stored(target) == [1]
+
+
 def test_a_stop_finishes_the_rewrite_after_a_failure(tmp_path: Path) -> None:
     data = tmp_path / "data"
     node = IdleNode(data, is_protected=False)

@@ -342,6 +342,19 @@ def test_a_small_paced_crowd_may_wait_for_the_rest_of_the_drain_period(
         assert cluster["a"].counters["moves_failed"] == failed
 
 
+def test_a_crowd_that_needs_the_whole_drain_period_gets_no_longer_wait(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("wampha.routing.clients.drain.RATE_MIN", 1)
+    monkeypatch.setattr(moves, "OFFERS_MAX", 1)
+    monkeypatch.setattr(moves, "WAIT_S", 0.1)
+    for _ in range(2):
+        cluster["a"].join(features=PACKAGE)
+    cluster["a"].drain(spread_s=2, answer_s=1, moves=True, done=lambda: None)
+    run(cluster, 0.4)
+    assert cluster["a"].counters["moves_failed"] == 1
+
+
 @pytest.mark.limit("QUEUED_BYTES_MAX")
 @pytest.mark.parametrize(("event_bytes", "offers"), [(10, [3, 5]), (40_000, [2, 4])])
 def test_offers_follow_the_queues_of_present_and_earlier_moves(

@@ -86,8 +86,8 @@ ENTRIES: Final = (
         release="0.12",
         former="No event [waits for the disk](storage.md#waiting-for-the-disk). The losses of [G7b, "
         "G7e](guarantees.md#g7-stored-data-survives) and G14b include acknowledged events.",
-        price="Stored events must not [get slower](../../bench/FIGURES.md#recommended-defaults). Or a publisher needs "
-        "PUBLISHED [before its own event](storage.md#when-stored-events-wait).",
+        price="Stored events must not [get slower](../../bench/FIGURES.md#recommended-defaults). Or a publisher on a "
+        "standalone node needs PUBLISHED [before its own event](storage.md#when-stored-events-wait).",
     ),
     Entry(
         setting="limits.expire_leftovers",
@@ -123,7 +123,8 @@ ENTRIES: Final = (
         "messages](mqtt.md#extended-queues) until its client has read that far, including deleted history events and "
         "forbidden messages, which a later permission reveals. The limit on [overtaking withheld "
         "messages](mqtt.md#while-the-nodes-configurations-differ) applies to QoS 1 too.",
-        price="A device must get the messages that were published before it had the permission.",
+        price="A device must get the messages that were published before it had the permission. State it on all "
+        "MQTT listeners.",
     ),
     Entry(
         setting="monitoring.auth.confine_operators",

@@ -77,6 +77,8 @@ class Octets:
 class Memory:
     """The core's side of one connection."""
 
+    established = False
+
     def __init__(self, client: Any) -> None:
         self.heard: list[bytes] = []
         self.over = False

@@ -75,9 +75,10 @@ class Wire:
             except validation.WrongArgument as wrong:
                 return self._fallback.refuse_argument(data, wrong)
         except ProtocolViolation as violation:
-            self._counters.add(_COUNTERS.get(type(violation), "messages_malformed"))
             if isinstance(violation, BadOptions) and (refusal := self._fallback.refuse_options(data, violation)):
+                self._counters.add(_COUNTERS.get(type(violation), "payloads_refused"))
                 return refusal
+            self._counters.add(_COUNTERS.get(type(violation), "messages_malformed"))
             raise
 
     def parse_head(self, head: bytes) -> Any:

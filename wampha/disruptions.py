@@ -1,0 +1,138 @@
+"""Counts the recent *disruptions*: each time that the node closes, pauses or refuses a client, or drops its message.
+
+To add a reason, define a `Reason` beside the code that disrupts the client, and pass it to `Problems.count`. A repeated
+reason becomes a note in the status (`observe/status/disruption_notes.py`). It is never a problem, because one user
+must not fail a health check.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable
+from statistics import median_low
+from typing import Final, NamedTuple, Protocol
+
+import attrs
+
+FRESH_MINUTES: Final = 5  # a disruption counts for at most this long, and for at least one minute less
+DISRUPTED_USERS_MAX: Final = 64  # kept for each reason and minute; rare users make room for frequent ones
+DISRUPTION_TEXT_MAX: Final = 200  # characters of a name or URI; a cause may have twice as many
+_MINUTE_S: Final = 60.0
+
+
+class Reason(NamedTuple):
+    """A reason for disruptions. It must be a constant, because everybody who may see the status sees its texts."""
+
+    kind: str  # of the note
+    effect: str  # a clause in the past tense that says what happened to clients, and names the setting or cause
+    remedy: str  # an imperative clause
+    repeats: int = 3  # the number of fresh disruptions that cause the note
+    per_user: bool = False  # one user alone must reach `repeats`, because single cases are normal in a crowd
+
+
+class Identity(Protocol):
+    """A session, or any other object that names a user."""
+
+    @property
+    def realm(self) -> str: ...
+
+    @property
+    def authid(self) -> str: ...
+
+
+class User(NamedTuple):
+    """The `Identity` of a client whose session is not at hand."""
+
+    realm: str
+    authid: str
+
+
+UNKNOWN_USER: Final = User("", "")
+
+
+@attrs.define
+class Share:
+    """One user's part of the disruptions. `uri` and `cause` describe the latest one."""
+
+    user: User
+    count: int = 0  # too low if the user was dropped from a full table meanwhile
+    uri: str = ""
+    cause: str = ""
+
+
+class Tally(NamedTuple):
+    """The fresh disruptions for one reason."""
+
+    reason: Reason
+    total: int
+    age_s: float  # of the latest one
+    shares: list[Share]  # the largest first
+
+
+class _Minute:
+    """The disruptions for one reason in one minute. It finds the frequent users with the method of Misra and Gries."""
+
+    def __init__(self, now: float) -> None:
+        self.shares: dict[User, Share] = {}
+        self._weights = Counter[User]()  # user -> its count, minus all that `_drop_rare_users` has subtracted
+        self.began_at: Final = now
+        self.last_at = now
+        self.total = 0
+
+    def add(self, user: User, uri: str, cause: str) -> None:
+        if user not in self.shares:
+            if len(self.shares) >= DISRUPTED_USERS_MAX:
+                self._drop_rare_users()
+            self.shares[user] = Share(user)
+        share = self.shares[user]
+        share.count += 1
+        share.uri = uri
+        share.cause = cause
+        self._weights[user] += 1
+        self.total += 1
+
+    def _drop_rare_users(self) -> None:
+        """Free at least half of the table. The remaining users lose weight, so that a new one can overtake them."""
+        median = median_low(self._weights.values())
+        self._weights = Counter({user: weight - median for user, weight in self._weights.items() if weight > median})
+        self.shares = {user: self.shares[user] for user in self._weights}
+
+
+class Disruptions:
+    """The disruptions of one process's clients in the last `FRESH_MINUTES`, in limited tables."""
+
+    def __init__(self, now: Callable[[], float]) -> None:
+        self._minutes: Final[dict[Reason, deque[_Minute]]] = {}  # reason -> its minutes, oldest first
+        self._now: Final = now
+
+    def add(self, reason: Reason, who: Identity, uri: str, cause: str) -> None:
+        now = self._now()
+        if reason not in self._minutes:
+            self._minutes[reason] = deque(maxlen=FRESH_MINUTES)
+        minutes = self._minutes[reason]
+        if not minutes or now - minutes[-1].began_at >= _MINUTE_S:
+            minutes.append(_Minute(now))
+        user = User(who.realm[:DISRUPTION_TEXT_MAX], who.authid[:DISRUPTION_TEXT_MAX])
+        minutes[-1].add(user, uri[:DISRUPTION_TEXT_MAX], cause[: 2 * DISRUPTION_TEXT_MAX])
+        minutes[-1].last_at = now
+
+    def fresh(self) -> list[Tally]:
+        """Return a tally for each reason with a fresh disruption, even if that is too rare for a note."""
+        now = self._now()
+        tallies = []
+        for reason, minutes in self._minutes.items():
+            while minutes and now - minutes[0].began_at >= FRESH_MINUTES * _MINUTE_S:
+                minutes.popleft()
+            if minutes:
+                total = sum(minute.total for minute in minutes)
+                tallies.append(Tally(reason, total, now - minutes[-1].last_at, _summed_shares(minutes)))
+        return tallies
+
+
+def _summed_shares(minutes: deque[_Minute]) -> list[Share]:
+    shares: dict[User, Share] = {}
+    for minute in minutes:
+        for user, share in minute.shares.items():
+            earlier = shares[user].count if user in shares else 0
+            shares[user] = Share(user, earlier + share.count, share.uri, share.cause)
+    return sorted(shares.values(), key=lambda share: -share.count)

@@ -235,6 +235,8 @@ class Observer:
             wait_for_problem(self._port, "/problems")
             for target in ("/problems", "/history?minutes=5"):
                 self._request("GET", target)
+            if ("command wampha problems", "(usage)") in self._declared:  # only now is its list certain to have a row
+                self._finish("problems --json", self._start("problems", "--json", "-c", "a.yaml"))
             self._request("POST", "/forget?node=c")
 
     # ---- commands
@@ -278,7 +280,6 @@ class Observer:
                 "sub": ("sub", _TOPIC, "--retained", "--count", "1", *at),
                 "status, no node": ("status", "--url", f"http://{nowhere}"),
                 "status --json": ("status", "--json", "--url", f"http://127.0.0.1:{self._port}"),
-                "problems --json": ("problems", "--json", *config),
                 "session --json": ("session", str(client.id), "--json", *config),
                 **{f"{name} --json": (name, "--json", *config) for name in _LISTS},
             }

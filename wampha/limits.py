@@ -51,7 +51,8 @@ class Limits(BaseModel):
         16 * MIB,
         ge=64 * KIB,
         description="size of one client's outgoing queue, in bytes; when it is full, the realm's `slow_clients` "
-        "policy applies. Calls for a callee count separately: they may grow to `calls_bytes_max`",
+        "policy applies. Calls for a callee count separately: they may grow to `calls_bytes_max`. So do results: "
+        "at this size, the client's streams and new calls wait",
     )
     clients_queue_bytes_max: PerNode[Divided[int]] = Field(
         512 * MIB,

@@ -418,7 +418,7 @@ def test_a_wrong_argument_fails_only_its_request(cluster: Cluster) -> None:
         session.synchronize()
 
 
-def test_a_flood_of_progressive_results_disconnects_only_the_slow_caller(
+def test_a_flood_of_progressive_results_fails_only_its_call(
     fresh_node: Callable[..., NodeProcess],
 ) -> None:
     node = fresh_node(limits={"client_queue_bytes_max": 1 << 20, "message_bytes_max": 1 << 20})
@@ -426,14 +426,14 @@ def test_a_flood_of_progressive_results_disconnects_only_the_slow_caller(
     with node.session() as callee, node.session() as caller, node.session() as other:
         callee.register("flood")
         callee.register("echo")
-        caller.start(CALL, {"receive_progress": True}, "flood")
+        flooded = caller.start(CALL, {"receive_progress": True}, "flood")
         invocation = callee.next(INVOCATION)[1]
         flood = [YIELD, invocation, {"progress": True}, ["x" * 100_000]]
         while not callee.inbox:
             callee.connection.send_many([flood] * 10)
             callee.synchronize()
         assert callee.next(INTERRUPT)[1] == invocation
-        node.wait_for_log("it does not read")
+        assert caller.next(ERROR)[2:5:2] == [flooded, "wamp.error.canceled"]
         request = other.start(CALL, {}, "echo", [1])
         callee.answer_invocation()
         assert other.answer(request)[3] == [1]

@@ -369,6 +369,8 @@ class RecorderClient:
         self.finished = False
         self.slow = False
         self.call_bytes = 0
+        self.result_bytes = 0
+        self.is_crowded = False
         self.group: Any = self  # None simulates a closing connection
         self.shown: Any = None  # the client's certificate
         self.brought: Any = None  # the client's cookie

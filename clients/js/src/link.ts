@@ -2,7 +2,7 @@ import type { Connection, ConnectionOptions, Listener, Lost } from "./connection
 import { decode, encodePayload } from "./json.js";
 import { metaOf } from "./meta.js";
 import type { Method } from "./methods.js";
-import { ignore, Scope } from "./scope.js";
+import { Flag, ignore, Scope } from "./scope.js";
 import { Phase, Place } from "./states.js";
 import { FLUSH, Tail } from "./tail.js";
 import type { Args, ClientOptions, Cursor, IncomingCall, Kwargs, Match, Session } from "./types.js";
@@ -15,7 +15,7 @@ const [INVOCATION, INTERRUPT, YIELD] = [68, 69, 70];
 const role = (features: string) => ({ features: Object.fromEntries(features.split(" ").map((name) => [name, true])) });
 const ROLES = {
   caller: role("call_canceling progressive_call_results x_close_notice"),
-  callee: role("call_canceling progressive_call_results caller_identification pattern_based_registration shared_registration registration_revocation x_job_run"),
+  callee: role("call_canceling progressive_call_results caller_identification pattern_based_registration shared_registration registration_revocation x_job_run x_stream_pause"),
   publisher: role("publisher_exclusion subscriber_blackwhite_listing"),
   subscriber: role("publisher_identification pattern_based_subscription subscription_revocation x_gap_notices x_resubscribes"),
 };
@@ -135,7 +135,7 @@ export class Link extends Scope implements Listener {
   readonly #subscriptions = new Map<number, Topic>(); // by id
   readonly #registrations = new Map<number, [procedure: string, handler: (invocation: Invocation) => void, onRevoked: () => void]>(); // by id
   readonly #removals = new Map<string, Promise<unknown>>(); // procedure -> its unfinished UNREGISTER
-  readonly #invocations = new Map<number, { controller: AbortController; connection: Connection }>(); // the unanswered ones, by id
+  readonly #invocations = new Map<number, { controller: AbortController; connection: Connection; isFlowing?: Flag }>(); // the unanswered ones, by id
   readonly #options: LinkOptions;
   readonly #method: Method;
   readonly #decode: (text: string) => any;
@@ -553,7 +553,20 @@ export class Link extends Scope implements Listener {
     this.connection.close();
   }
 
+  /** Pause or resume a stream whose caller reads slowly. The call's interruption also ends the pause. */
+  #pause(request: number, isPaused: boolean): void {
+    const invocation = this.#invocations.get(request);
+    if (!invocation || invocation.controller.signal.aborted) return;
+    if (!invocation.isFlowing) {
+      const isFlowing = new Flag();
+      invocation.controller.signal.addEventListener("abort", () => isFlowing.set(true));
+      invocation.isFlowing = isFlowing;
+    }
+    invocation.isFlowing.set(!isPaused);
+  }
+
   #interrupt(request: number, options: Kwargs): void {
+    if ("x_pause" in options) return this.#pause(request, options.x_pause);
     const controller = this.#invocations.get(request)?.controller ?? this.claimedRuns.get(options.x_job_run);
     if (!controller) return;
     if (options.reason === "wamp.error.timeout") this.timedOut.add(controller.signal);
@@ -575,7 +588,10 @@ export class Link extends Scope implements Listener {
     const { procedure = registered, caller_authid: caller, caller_authrole: callerRole, receive_progress } = details;
     const sendPart = receive_progress ? (payload: string) => send([YIELD, request, { progress: true }], payload) : undefined;
     const call = { procedure, args, kwargs, caller, callerRole, meta: metaOf(details), signal: controller.signal };
-    const flush = () => (this.tail?.connection === connection ? this.tail.pace(request) : this.#flush(connection));
+    const flush = async () => {
+      await (this.tail?.connection === connection ? this.tail.pace(request) : this.#flush(connection));
+      await this.#invocations.get(request)?.isFlowing?.wait();
+    };
     handler({ call, link: this, job: details.x_job, sendPart, flush, finish });
   }
 }

@@ -99,6 +99,23 @@ def test_a_stream_waits_for_the_node_after_each_window(network: Network) -> None
     assert line.unread == [[YIELD, 1, {"progress": True}, ["last"]], [YIELD, 1, {}]]
 
 
+@pytest.mark.parametrize("end", [{"x_pause": False}, {"mode": "killnowait"}], ids=["resumed", "canceled"])
+def test_a_paused_stream_waits_for_the_next_interrupt(network: Network, end: dict[str, object]) -> None:
+    async def parts(_call: Call) -> AsyncIterator[str]:
+        yield "x" * 300_000
+
+    line = network.connect()
+    network.client.register("download", parts)
+    line.confirm(REGISTER, REGISTRATION)
+    line.send(INVOCATION, 1, REGISTRATION, {"receive_progress": True})
+    line.take(YIELD)
+    line.send(INTERRUPT, 1, {"x_pause": True})
+    line.answer(POSITION, {})
+    assert line.unread == []
+    line.send(INTERRUPT, 1, end)
+    assert [message[0] for message in line.unread] == [YIELD if "x_pause" in end else ERROR]
+
+
 def test_a_new_registration_waits_for_the_removal_of_the_former(network: Network) -> None:
     backend = Backend(network)
     backend.registration.unregister()

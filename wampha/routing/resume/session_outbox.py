@@ -233,6 +233,17 @@ class SessionOutbox:
         in_connection = 0 if self._client is None else self._client.call_bytes
         return in_connection + self._waiting_messages.call_bytes
 
+    @property
+    def result_bytes(self) -> int:
+        return 0 if self._client is None else self._client.result_bytes
+
+    @property
+    def is_crowded(self) -> bool:
+        """True if the connection is crowded, or the messages that wait for one take half of their room."""
+        if 2 * self._waiting_messages.used_bytes > self._owner.room_bytes:
+            return True
+        return self._client is not None and self._client.is_crowded
+
     def send(self, message: Any) -> None:
         if self.queue:
             self.flush()

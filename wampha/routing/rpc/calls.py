@@ -90,12 +90,15 @@ class Calls:
         """
         pending.start_timeout(self._timeouts, seconds, waited_s)
 
+    def restart_timeout(self, pending: PendingCall) -> None:
+        if pending.timeout is not None:
+            self._timeouts.restart(pending.timeout)
+
     # ---- answering the caller
 
     def progress(self, pending: PendingCall, details: Options, payload: Payload) -> None:
         """Send a progressive RESULT to the caller and restart the call's timeout."""
-        if pending.timeout is not None:
-            self._timeouts.restart(pending.timeout)
+        self.restart_timeout(pending)
         pending.ensure_history().note_progress()
         pending.caller.client.send(Result(pending.call.request, {**details, "progress": True}, payload))
 
@@ -286,6 +289,11 @@ class Calls:
     def outgoing(self, peer: Incarnation) -> Iterable[PendingCall]:
         """Return the pending calls that were forwarded to node `peer`."""
         return self._outgoing.get(peer, {}).values()
+
+    def still_outgoing(self, peer: Incarnation, numbers: Iterable[int]) -> list[PendingCall]:
+        """Return the calls that were forwarded to node `peer` under these numbers, except those that have ended."""
+        outgoing = self._outgoing.get(peer, {})
+        return [outgoing[number] for number in numbers if number in outgoing]
 
     def load(self, callee: Callee) -> int:
         """Count this node's pending calls to a remote callee. Return 0 if the callee has no concurrency limit."""

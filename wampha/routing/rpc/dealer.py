@@ -117,7 +117,7 @@ class Dealer:
         self._uris.check(procedure)
         if self._delaying and self.delays.is_full and self.delays.has_room_soon(caller, procedure, self._router):
             raise self.delays.pause()
-        is_paced = self._full_callees or len(call.payload.data) > LARGE_CALL_BYTES
+        is_paced = self._full_callees or len(call.payload.data) > LARGE_CALL_BYTES or caller.client.result_bytes
         if is_paced:
             row = self.registration(procedure)
             self._flow.admit(caller, call, self._patience_s(caller, call), row, self._router.queueing)
@@ -233,6 +233,7 @@ class Dealer:
                 self._calls.result(pending, NO_OPTIONS, reply.payload)
         elif answer is PROGRESS:
             self._answers.progress(pending, reply.options, reply.payload)
+            self._flow.streams.note_queued(pending)
         elif answer is CallEnd.ERROR:
             self._answers.error(pending, reply.options, reply.error, reply.payload)
         elif (

@@ -40,6 +40,7 @@ class ClientFeatures:
     callee_reroutes: bool = False  # call_reroute
     callee_revocable: bool = False  # registration_revocation
     callee_stops_runs: bool = False  # x_job_run: it gives up a run that is overdue or replaced (rules 324, 327)
+    callee_pauses_streams: bool = False  # x_stream_pause: it pauses and resumes a stream on request (rule 249)
     publisher_passthru: bool = False
     publisher_retains_if_room: bool = False  # an event without room is published but not retained, as in MQTT
     subscriber_revocable: bool = False  # subscription_revocation, if the library really supports it
@@ -99,6 +100,7 @@ def _derive_features(
         callee_takes_passthru=assume_all or has("callee", "payload_passthru_mode"),
         callee_reroutes=assume_all or has("callee", "call_reroute"),
         callee_stops_runs=has("callee", "x_job_run"),
+        callee_pauses_streams=has("callee", "x_stream_pause"),
         callee_revocable=has("callee", "registration_revocation"),
         publisher_passthru=may_use or has("publisher", "payload_passthru_mode"),
         subscriber_revocable=has("subscriber", "subscription_revocation") and not python,

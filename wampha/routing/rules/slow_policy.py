@@ -5,6 +5,10 @@ from __future__ import annotations
 import enum
 from typing import Final
 
+# A client's unread RESULTs have room of their own: this many times `client_queue_bytes_max`. The router pauses their
+# sources when the first is full. The others are a reserve for the results that are on their way (protocol rule 249).
+RESULT_QUEUES: Final = 3
+
 
 class SlowPolicy(enum.Enum):
     """The action when a client's queue exceeds `client_queue_bytes_max`; set by `realms[].slow_clients`."""

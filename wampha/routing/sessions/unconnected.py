@@ -16,6 +16,8 @@ class Unconnected(Client):
 
     peer = ClientAddress("the router itself")
     name_spelling: Any = None
+    result_bytes = 0
+    is_crowded = False
 
     @property
     def is_offline(self) -> bool:

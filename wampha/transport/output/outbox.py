@@ -20,7 +20,7 @@ from zope.interface import implementer
 from wampha.auth.steps import BrowserCookie, Certificate
 from wampha.errors import WamphaError
 from wampha.messages.headers import Unwanted, read_header
-from wampha.messages.model import Invocation
+from wampha.messages.model import Invocation, Result
 from wampha.names.peer import ClientAddress
 from wampha.routing.rules.slow_policy import ON_EVENTS_DROPPED, ON_SLOW, SlowPolicy
 from wampha.system.logger import Logger
@@ -135,7 +135,16 @@ class ClientOutbox:
                 self._backlog.add_call(frame)
                 self._check_calls()
             else:
-                self.write(frame)
+                self._backlog.add_required(frame, is_result=type(message) is Result)
+
+    @property
+    def result_bytes(self) -> int:
+        return 0 if self._backlog is None else self._backlog.result_bytes
+
+    @property
+    def is_crowded(self) -> bool:
+        """True if results wait for this client, and the queues of all clients are near their common limit."""
+        return self.result_bytes > 0 and self._slow.is_nearly_full
 
     def send_frames(self, frames: list[bytes]) -> None:
         """Queue events that are already framed in this client's wire format, unless the connection is closing."""

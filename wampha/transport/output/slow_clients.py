@@ -10,7 +10,7 @@ from typing import Any, ClassVar, Final, NamedTuple, Protocol
 
 from wampha.limits import Limits
 from wampha.metrics import Counters
-from wampha.routing.rules.slow_policy import SlowPolicy
+from wampha.routing.rules.slow_policy import RESULT_QUEUES, SlowPolicy
 from wampha.status import SlowStatus
 from wampha.system.logger import Logger
 from wampha.transport.backpressure import Reactor
@@ -19,6 +19,7 @@ from wampha.transport.output.full_callees import FullCallees
 _REPORT_S: Final = 1.0  # minimum interval between two meta events about one client's dropped events
 _LOG_TICKS: Final = 10  # minimum interval between two log lines, in units of `_REPORT_S`
 _ABORTS_MAX: Final = 100  # disconnects per event-loop iteration, to keep iterations short
+_NEARLY_FULL_SHARE: Final = 0.75  # of `clients_queue_bytes_max`
 _SHOWN: Final = 5  # number of largest backlogs in the status
 _REPORTS_MAX: Final = 10  # reports of dropped events per event-loop iteration: about 0.1 ms
 
@@ -69,6 +70,10 @@ class SlowClients:
         """Return the number of slow clients, their total queued bytes, and the bytes in the five largest backlogs."""
         largest = heapq.nlargest(_SHOWN, (client.used_bytes for client in self._clients))
         return {"clients": len(self._clients), "bytes": self.total_bytes, "largest_bytes": largest}
+
+    @property
+    def is_nearly_full(self) -> bool:
+        return self.total_bytes >= _NEARLY_FULL_SHARE * self._total_bytes_max
 
     def enter(self, client: SlowClient) -> None:
         self._clients[client] = None
@@ -186,6 +191,7 @@ class _Required(NamedTuple):
     position: int  # the number of events ever queued before them
     frames: bytes
     is_call: bool = False
+    is_result: bool = False
 
 
 _add: Final = deque.append  # `super()` would double the cost per event
@@ -205,6 +211,8 @@ class Backlog(deque[bytes]):
 
     INVOCATIONs are required too, but do not count toward the client's limit: the router slows their callers down. A
     callee's first frames and its transport's buffer may hold any messages, and count as INVOCATIONs.
+
+    RESULTs count only beyond a room of their own (`RESULT_QUEUES`), because the router pauses their sources too.
     """
 
     __slots__ = (
@@ -219,6 +227,7 @@ class Backlog(deque[bytes]):
         "client",
         "drains",
         "queued_call_bytes",
+        "result_bytes",
         "unacknowledged",
         "unreported",
         "used_bytes",
@@ -234,6 +243,7 @@ class Backlog(deque[bytes]):
         self.unacknowledged = 0  # bytes that the client's TCP stack had not acknowledged at the last check
         self.unreported = 0  # dropped events that are not reported yet
         self.queued_call_bytes = 0  # the memory of the INVOCATIONs, which `used_bytes` omits
+        self.result_bytes = 0  # the part of `used_bytes` that RESULTs take
         self.drains = 0  # times that the transport's buffer has run empty
         self._is_callee = is_callee
         self._slow: Final = slow
@@ -272,7 +282,13 @@ class Backlog(deque[bytes]):
 
     def _set_in_transport(self, unsent: int) -> None:
         self._in_transport = unsent
-        self._room_bytes = self._slow.bytes_max if self._is_callee else self._slow.bytes_max - unsent
+        self._update_room()
+
+    def _update_room(self) -> None:
+        bytes_max = self._slow.bytes_max
+        self._room_bytes = bytes_max + min(self.result_bytes, RESULT_QUEUES * bytes_max)
+        if not self._is_callee:
+            self._room_bytes -= self._in_transport
 
     def _full(self, used_bytes: int) -> bool:
         """Return True if `used_bytes` plus the bytes in Twisted's write buffer exceed the client's queue limit.
@@ -293,7 +309,7 @@ class Backlog(deque[bytes]):
         self._slow.changed(-self._accounted)
         self._accounted = 0
 
-    def add_required(self, frames: bytes) -> None:
+    def add_required(self, frames: bytes, *, is_result: bool = False) -> None:
         """Queue frames that must not be dropped, such as results. If the backlog is full, drop events to make room.
 
         Disconnect the client instead if the frames that its policy must keep already exceed the limit.
@@ -303,7 +319,7 @@ class Backlog(deque[bytes]):
         if used > self._room_bytes and self._full(used):
             self._overflow()
             return
-        self._keep(_Required(self._removed + len(self), frames))
+        self._keep(_Required(self._removed + len(self), frames, is_result=is_result))
         if not keeps_all and self.used_bytes > self._room_bytes and self._full(self.used_bytes):
             # Drop at least an eighth of the limit, because each drop renumbers the required frames behind it.
             self.drop(max(self.used_bytes - self._room_bytes, self._slow.bytes_max // 8))
@@ -325,6 +341,9 @@ class Backlog(deque[bytes]):
         else:
             self._required_bytes += delta_bytes
             self.used_bytes += delta_bytes
+        if required.is_result:
+            self.result_bytes += delta_bytes
+            self._update_room()
 
     def _overflow(self) -> None:
         self.client.overflowed(self.used_bytes + self.client.unsent())
@@ -346,8 +365,8 @@ class Backlog(deque[bytes]):
         required = list(self._required)
         self.clear()
         self._required.clear()
-        self.used_bytes = self._required_bytes = self.queued_call_bytes = done = 0
-        for position, frames, is_call in (*required, _Required(self._removed + len(events), b"")):
+        self.used_bytes = self._required_bytes = self.queued_call_bytes = self.result_bytes = done = 0
+        for position, frames, is_call, is_result in (*required, _Required(self._removed + len(events), b"")):
             for frame in events[done : max(done, position - self._removed)]:
                 if not unwanted(frame):
                     _add(self, frame)
@@ -356,7 +375,7 @@ class Backlog(deque[bytes]):
             if position == _JOINED:
                 self._keep(_Required(_JOINED, frames, is_call))
             elif frames and not unwanted(frames):
-                self._keep(_Required(self._removed + len(self), frames, is_call))
+                self._keep(_Required(self._removed + len(self), frames, is_call, is_result))
         self.update_total()
         return len(events) + len(required) - len(self) - len(self._required)
 

@@ -48,7 +48,7 @@ from wampha_client._welcome import Welcome
 _FEATURES: Final = {
     "caller": "call_canceling progressive_call_results x_close_notice",
     "callee": "call_canceling progressive_call_results caller_identification pattern_based_registration "
-    "shared_registration registration_revocation x_job_run",
+    "shared_registration registration_revocation x_job_run x_stream_pause",
     "publisher": "publisher_exclusion subscriber_blackwhite_listing",
     "subscriber": "publisher_identification pattern_based_subscription subscription_revocation x_gap_notices "
     "x_resubscribes",
@@ -128,6 +128,7 @@ class Invocation:
     job: JobName | None
     interrupted: Outcome[None] = field(default_factory=Outcome)  # settled if the caller no longer waits
     has_timed_out: bool = False  # the reason for that
+    _resumed: Outcome[None] | None = None  # set while the node has paused the stream for a slow caller
 
     @property
     def is_open(self) -> bool:
@@ -139,10 +140,29 @@ class Invocation:
         flushed = Outcome[None]()
         tail = self.link.tail
         if tail is not None and tail.connection is self.connection:
-            tail.pace(self.id).when_done(flushed.settle)
+            tail.pace(self.id).when_done(lambda: self._when_resumed(flushed))
         else:
-            self.link.flush(self.connection).when_done(flushed.settle)
+            self.link.flush(self.connection).when_done(lambda: self._when_resumed(flushed))
         return flushed
+
+    def _when_resumed(self, waiting: Outcome[None]) -> None:
+        if self._resumed is None:
+            waiting.settle()
+        else:
+            self._resumed.when_done(waiting.settle)
+
+    def pause(self) -> None:
+        """Make `flush` wait for `resume`, or for the call's interruption."""
+        if self._resumed is None:
+            self._resumed = Outcome()
+            self.interrupted.when_done(self._resumed.settle)
+
+    def resume(self) -> None:
+        resumed = self._resumed
+        self._resumed = None
+        if resumed is not None:
+            self.interrupted.forget(resumed.settle)
+            resumed.settle()
 
     def send_part(self, payload: str) -> None:
         self._send([YIELD, self.id, {"progress": True}], payload)
@@ -645,8 +665,13 @@ class Link(Scope):
 
     def _on_interrupt(self, request: int, options: dict[str, Any]) -> None:
         if invocation := self.invocations.get(request):
-            invocation.has_timed_out = options.get("reason") == "wamp.error.timeout"
-            invocation.interrupted.settle()
+            if "x_pause" not in options:
+                invocation.has_timed_out = options.get("reason") == "wamp.error.timeout"
+                invocation.interrupted.settle()
+            elif options["x_pause"]:
+                invocation.pause()
+            else:
+                invocation.resume()
         elif interrupted := self.claimed_runs.pop(options.get("x_job_run", ""), None):
             interrupted.settle()
 

@@ -1,1 +1,1 @@
-"""Limit the memory of calls by slowing down their callers (protocol rules 246-248). The dealer asks `FlowControl`."""
+"""Limit the memory of calls by pausing callers and streams (protocol rules 246-249). The dealer asks `FlowControl`."""

@@ -18,6 +18,7 @@ from wampha.routing.ports import Cancellable, Ports
 from wampha.routing.rpc.flow.call_bytes import CallBytes, CallingUser, is_large
 from wampha.routing.rpc.flow.compat_pacing import has_strict_budget, show_life
 from wampha.routing.rpc.flow.full_connections import CLOSED, FLOODED, FULL, OVERFULL, FullConnections
+from wampha.routing.rpc.flow.stream_pacing import READER_STALL_S
 from wampha.routing.rpc.flow.transfers import TURN_S, Transfer, Transfers
 from wampha.routing.rpc.waiting.queue_policy import QueuePolicy
 from wampha.routing.runtime.parts import Part
@@ -45,6 +46,7 @@ class Cause(enum.Enum):
     TIMEOUT = "a transfer has filled the callee's connection, where further calls could time out"
     CALLS = "a transfer has as many pending calls as its session may have"
     QUEUE = "a transfer has filled all slots and the queue of its procedure"
+    RESULTS = "the session has too many unread results"
 
 
 _SETTINGS: Final = {
@@ -54,6 +56,7 @@ _SETTINGS: Final = {
     Cause.TIMEOUT: "limits.client_queue_bytes_max",
     Cause.CALLS: "limits.session_calls_max",
     Cause.QUEUE: "call_queue_max",
+    Cause.RESULTS: "limits.client_queue_bytes_max",
 }
 
 
@@ -122,6 +125,9 @@ class CallerPacing(Part):
     # ---- the limits
 
     def _lack_of_bytes(self, caller: Session, call: Call, level: int) -> Cause | None:
+        is_backend = caller.registrations or caller.invocations  # its pause would delay its own callers
+        if caller.client.result_bytes >= self._limits.client_queue_bytes_max and not is_backend:
+            return Cause.RESULTS
         if level >= self._stopping_level(caller, call):
             return Cause.CALLEE
         if not is_large(call):
@@ -249,7 +255,8 @@ class CallerPacing(Part):
             show_life(caller)
         waited_s = now - wait.since
         is_stalled = waited_s >= self._stall_s(cause) and _must_read_on(caller, cause)
-        if waited_s >= timeout_s or is_stalled:
+        has_stopped_reading = cause is Cause.RESULTS and waited_s >= READER_STALL_S
+        if waited_s >= timeout_s or is_stalled or has_stopped_reading:
             self._refuse(cause, f"there was no room for {waited_s:.0f} s")
         raise RetryLater(caller)
 

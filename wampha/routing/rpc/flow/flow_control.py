@@ -1,4 +1,4 @@
-"""Decide whether a caller must pause before its next call opens (protocol rules 246-248).
+"""Decide whether a caller must pause before its next call opens (protocol rules 246-249).
 
 `caller_pacing.py` applies the limits, by the counts of `call_bytes.py` and `full_connections.py`.
 """
@@ -18,6 +18,7 @@ from wampha.routing.rpc.choice.away_callees import AwayCallees
 from wampha.routing.rpc.flow.call_bytes import CallBytes, is_large
 from wampha.routing.rpc.flow.caller_pacing import CallerPacing
 from wampha.routing.rpc.flow.full_connections import FullConnections
+from wampha.routing.rpc.flow.stream_pacing import StreamPacing
 from wampha.routing.rpc.flow.transfers import Transfers
 from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
 from wampha.routing.rpc.waiting.queue_policy import QueuePolicy
@@ -27,13 +28,14 @@ from wampha.state.tables import Registration
 
 
 class FlowControl(Group):
-    """Pauses the callers of all realms while their calls would take too much memory."""
+    """Pauses the callers and streams of all realms while their calls or results would take too much memory."""
 
     def __init__(self, ports: Ports, queries: ClusterQueries, calls: Calls, away: AwayCallees) -> None:
         self.connections: Final = FullConnections(ports, away)
         self.call_bytes: Final = CallBytes(ports, queries, calls)
         self._transfers: Final = Transfers(ports.clock)
         self._pacing: Final = CallerPacing(ports, self.call_bytes, self._transfers, self.connections)
+        self.streams: Final = StreamPacing(ports, queries, calls)
         self._calls: Final = calls
 
     def admit(

@@ -1,0 +1,250 @@
+"""A stream pauses while its caller's queue is full, and so do that caller's new calls (rule 249)."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from tests.support.core import EVERYTHING, Cluster, Peer
+from tests.unit.routing.resuming import RULES, joined
+from wampha.errors import RetryLater
+from wampha.limits import KIB, MIB
+from wampha.messages.model import Error, Interrupt
+from wampha.messages.payload import Payload
+from wampha.routing.rpc.flow.stream_pacing import UnreadResults
+
+PIECE = Payload.of(["x" * (512 * KIB)])
+FULL = 16 * MIB
+CAN_PAUSE = {"callee": [*EVERYTHING["callee"], "x_stream_pause"]}
+PLACES = pytest.mark.parametrize("home", ["a", "b"], ids=["one node", "two nodes"])
+
+
+class Download:
+    """A caller on node `a`, and a callee with its streams."""
+
+    def __init__(self, home, features=CAN_PAUSE, **cluster):
+        self.cluster = Cluster("a", "b", "c", **cluster)
+        self.callee = self.cluster[home].join(features=features)
+        self.callee.register("file")
+        self.cluster.settle()
+        self.callee.take()
+        self.caller = self.cluster["a"].join(features=EVERYTHING)
+
+    def start(self, caller=None, **options):
+        (caller or self.caller).call("file", receive_progress=True, **options)
+        self.cluster.settle()
+        return self.callee.one().request
+
+    def send(self, stream, count=2, payload=PIECE):
+        for _ in range(count):
+            self.callee.result(stream, payload, progress=True)
+            self.cluster.settle()
+
+    def paused(self, **options):
+        stream = self.start(**options)
+        self.caller.client.result_bytes = FULL
+        self.send(stream)
+        assert self.signals() == [(stream, "pause")]
+        return stream
+
+    def run(self, seconds=0.2, step_s=0.1):
+        for _ in range(round(seconds / step_s)):
+            for node in self.cluster.nodes.values():
+                node.tick(step_s)
+            self.cluster.settle()
+
+    def signals(self):
+        names = {True: "pause", False: "resume", None: "stop"}
+        interrupts = [each for each in self.callee.take() if isinstance(each, Interrupt)]
+        return [(each.request, names[each.options.get("x_pause")]) for each in interrupts]
+
+    def errors(self):
+        return [each.payload.args()[0] for each in self.caller.take() if isinstance(each, Error)]
+
+
+@PLACES
+@pytest.mark.parametrize("features", [CAN_PAUSE, EVERYTHING])
+def test_nothing_happens_below_the_limit(home, features):
+    download = Download(home, features)
+    download.caller.client.result_bytes = FULL - 1
+    download.send(download.start(), 40)
+    assert download.signals() == []
+    assert download.errors() == []
+
+
+@PLACES
+def test_a_stream_resumes_when_a_quarter_of_the_queue_is_free(home):
+    download = Download(home)
+    stream = download.paused()
+    download.caller.client.result_bytes = 12 * MIB
+    download.run()
+    assert download.signals() == []
+    download.caller.client.result_bytes -= 1
+    download.run()
+    assert download.signals() == [(stream, "resume")]
+
+
+@PLACES
+def test_other_callers_and_light_streams_go_on(home):
+    download = Download(home)
+    light = download.start()
+    download.paused()
+    download.send(light, 20, Payload.of(["word"]))
+    download.send(download.start(download.cluster["a"].join()))
+    assert download.signals() == []
+
+
+@PLACES
+def test_many_small_results_count_too(home):
+    download = Download(home)
+    stream = download.start()
+    download.caller.client.result_bytes = FULL
+    download.send(stream, 130, Payload.of(["x" * 900]))
+    assert download.signals() == [(stream, "pause")]
+
+
+@PLACES
+def test_a_callers_streams_resume_in_turn(home):
+    download = Download(home)
+    second = download.start()
+    first = download.paused()
+    download.send(second, 1)
+    assert download.signals() == [(second, "pause")]
+    download.caller.client.result_bytes = 0
+    for stream in (first, second):
+        download.run(0.06, 0.06)
+        assert download.signals() == [(stream, "resume")]
+
+
+def test_a_stream_pauses_before_it_fills_a_slow_link():
+    download = Download("b")
+    stream = download.start()
+    for _ in range(16):
+        assert download.signals() == []
+        download.callee.result(stream, PIECE, progress=True)
+    assert download.signals() == [(stream, "pause")]
+    download.run()
+    assert download.signals() == [(stream, "resume")]
+
+
+@PLACES
+@pytest.mark.parametrize(("features", "signals"), [(CAN_PAUSE, ["pause", "resume"]), (EVERYTHING, [])])
+def test_a_crowded_node_pauses_streams_for_a_while_and_ends_none(home, features, signals):
+    download = Download(home, features)
+    download.caller.client.is_crowded = True
+    download.send(download.start())
+    download.run(64, 2)
+    assert [name for _, name in download.signals()] == signals
+    assert download.errors() == []
+
+
+@PLACES
+def test_a_stream_pauses_before_it_ends_a_disconnected_session(home):
+    download = Download(home, resumption=replace(RULES, buffer_bytes=FULL))
+    caller = joined(download.cluster["a"])
+    stream = download.start(caller)
+    caller.client_leaves()
+    download.send(stream, 15)
+    assert download.signals() == []
+    download.send(stream)
+    assert download.signals() == [(stream, "pause")]
+
+
+@PLACES
+def test_only_the_stream_fails_if_its_library_cannot_pause(home):
+    download = Download(home, EVERYTHING)
+    download.start()
+    stream = download.start()
+    download.caller.client.result_bytes = FULL
+    download.send(stream)
+    assert download.signals() == [(stream, "stop")]
+    (error,) = download.errors()
+    assert "cannot pause" in error
+    assert "client_queue_bytes_max" in error
+    tallies = download.cluster[home].counters.problems.disruptions.fresh()
+    (share,) = next(each.shares for each in tallies if each.reason.kind == "streams_overflowed")
+    assert (share.user.authid, share.uri) == (download.caller.authid, "file")
+
+
+@PLACES
+def test_a_stream_that_ignores_its_pause_fails_at_the_end_of_the_reserve(home):
+    download = Download(home)
+    stream = download.paused()
+    download.caller.client.result_bytes = 3 * FULL - 1
+    download.send(stream)
+    assert download.errors() == []
+    download.caller.client.result_bytes += 1
+    download.send(stream)
+    (error,) = download.errors()
+    assert "has not paused in time" in error
+
+
+@PLACES
+def test_a_paused_stream_outlasts_its_timeout_until_its_caller_stops_reading(home):
+    download = Download(home)
+    stream = download.paused(timeout=10_000)
+    download.run(40, 2)
+    download.caller.client.result_bytes += 1
+    download.run(58, 2)
+    assert download.errors() == []
+    download.run(6, 2)
+    (error,) = download.errors()
+    assert "has taken none for 60 s" in error
+    assert download.signals()[0] == (stream, "stop")
+
+
+@PLACES
+@pytest.mark.parametrize("end", [Peer.client_leaves, lambda caller: caller.cancel(1, mode="skip")])
+def test_the_end_of_the_call_ends_the_pause(home, end):
+    download = Download(home)
+    stream = download.paused()
+    end(download.caller)
+    download.run()
+    assert download.signals()[-1] == (stream, "resume")
+    assert not download.cluster[home].router._rpc.flow.streams._readers
+
+
+def test_the_loss_of_the_callers_node_stops_the_handler():
+    download = Download("b")
+    stream = download.paused()
+    download.cluster.die("a")
+    download.run()
+    assert (stream, "stop") in download.signals()
+    assert not download.cluster["b"].router._rpc.flow.streams._readers
+
+
+def test_an_older_node_is_asked_once_and_its_streams_go_on():
+    download = Download("b")
+    del download.cluster["a"].router.cluster_queries._kinds[UnreadResults]
+    download.cluster["a"].router.cluster_queries._decoder = None
+    download.send(download.start(), 40)
+    assert download.signals() == []
+    assert download.cluster["a"].counters.values["gathers_unanswerable"] == 1
+
+
+def test_new_calls_wait_while_the_queue_is_full():
+    download = Download("a")
+    download.caller.client.result_bytes = FULL
+    with pytest.raises(RetryLater):
+        download.caller.call("file")
+    download.caller.client.result_bytes -= 1
+    assert download.start() == 1
+
+
+def test_a_call_that_has_waited_for_a_minute_is_refused():
+    download = Download("a")
+    download.caller.client.result_bytes = FULL
+    for _ in range(120):
+        with pytest.raises(RetryLater):
+            download.caller.call("file")
+        download.run(0.5, 0.5)
+    download.caller.call("file")
+    (error,) = download.errors()
+    assert "too many unread results" in error
+
+
+def test_a_backends_calls_never_wait_for_its_results():
+    download = Download("a")
+    download.callee.client.result_bytes = FULL
+    assert download.start(download.callee) == 1

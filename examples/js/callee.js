@@ -11,6 +11,21 @@ const autobahn = require("autobahn");
 
 const connection = new autobahn.Connection({ url: process.argv[2] ?? "ws://127.0.0.1:8083/ws", realm: "realm1" });
 
+const TEMPORARY = ["wamp.error.authorization_failed", "wamp.error.unavailable", "wamp.error.procedure_already_exists"];
+
+// Repeat a SUBSCRIBE or REGISTER while its failure is temporary. After a disconnect, the next `onopen` starts again.
+async function withRetries(session, request) {
+  while (session.isOpen) {
+    try {
+      return await request();
+    } catch (error) {
+      if (!TEMPORARY.includes(error.error) || error.kwargs?.lasting) throw error;
+      console.log("trying again after", error.error);
+      await new Promise((resolve) => setTimeout(resolve, 1000));
+    }
+  }
+}
+
 function divide([a, b]) {
   if (b === 0) {
     throw new autobahn.Error("com.example.division_by_zero", [`${a} divided by zero`], { dividend: a });
@@ -19,8 +34,8 @@ function divide([a, b]) {
 }
 
 connection.onopen = async (session) => {
-  await session.register("com.example.divide", divide);
-  console.log("registered");
+  const registration = await withRetries(session, () => session.register("com.example.divide", divide));
+  if (registration) console.log("registered");
 };
 
 connection.open();

@@ -3,9 +3,25 @@
 import sys
 
 from autobahn.twisted.component import Component, run
+from autobahn.twisted.util import sleep
+from autobahn.wamp.exception import ApplicationError
 from autobahn.wamp.types import PublishOptions, SubscribeOptions
 
 component = Component(transports=sys.argv[1] if sys.argv[1:] else "ws://127.0.0.1:8080/ws", realm="realm1")
+
+TEMPORARY = ("wamp.error.authorization_failed", "wamp.error.unavailable", "wamp.error.procedure_already_exists")
+
+
+async def with_retries(request, *args):
+    """Repeat a SUBSCRIBE or REGISTER while its failure is temporary."""
+    while True:
+        try:
+            return await request(*args)
+        except ApplicationError as error:
+            if error.error not in TEMPORARY or error.kwargs.get("lasting"):
+                raise
+            print("trying again after", error.error, flush=True)
+            await sleep(1)
 
 
 @component.on_join
@@ -18,10 +34,10 @@ async def joined(session, details):
         await session.publish(f"lamps.{name}.set", position, options=PublishOptions(acknowledge=True))
         return "sent"
 
-    await session.register(switch, "com.example.switch")
+    await with_retries(session.register, switch, "com.example.switch")
     options = SubscribeOptions(match="wildcard", details=True, get_retained=True)
     for topic in ("lamps..state", "lamps..status"):  # in MQTT: lamps/+/state and lamps/+/status
-        await session.subscribe(on_event, topic, options)
+        await with_retries(session.subscribe, on_event, topic, options)
 
 
 run([component])

@@ -22,10 +22,11 @@ import yaml
 from tests.support import warm
 from tests.support.chat import CHAT
 from tests.support.commands import commands
+from tests.support.manual import blocks
 from tests.support.mqtt import accept_mqtt
 from tests.support.nodes import Cluster, error_lines, eventually
-from tests.support.ports import fixed_ports
-from tests.support.wampclient import Session
+from tests.support.ports import fixed_ports, free_ports
+from tests.support.wampclient import ERROR, INVOCATION, Session
 
 ROOT: Final = Path(__file__).parents[2]
 LIMIT_S: Final = 90.0  # two cores may be shared by a whole test run
@@ -88,6 +89,38 @@ def test_caller_and_callee(cluster: Cluster, tmp_path: Path, offers: str, calls:
         printed = run_to_end(command(calls, "caller", cluster["a"].url))
     assert re.search(r"error: com\.example\.division_by_zero .*1 divided by zero.*dividend", printed)
     assert "result: 0.25" in printed
+
+
+@pytest.mark.parametrize("language", LANGUAGES)
+def test_callee_and_subscriber_survive_a_failing_authorizer(
+    fresh_node: Callable[..., Any], tmp_path: Path, language: str
+) -> None:
+    node = fresh_node()
+    (port,) = free_ports(1)
+    node.settings["realms"][0]["roles"].append({"name": "asked", "authorizer": "com.example.authorize"})
+    listener = {"endpoint": f"tcp:{port}:interface=127.0.0.1", "auth": {"anonymous": {"role": "asked"}}}
+    node.settings["listeners"].append(listener)
+    node.launch().wait_until_serving()
+    with node.session() as backend, ExitStack() as stack:
+        backend.register("com.example.authorize")
+        for name, success in (("callee", "registered"), ("subscriber", "subscribed")):
+            stack.enter_context(running(command(language, name, f"ws://127.0.0.1:{port}/ws"), tmp_path / name))
+            request = backend.next(INVOCATION, LIMIT_S)[1]
+            backend.connection.send([ERROR, INVOCATION, request, {}, "com.example.database_down"])
+            backend.answer_invocation([True], timeout_s=LIMIT_S)
+            wait_for(tmp_path / name, f"(?s)authorization_failed.*{success}")
+        assert backend.call("com.example.divide", [1, 4]) == [[0.25]]
+        backend.publish("com.example.hello", ["after the failure"])
+        wait_for(tmp_path / "subscriber", "event:.*after the failure")
+
+
+@pytest.mark.parametrize(
+    "example", ["python/callee.py", "python/subscriber.py", "mqtt/backend.py", "js/callee.js", "js/subscriber.js"]
+)
+def test_the_examples_retry_with_the_code_of_the_guide(example: str) -> None:
+    language = "python" if example.endswith(".py") else "javascript"
+    (code,) = (each for each in blocks("docs/build/libraries.md", language) if "TEMPORARY" in each)
+    assert code.partition("TEMPORARY")[2] in (ROOT / "examples" / example).read_text()
 
 
 def test_javascript_in_pages_and_examples_survives_sending_on_a_closed_connection() -> None:

@@ -24,6 +24,7 @@ _CURVES: Final = {"secp256r1": "ES256", "secp384r1": "ES384", "secp521r1": "ES51
 _EDWARDS: Final = {"Ed25519": "EdDSA", "Ed448": "EdDSA"}  # RFC 9864's names -> PyJWT's
 _HMAC: Final = frozenset(("HS256", "HS384", "HS512"))
 ALGORITHMS: Final = _RSA | _HMAC | {*_CURVES.values(), *_EDWARDS, "EdDSA"}
+_SECRET_ENDS: Final = (b"", b"\n", b"\r\n")
 _READERS: Final = {"RSA": "RS256", "EC": "ES256", "OKP": "EdDSA"}  # key type -> an algorithm that reads it
 _PUBLIC_FIELDS: Final = ("kty", "kid", "alg", "crv", "n", "e", "x", "y")
 _PEM: Final = re.compile(r"-----BEGIN ([A-Z ]+)-----.*?-----END \1-----", re.DOTALL)
@@ -55,8 +56,13 @@ class Key(NamedTuple):
         return f"<Key {self.id!r}>"
 
     def verifies(self, algorithm: str, signed: bytes, signature: bytes) -> bool:
-        """Return True if the signature is right. `algorithm` must be one of this key's."""
+        """Return True if the signature is right. `algorithm` must be one of this key's.
+
+        A secret also counts with a final line break. `{file: ...}` removes that, but a signer may use the whole file.
+        """
         verifier = jwt.get_algorithm_by_name(_EDWARDS.get(algorithm, algorithm))
+        if isinstance(self.material, bytes):
+            return any(verifier.verify(signed, self.material + end, signature) for end in _SECRET_ENDS)
         return bool(verifier.verify(signed, self.material, signature))
 
 

@@ -228,6 +228,14 @@ def test_secrets_rotate_without_ending_sessions(site: Site) -> None:
     assert SECRET not in str(site.node.audit)
 
 
+@pytest.mark.parametrize(
+    ("end", "outcome"), [("", "ann"), ("\n", "ann"), ("\r\n", "ann"), (" ", FAILED), ("\n\n", FAILED)]
+)
+def test_a_signer_may_keep_the_line_break_of_the_secrets_file(site: Site, end: str, outcome: str) -> None:
+    site.reload({"users": {**USERS, "secret": ["a" * 32, "b" * 32, "c" * 32, SECRET]}})
+    assert site.log_in(jwt.encode(claims(site), SECRET + end)).outcome == outcome
+
+
 def test_each_kind_of_public_key_works_as_pem_and_as_jwk(site: Site) -> None:
     big = rsa.generate_private_key(65537, 2048)
     keys = {"RS256": big, "PS384": big, "ES384": ec.generate_private_key(ec.SECP384R1())}

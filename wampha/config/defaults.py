@@ -21,6 +21,11 @@ from wampha.config.yaml_document import Document
 KEY: Final = "defaults"
 TABLES: Final = {profile: table_of(profile) for profile in PROFILES}
 NEWEST: Final = PROFILES[-1]
+# The last comments above a converted file's settings. The key itself would change how the application behaves.
+SUGGESTION: Final = (
+    'For a cluster, remove the "# " from the next line. See docs/reference/defaults.md.',
+    f'{KEY}: "{RECOMMENDED}"',
+)
 _REALM_SECTIONS: Final = ("realms", "realm_templates")
 _NEVER_ADDED: Final = ("cluster", "monitoring", "auth")  # a default must start no cluster and no login
 
@@ -52,7 +57,8 @@ def apply_defaults(document: Document) -> Defaults:
 
 
 def _mistake(release: object) -> str:
-    remedy = f'write {KEY}: "{RECOMMENDED}"'
+    meant = str(release) if str(release) in TABLES else RECOMMENDED
+    remedy = f'write {KEY}: "{meant}"'
     if isinstance(release, float):
         return f"needs quotes, because YAML cannot tell the numbers 0.2 and 0.20 apart; {remedy}"
     if isinstance(release, str) and _numbers(release) > _numbers(__version__):

@@ -42,7 +42,7 @@ def converted(tmp_path: Path, data: Any, **environment: str) -> tuple[dict[str, 
     source, target = tmp_path / "config.json", tmp_path / "config.yaml"
     source.write_text(json.dumps(data, indent="\t"))
     result = run(source, "-o", target)
-    left = [line for line in result.stderr.splitlines() if not line.startswith(("wampha: ", "warning: "))]
+    left = [line for line in result.stderr.splitlines() if not line.startswith(("wampha: ", "warning: ", "hint: "))]
     missing = [line for line in left if line.startswith("missing: ")]
     assert result.exit_code == (2 if missing else 0), result.output
     load(target, environment)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from pathlib import Path
+from typing import Final
 
 import click
 
@@ -13,7 +14,13 @@ from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.values import print_note
 from wampha.config.crossbar.endpoints import Relocation
 from wampha.config.crossbar.load import read_and_convert
+from wampha.config.profiles import RECOMMENDED
 from wampha.errors import ConfigError
+
+_DEFAULTS_HINT: Final = (
+    f'hint: for a cluster, uncomment the line `defaults: "{RECOMMENDED}"` in the result. It turns on data on disk, '
+    "backups and faster recovery; `wampha check` lists its changes"
+)
 
 
 @click.group()
@@ -33,8 +40,8 @@ def crossbar_config(source: Path, target: Path | None) -> None:
     """Convert the Crossbar.io node configuration in the JSON or YAML file IN.
 
     A single node needs no conversion: use `wampha start`. For a cluster, add the sections `node` and `cluster` to the
-    output, and check it with `wampha check`. The output includes your secrets, so only its owner can read the new
-    file. An existing file is never overwritten.
+    output, uncomment its line `defaults`, and check it with `wampha check`. The output includes your secrets, so only
+    its owner can read the new file. An existing file is never overwritten.
 
     Standard error lists each setting that wampha handles differently. The exit status is 2 if wampha lacks a feature
     that your application may need, and 1 if IN is invalid or has nothing to convert.
@@ -82,6 +89,7 @@ def _write(text: str, target: Path | None, different: Collection[str], missing: 
             create_private_file(target, text)
         except click.ClickException as error:
             raise CommandFailed(Exit.FAILED, error.message) from None
+    print_note(_DEFAULTS_HINT)
     for line in different:
         print_note(line)
     for line in missing:

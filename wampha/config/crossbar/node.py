@@ -21,6 +21,7 @@ from wampha.config.crossbar.permissions import convert_permissions
 from wampha.config.crossbar.realms import ACTIONS, realm
 from wampha.config.crossbar.variables import Reference, Variables, example
 from wampha.config.crossbar.workers import SHUTDOWN_IGNORED, is_disabled, program_settings_of
+from wampha.config.defaults import SUGGESTION
 from wampha.config.yaml_document import REFERENCES, Document, PathInFile, format_path, written
 from wampha.errors import ConfigError
 from wampha.limits import MIB, Limits
@@ -79,7 +80,7 @@ class Conversion:
         for title, notes in (("Missing here", self.missing), ("Different here", self.different)):
             lines += [f"{title}:", *(f"  {line}" for line in notes)] if notes else []
         lines += self.cluster_warnings()
-        return written(lines, self.settings, Dumper=_Dumper, width=120)
+        return written((*lines, *SUGGESTION), self.settings, Dumper=_Dumper, width=120)
 
 
 class _Dumper(yaml.SafeDumper):

@@ -511,7 +511,8 @@ def test_tls_paths_become_relative_to_the_new_file(tmp_path: Path) -> None:
     data = node({"type": "websocket", "endpoint": {**TCP, "tls": tls}, "auth": section})
     (folder / "config.json").write_text(json.dumps(data))
     result = run(folder / "config.json", "-o", tmp_path / "config.yaml")
-    assert (result.exit_code, result.stderr) == (0, "")
+    (hint,) = result.stderr.splitlines()
+    assert result.exit_code == 0 and hint.startswith("hint: ")
     (listener,) = load(tmp_path / "config.yaml", {}).listeners
     assert listener.tls is not None
     assert listener.tls.client_certificate == "required"

@@ -147,7 +147,7 @@ def test_a_node_becomes_a_configuration_that_loads(
     source, target = tmp_path / "config.json", tmp_path / "config.yaml"
     source.write_text(json.dumps({"version": 2, "controller": {}, "workers": workers}))
     done = CliRunner().invoke(main, ["convert", "crossbar-config", str(source), "-o", str(target)])
-    left = [line for line in done.stderr.splitlines() if not line.startswith(("wampha: ", "warning: "))]
+    left = [line for line in done.stderr.splitlines() if not line.startswith(("wampha: ", "warning: ", "hint: "))]
     common = (".serializers", ".http_strict", ".routes", ".realms[0]")  # test_crossbar_differences.py has these
     left = [line for line in left if not line.split(": ")[0].endswith(common)]
     assert {line.removeprefix("missing: ").split(": ")[0] for line in left} == named

@@ -112,7 +112,8 @@ def test_the_converted_file_reads_the_same_variables(tmp_path: Path) -> None:
     source, target = tmp_path / "config.json", tmp_path / "ours.yaml"
     source.write_text(json.dumps(node({"type": "tcp", "port": "$PORT", "interface": "127.0.0.1"})))
     done = CliRunner().invoke(main, ["convert", "crossbar-config", str(source), "-o", str(target)])
-    assert (done.exit_code, done.output) == (0, "")
+    (hint,) = done.output.splitlines()
+    assert done.exit_code == 0 and hint.startswith("hint: ")
     assert examine_ours(target, {"PORT": "5000"}).settings.listeners[0].endpoint == "tcp:5000:interface=127.0.0.1"
     with pytest.raises(ConfigError, match=r"listeners\[0\].endpoint: the environment variable PORT is not set"):
         examine_ours(target, {})

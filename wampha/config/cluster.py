@@ -12,6 +12,7 @@ from wampha.marks import Live, PerNode
 
 SECRET_LENGTH_MIN: Final = 16  # characters; a shorter secret can be brute-forced from a recorded handshake
 SECRETS_MAX: Final = 4  # in a `cluster.secret` list; a link's handshake carries a proof for each
+_SHORTEST_SILENCE_S: Final = 2.0
 
 
 class Voter(Section):
@@ -71,7 +72,7 @@ class ClusterSettings(Section):
     )
     dead_after_s: float | None = Field(
         None,
-        ge=2.0,
+        ge=_SHORTEST_SILENCE_S,
         le=8.0,
         description="seconds of silence after which this node is declared dead. A lower value shortens the failover "
         "after a power failure, but a pause of that length ends the node's sessions. It must be 1 to 4 s above "
@@ -96,13 +97,14 @@ class ClusterSettings(Section):
             raise ValueError(f"should name 1, 3 or 5 voters, not {len(voters)}; any further node joins as an observer")
         return voters
 
-    @field_validator("dead_after_s")
+    @field_validator("dead_after_s", mode="before")
     @classmethod
-    def _check_silence(cls, seconds: float | None, info: ValidationInfo) -> float | None:
+    def _check_silence(cls, seconds: Any, info: ValidationInfo) -> Any:
+        """Check the range for this election timeout first, because the field's own range is wider."""
         timeout_s = info.data.get("election_timeout_s")
-        if seconds is None or timeout_s is None:
+        if type(seconds) not in (int, float) or timeout_s is None:
             return seconds
-        shortest_s = round(2 * timeout_s + 1, 3)
+        shortest_s = max(round(2 * timeout_s + 1, 3), _SHORTEST_SILENCE_S)
         default_s = round(2 * timeout_s + 4, 3)
         if seconds < shortest_s:
             raise ValueError(

@@ -12,7 +12,7 @@ from pydantic_core import ErrorDetails
 
 from wampha.config.lookalikes import misspelling, suggest_reference
 from wampha.config.schema import Settings
-from wampha.config.yaml_document import Document, PathInFile, ReferencedValue
+from wampha.config.yaml_document import Document, PathInFile, ReferencedValue, format_path
 from wampha.config.yaml_mistakes import INVISIBLE, character_name, explain_typo
 from wampha.names.urls import shown_url
 
@@ -92,9 +92,14 @@ def _unknown_key(error: ErrorDetails, context: Mapping[str, Any], path: PathInFi
     if accepting := _accepting_sections(path):
         return f"unknown key here; it belongs to {' or '.join(accepting)}"
     known = known_keys(path[:-1])
+    key = str(path[-1])
+    if accepting := _outer_sections(path):
+        return f"unknown key here; it belongs to {' or '.join(accepting)}" + did_you_mean(key, known)
+    if advice := _undotted(path):
+        return f"unknown key; {advice}"
     listed = len(path) == 1 or len(known) <= _KEYS_LISTED
     hint = f"; known here: {', '.join(known)}" if listed else "; `wampha schema` lists the known keys"
-    return "unknown key" + did_you_mean(str(path[-1]), known, otherwise=hint)
+    return "unknown key" + did_you_mean(key, known, otherwise=hint)
 
 
 def _choice(error: ErrorDetails, context: Mapping[str, Any], path: PathInFile) -> str:
@@ -226,6 +231,38 @@ def _accepting_sections(path: PathInFile) -> list[str]:
             for inner in _models_in(field.annotation)
         ]
     return accepting if len(accepting) <= _SECTIONS_LISTED else []
+
+
+def _outer_sections(path: PathInFile) -> list[str]:
+    """Return the full names of the nearest sections outside its own in which the unknown key at `path` is valid."""
+    for length in reversed(range(len(path) - 1)):
+        outer = path[:length]
+        if isinstance(path[length], int):
+            continue  # a list has no keys
+        if accepting := _accepting_sections((*outer, path[-1])):
+            return [_section_name(outer, place) for place in accepting]
+    return []
+
+
+def _section_name(outer: PathInFile, place: str) -> str:
+    return f"{format_path(in_file(outer))}.{place}".strip(".") or "the top level"
+
+
+def _undotted(path: PathInFile) -> str | None:
+    """Say how to write a key that has the manual's dotted form, such as `limits.trust_survivors`. Else return None."""
+    *sections, key = re.sub(r"\[\d*\]", "", str(path[-1])).split(".")
+    if not sections:
+        return None
+    plain = (*path[:-1], key)
+    if key in known_keys((*path[:-1], *sections)) or key in known_keys(tuple(sections)):
+        accepting = [str(path[-1]).rpartition(".")[0]]
+    elif key in known_keys(path[:-1]):
+        accepting = [_section_name(path[:-1], "")]
+    else:
+        accepting = _accepting_sections(plain) or _outer_sections(plain)
+    if not accepting:
+        return None
+    return f'a dot in the manual stands for indentation, so write "{key}:" below {" or ".join(accepting)}'
 
 
 def known_keys(path: PathInFile) -> list[str]:

@@ -23,6 +23,7 @@ from wampha.config import (
     lookalikes,
     permission_warnings,
     precedence,
+    typed_paths,
 )
 from wampha.config.checks.logins import world_readable_warning
 from wampha.config.checks.selection import EACH, select
@@ -113,6 +114,8 @@ def check(document: Document, directory: Path, *, converted: bool = False) -> Lo
         check_extensions(document, settings)
         if not converted:
             precedence.report(document, settings)
+    if not converted:
+        typed_paths.report(document)
     document.raise_problems()
     assert settings is not None
     access_warnings.report(document, settings)  # it needs consistent settings
@@ -176,6 +179,7 @@ def _resolve(document: Document, section: PathInFile, directory: Path, *keys: st
         for path, name in list(select(document.data, *section, *key.split("."))):
             if isinstance(name, str) and (name or key not in _NEVER_EMPTY):
                 files.append(directory / name)
+                document.typed_paths[path] = name
                 document.data = _replaced(document.data, path, str(directory / name))
     return files
 

@@ -84,6 +84,7 @@ class LocalCluster:
         settings = loaded.settings
         self._adapt_node_section(name, loaded, data.setdefault("node", {}))
         data["cluster"] = self._cluster_section(name)
+        data.setdefault("defaults", None)  # a trial needs no note `defaults_missing`
         data["log"] = {**data.get("log", {}), "format": "json"}
 
         monitoring = settings.monitoring.endpoint if settings.monitoring else _DASHBOARD

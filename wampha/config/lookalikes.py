@@ -43,9 +43,11 @@ def report(document: Document, *, variables: bool = True) -> None:
     has_errors = bool(document.problems)
     has_mqtt = any(text == MQTT and "protocols" in path for path, text in _strings(document.data, ()))
     signs = _FOREIGN_WILDCARDS - {"%"} if has_mqtt else _FOREIGN_WILDCARDS  # `%` is the name of an empty level
-    for path, text in _strings(document.data, ()):
+    for path, value in _strings(document.data, ()):
+        text = document.typed_paths.get(path, value)
+        is_path = path in document.typed_paths  # `typed_paths` finds its variables
         message = None
-        if variables and not isinstance(text, ReferencedValue):
+        if variables and not is_path and not isinstance(text, ReferencedValue):
             message = misspelling(path, text) or _variable(path, text) or _wildcard(path, text, signs)
         if message is None:
             message = _stray_characters(path, text)

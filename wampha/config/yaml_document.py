@@ -31,6 +31,7 @@ _TOO_LONG: Final = 256 * 1024  # it needs two seconds for this many
 REFERENCE_BYTES_MAX: Final = 64 * 1024
 REFERENCES: Final = ("env", "file")
 _RELATIVE_PATHS: Final = "relative paths start at this file's directory"
+_LITERAL_PATHS: Final = "~ and variables are used literally here, so write the full path"
 _VARIABLE: Final = re.compile(r"\$\{([^}]*)\}")
 _YAML: Final = "tag:yaml.org,2002:"
 _MERGE: Final = f"{_YAML}merge"
@@ -76,6 +77,8 @@ class Document:
         default_factory=dict
     )  # path -> referenced file that all users can read
     unread: set[PathInFile] = field(default_factory=set)  # unreadable values, which `data` omits
+    implied_nulls: set[PathInFile] = field(default_factory=set)  # the values that are empty, or an unquoted ~
+    typed_paths: dict[PathInFile, str] = field(default_factory=dict)  # path -> its file name before it was resolved
 
     def report(self, path: PathInFile, message: str, *, at_key: bool = False) -> None:
         """Record an error at the position of the value at `path`, or with `at_key`, of its key.
@@ -92,6 +95,12 @@ class Document:
         """Like `warn`, but add to an earlier warning about the same value."""
         place = (self._position(path, at_key=False), path)
         self.warnings[place] = f"{self.warnings[place]}. It also {message}" if place in self.warnings else message
+
+    def explain(self, path: PathInFile, message: str) -> None:
+        """Add a likely cause to a value's error or warning. If it has neither, record a warning."""
+        place = (self._position(path, at_key=False), path)
+        found = self.problems if place in self.problems else self.warnings
+        found[place] = f"{found[place]}; {message}" if place in found else message
 
     def report_at(self, position: Position, path: PathInFile, message: str) -> None:
         self.problems.setdefault((position, path), message)
@@ -281,6 +290,8 @@ class _Reader:
                 return self._resolve(*reference, path)
             return dict(self._items(node, path))
         assert isinstance(node, yaml.ScalarNode)
+        if node.tag == f"{_YAML}null" and node.value in ("", "~"):
+            self._document.implied_nulls.add(path)
         return scalar(node)
 
     def _items(self, node: yaml.MappingNode, path: PathInFile) -> Iterator[tuple[str, Any]]:
@@ -339,7 +350,8 @@ class _Reader:
             without = "; write its name without the $" if variable.startswith("$") else ""
             self._document.report(path, f"the environment variable {variable} is not set{without}")
         except OSError as error:
-            self._document.report(path, f"the file {name} cannot be read: {error.strerror}; {_RELATIVE_PATHS}")
+            hint = _LITERAL_PATHS if name.startswith("~") or "$" in name else _RELATIVE_PATHS
+            self._document.report(path, f"the file {name} cannot be read: {error.strerror}; {hint}")
         except ValueError as error:
             self._document.report(path, f"the file {name} {error}")
         self._document.unread.add(path)

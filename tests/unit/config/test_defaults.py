@@ -111,6 +111,7 @@ def test_a_path_that_is_too_long_for_a_socket_gets_a_note(file: Path) -> None:
     ("line", "message"),
     [
         ("defaults: 0.12", "needs quotes"),
+        ("defaults: 0.12", 'write defaults: "0.12"'),
         ('default: "0.12"', 'Did you mean "defaults"'),
         ('defaults: "99.1"', "upgrade wampha"),
         *((f"defaults: {each}", 'write defaults: "0.13"') for each in ("0.12.0", '"0.11"', "latest", "true", "[]")),

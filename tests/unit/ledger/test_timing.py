@@ -86,3 +86,11 @@ def test_rule_472_the_guard_outlasts_an_election_but_acts_before_a_death(timeout
 def test_a_silence_that_does_not_fit_the_election_timeout_is_refused(dead_after_s: float, message: str) -> None:
     with pytest.raises(ValueError, match=message):
         cluster_with(1, dead_after_s)
+
+
+@pytest.mark.parametrize(
+    ("timeout_s", "dead_after_s", "message"), [(0.5, 10, "at most 5,"), (1, 1, "at least 3 "), (0.35, 1, "at least 2 ")]
+)
+def test_the_first_error_names_a_silence_that_is_valid(timeout_s: float, dead_after_s: float, message: str) -> None:
+    with pytest.raises(ValueError, match=message):
+        cluster_with(timeout_s, dead_after_s)

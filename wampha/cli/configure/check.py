@@ -10,7 +10,7 @@ import click
 
 from wampha.cli.configuration import configuration
 from wampha.cli.configure.check_calls import call_notes
-from wampha.cli.configure.check_defaults import defaults_notes, defaults_summary
+from wampha.cli.configure.check_defaults import defaults_notes
 from wampha.cli.configure.check_directory import check_directory
 from wampha.cli.configure.check_proxies import busy_client_notes
 from wampha.cli.configure.check_tokens import key_notes
@@ -73,6 +73,7 @@ def check(path: Path | None, cbdir: str | None) -> None:
         raise SystemExit(1) from None
     exit_if_too_old(serves_paths=any(listener.paths for listener in loaded.settings.listeners))
     host_notes, host_summary = _host_advice(loaded.settings, has_defaults=loaded.defaults.are_applied)
+    data_dir = loaded.settings.node.data_dir or "only in memory"
     auths = loaded.settings.auth_sections()
     for note in (*defaults_notes(loaded), *key_notes(loaded.settings)):
         click.echo(escape_controls(note), err=True)  # scripts may expect only the summary for a good file
@@ -89,7 +90,7 @@ def check(path: Path | None, cbdir: str | None) -> None:
         *(f"note: {each.message}" for each in store_notes(loaded.settings)),
         *{_COMMON_NAMES for _, auth in auths if auth.tls and (auth.tls.role or auth.tls.type != "static")},
         *host_notes,
-        f"{path}: OK, {describe(loaded.settings)}{defaults_summary(loaded)}{host_summary}",
+        f"{path}: OK, {describe(loaded.settings)}; data: {data_dir}{host_summary}",
     ):
         click.echo(escape_controls(line))
 

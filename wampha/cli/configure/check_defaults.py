@@ -45,11 +45,5 @@ def _large_messages_note(settings: Settings) -> str | None:
     )
 
 
-def defaults_summary(loaded: Loaded) -> str:
-    """Return an addition to the summary that names the data directory, if the file does not show it."""
-    values = loaded.defaults.values
-    return f"; data: {values['node.data_dir']}" if "node.data_dir" in values else ""
-
-
 def _shown(value: object) -> str:
     return value if isinstance(value, str) else json.dumps(value)

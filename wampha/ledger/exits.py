@@ -17,6 +17,11 @@ from wampha.system.logger import Logger
 _log: Final = Logger(namespace="wampha.ledger")
 
 
+def workers_of(member: Incarnation, tables: Tables) -> set[Incarnation]:
+    """Return all members that belong to the same node as `member`."""
+    return {each for each in tables.up if node_of(each.name) == node_of(member.name)}
+
+
 class Exits:
     """This node's knowledge of members whose process may have exited. It stays empty without `cluster.lifelines`."""
 
@@ -82,8 +87,7 @@ class Exits:
 
     def _reason_to_wait(self, peer: Incarnation, tables: Tables) -> str | None:
         """Apply rule 464. The node's other workers count as absent, because they may be about to exit too."""
-        workers = {member for member in tables.up if node_of(member.name) == node_of(peer.name)}
-        absent = workers | self.unlinked
+        absent = workers_of(peer, tables) | self.unlinked
         if self._events.would_miss_death(peer, absent):
             return "so that its subscribers can fail over and get its testaments or on_node_down"
         if self._events.would_miss_calls(peer, absent, self._silence_s):

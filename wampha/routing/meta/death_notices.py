@@ -11,18 +11,19 @@ from wampha.state.tables import Tables
 
 def would_be_missed(tables: Tables, dead: Incarnation, absent: Collection[Incarnation]) -> bool:
     """Return True if one of the `absent` members has a subscriber for an event that the death of `dead` publishes."""
-    for realm, topic in _topics(tables, dead):
-        routes = tables.routes.get(realm)
-        if routes is not None and any(member in route.owners for route in routes.match(topic) for member in absent):
-            return True
-    return False
+    return any(search(tables, dead, absent))
 
 
-def _topics(tables: Tables, dead: Incarnation) -> Iterator[tuple[str, str]]:
-    """Yield the realm and topic of each event that a subscriber can get after its failover."""
-    for realm in tables.routes:
-        yield realm, ON_NODE_DOWN
+def search(tables: Tables, dead: Incarnation, absent: Collection[Incarnation]) -> Iterator[bool]:
+    """Yield the result of each step of `would_be_missed`. The tables may change between the steps."""
+    for realm in list(tables.routes):
+        yield _has_subscriber(tables, realm, ON_NODE_DOWN, absent)
     sessions = tables.session_table
-    for session in sessions.owned(dead).values():
-        for testament in sessions.testaments(session.id).all():
-            yield session.realm, testament.topic
+    for session in list(sessions.owned(dead).values()):
+        testaments = sessions.testaments(session.id).all()
+        yield any(_has_subscriber(tables, session.realm, each.topic, absent) for each in testaments)
+
+
+def _has_subscriber(tables: Tables, realm: str, topic: str, members: Collection[Incarnation]) -> bool:
+    routes = tables.routes.get(realm)
+    return routes is not None and any(member in route.owners for route in routes.match(topic) for member in members)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import cache
 from typing import Final
 
@@ -34,25 +34,37 @@ def would_miss_calls(
     Also return True if the search takes too long.
     """
     deadline = now() + SEARCH_S
+    steps = search(tables, dead, absent, rules_of=rules_of, limits=limits, within_s=within_s)
+    return any(is_missed or now() > deadline for is_missed in steps)
+
+
+def search(
+    tables: Tables,
+    dead: Incarnation,
+    absent: Collection[Incarnation],
+    *,
+    rules_of: Callable[[str], Sequence[ProcedureRule]],
+    limits: Limits,
+    within_s: float,
+) -> Iterator[bool]:
+    """Yield False before each step of `would_miss_calls`, and True for a find. The tables may change between steps."""
     indexed_rules = cache(lambda realm: ProcedureRules(rules_of(realm), limits))
     patterns_of = cache(lambda realm: _deciding_patterns(tables.registrations[realm], rules_of(realm), absent))
     for realm, row in tables.registrations_of(dead):
-        if now() > deadline:
-            return True
-        if _survives(row, absent):
+        yield False
+        registrations = tables.registrations.get(realm)
+        if registrations is None or _survives(row, absent):
             continue
         rules = indexed_rules(realm)
         patterns = [] if row.match == EXACT else patterns_of(realm)
         for uri in _example_uris(row, patterns):
-            if now() > deadline:
-                return True
-            matches = tables.registrations[realm].matching(uri)
-            if _survives(matches[0], absent):  # a more specific registration serves this URI
+            yield False
+            matches = registrations.matching(uri)
+            if not matches or _survives(matches[0], absent):  # it has ended, or a more specific one serves this URI
                 continue
             has_fallback = any(_survives(each, absent) for each in matches)
             if has_fallback or _has_short_wait(row, uri, rules, within_s):
-                return True
-    return False
+                yield True
 
 
 def _deciding_patterns(

@@ -56,6 +56,10 @@ def _distinct_notes(parts: Sequence[Sequence[dict[str, Any]]]) -> list[dict[str,
     return list(notes.values())
 
 
+def _joined(parts: Sequence[Sequence[_Type]]) -> list[_Type]:
+    return [each for part in parts for each in part]
+
+
 First = Annotated[_Type, None]  # the first worker's value stands for the node
 Special = Annotated[_Type, None]  # `observe.status.workers.node_status` merges it, with the help of other fields
 Sum = Annotated[_Type, sum]
@@ -107,6 +111,29 @@ class SlowNode(TypedDict):
     node: str
     cause: str  # "link", "cpu", "link_or_cpu" or "disk"
     delay_s: float
+
+
+class ShareStatus(TypedDict):
+    """A `disruptions.Share`."""
+
+    realm: str
+    authid: str
+    count: int
+    uri: str
+    cause: str
+
+
+class TallyStatus(TypedDict):
+    """A `disruptions.Tally` of one process, with the fields of its reason."""
+
+    kind: str
+    effect: str
+    remedy: str
+    repeats: int
+    per_user: bool
+    count: int
+    age_s: float
+    shares: list[ShareStatus]  # the largest few
 
 
 class ConfigStatus(TypedDict):
@@ -193,6 +220,7 @@ class NodeStatus(TypedDict, total=False):
     log_lines_lost: First[int]
     machine_has_majority: First[bool]  # only for the metrics
     slow_nodes: First[list[SlowNode]]  # only for the metrics
+    disruptions: Annotated[list[TallyStatus], _joined]  # only between processes, because it names users
     # only in the cluster's status
     delays: First[DelaysStatus]
     workers: First[int]
@@ -222,3 +250,4 @@ class ClusterReport(TypedDict, total=False):
     nodes: list[NodeStatus]
     slow_nodes: list[SlowNode]
     problems: list[dict[str, Any]]
+    disruptions: list[dict[str, Any]]  # the notes on repeated closes, pauses and refusals

@@ -36,6 +36,7 @@ from wampha.messages.payload import NOTHING, Payload
 from wampha.metrics import Counters
 from wampha.names.peer import ClientAddress
 from wampha.names.uri import Ids
+from wampha.routing.failures import RecentFailures
 from wampha.routing.ports import Differing, Ports
 from wampha.routing.router import Router
 from wampha.routing.rules.client_features import Undeclared
@@ -671,6 +672,7 @@ class Node:
                 limits=self.limits,
                 counters=self.counters,
                 audit=self.audit,
+                failures=RecentFailures(problems=self.counters.problems),
                 node=self.local_node,
                 stores=Stores(),
             ),

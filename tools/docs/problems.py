@@ -6,9 +6,11 @@ import ast
 import re
 import tomllib
 from collections.abc import Iterator
+from importlib import import_module
 from pathlib import Path
 from typing import Final
 
+from wampha.disruptions import Reason
 from wampha.problems import ADVICE, NOTES, SEPARATE_NOTES
 
 ROOT: Final = Path(__file__).parents[2]
@@ -29,6 +31,12 @@ _INTRODUCTION: Final = """\
 `wampha status` and `/status` report these kinds of conditions. Each message names the cause and the remedy.
 A condition's [level](monitoring.md#problems-advice-and-notes) decides the command's exit status.
 """
+_DISRUPTIONS: Final = """\
+## Notes on affected clients
+
+These notes count [the closes, pauses, refusals and losses](monitoring.md#affected-clients) of the last five minutes.
+"""
+_IMPORTS_DISRUPTIONS: Final = re.compile(r"^from wampha.*\bdisruptions\b", re.MULTILINE)
 
 
 def page() -> str:
@@ -38,7 +46,27 @@ def page() -> str:
     for title, kinds in levels.items():
         rows = [f"| `{kind}` | {MEANINGS[kind]} |" for kind in sorted(kinds)]
         lines += [f"## {title}\n", "| Kind | Meaning |", "| --- | --- |", *rows, ""]
-    return "\n".join(lines)
+    lines += [_DISRUPTIONS, "| Kind | Meaning | What to do | Cases for a note |", "| --- | --- | --- | --- |"]
+    return "\n".join([*lines, *map(_row, reasons()), ""])
+
+
+def _row(reason: Reason) -> str:
+    cases = f"{reason.repeats} of one user" if reason.per_user else reason.repeats
+    return f"| `{reason.kind}` | {_sentence(reason.effect)} | {_sentence(reason.remedy)} | {cases} |"
+
+
+def _sentence(clause: str) -> str:
+    return f"{clause[0].upper()}{clause[1:]}."
+
+
+def reasons() -> list[Reason]:
+    """Return the reasons for disruptions that the product's modules define, sorted by kind."""
+    found: set[Reason] = set()
+    for path in (ROOT / "wampha").rglob("*.py"):
+        if _IMPORTS_DISRUPTIONS.search(path.read_text()):
+            module = import_module(".".join(path.relative_to(ROOT).with_suffix("").parts))
+            found.update(value for value in vars(module).values() if isinstance(value, Reason))
+    return sorted(found)
 
 
 def reported_kinds() -> set[str]:

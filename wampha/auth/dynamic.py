@@ -19,6 +19,7 @@ the principals that the authenticator has returned so far.
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Generator, Iterable
 from typing import Any, ClassVar, Final, Generic
 
@@ -38,7 +39,7 @@ from wampha.auth.steps import (
     login_failed,
     login_unavailable,
 )
-from wampha.errors import Canceled, LoginDenied, LoginFailed, SessionRefused, TokenExpired
+from wampha.errors import Canceled, LoginDenied, LoginFailed, SessionRefused, SessionUnavailable, TokenExpired
 from wampha.messages.loading import load
 from wampha.messages.values import MSGPACK, Untranscodable, dump
 
@@ -75,6 +76,8 @@ _CRASHES: Final = frozenset(
     )
 )
 _CRASH_ENDINGS: Final = ("error.invoke.failure", "error.invoke.failed")  # swampyer, after the application's prefix
+_INVALID: Final = "returned an invalid response"
+_OUTCOME: Final = re.compile(rf"\S+ (?:answered \S+?|{_INVALID})(?=: |$)")
 
 
 @attrs.define(eq=False, repr=False)
@@ -139,7 +142,7 @@ class Dynamic(Generic[P]):
             # Convert to values that all serializers can write.
             extra = load(MSGPACK, dump(MSGPACK, response.extra)) if response.extra else {}
         except (msgspec.ValidationError, ValueError, Untranscodable) as error:
-            raise login_failed(f"{self._procedure} returned an invalid response: {error}") from None
+            raise login_failed(f"{self._procedure} {_INVALID}: {error}") from None
         left_s = response.expires_in_s
         if left_s is not None and left_s <= 0:
             raise login_expired(f"{self._procedure} returned a login that has expired")
@@ -153,6 +156,22 @@ class Dynamic(Generic[P]):
     def current_digests(self, name: str, realm: str) -> Iterable[bytes]:
         """Return one constant hash, so sessions stay valid after a reload or resume without an authenticator call."""
         return (DYNAMIC_DIGEST,)
+
+
+def authenticator_outcome(cause: str) -> str:
+    """Return the part of a refusal's cause that names the authenticator and its error, or "" for other causes.
+
+    The rest is the authenticator's own text, which may quote the client's password.
+    """
+    found = _OUTCOME.match(cause)
+    return found[0] if found else ""
+
+
+def is_authenticator_fault(refused: SessionRefused) -> bool:
+    """Return True if a login was refused because its authenticator failed, and not because that denied it."""
+    outcome = authenticator_outcome(refused.cause)
+    is_temporary = refused.may_retry or isinstance(refused, SessionUnavailable)
+    return bool(outcome) and (is_temporary or outcome.endswith(_INVALID))
 
 
 def _is_crash(result: ProcedureResult, authid: str | None) -> bool:

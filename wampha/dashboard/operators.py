@@ -98,7 +98,7 @@ class Operators:
         The `overview` and `private` routes need a login. `public_overview` opens the former to everyone.
         """
         if self._rules.public_overview:
-            public = {**public, **overview}
+            public = {**public, **wrapped(overview, self._with_operator, "POST")}
         return {
             **wrapped({**overview, **private}, self._checked),
             **wrapped(public, self._checked, "GET"),
@@ -107,6 +107,10 @@ class Operators:
         }
 
     # ---- checking requests
+
+    def _with_operator(self, _path: str, _: str, handler: Handler, request: HttpRequest, respond: Respond) -> None:
+        """Serve a request that needs no login. An operator may see more in its response."""
+        handler(self._identified(request), respond)
 
     def _checked(self, path: str, method: str, handler: Handler, request: HttpRequest, respond: Respond) -> None:
         request = self._identified(request)

@@ -430,7 +430,7 @@ class Node:
     # ---- parts
 
     def _make_ports(self) -> Ports:
-        failures = RecentFailures(self._clock.wall_ms)
+        failures = RecentFailures(self._clock.wall_ms, self.counters.problems)
         return Ports(
             ledger=self.ledger,
             outbox=self.delivery,

@@ -45,7 +45,16 @@ from wampha.observe.lists.traces import Traces
 from wampha.observe.prometheus import Exposition, Reading, SessionCounts
 from wampha.observe.status.cluster_status import ClusterStatus
 from wampha.observe.status.delays import Delays
-from wampha.observe.status.health import Check, checks, cluster_notes, cluster_problems, storage_notes, with_problems
+from wampha.observe.status.disruption_notes import tallies_of, with_disruption_notes
+from wampha.observe.status.health import (
+    Check,
+    are_clients_affected,
+    checks,
+    cluster_notes,
+    cluster_problems,
+    storage_notes,
+    with_problems,
+)
 from wampha.observe.status.history import History
 from wampha.observe.status.history_file import HistoryFile
 from wampha.observe.status.machines import machine_with_majority, own_machine
@@ -225,8 +234,11 @@ class Monitor:
             self._report_expires_at = self._clock.now() + _REPORT_CACHE_S
         return self._report
 
+    def _own_status(self) -> NodeStatus:
+        return {**with_problems(self._node.status()), "disruptions": tallies_of(self._counters.problems.disruptions)}
+
     def _make_report(self) -> NodeStatus:
-        status = with_problems(self._node.status())
+        status = self._own_status()
         status.pop("pid", None)
         cluster = status.pop("cluster", None)
         self._router.call_counts.ask(lambda _: None)  # a long count serves the next report
@@ -264,8 +276,9 @@ class Monitor:
         }
         return {**routes(), **{path: {"GET": handler} for path, handler in handlers.items()}}
 
-    def _overview_routes(self) -> Routes:
-        return {"/status": {"GET": self._on_status}, **self._history.routes()}
+    def _overview_routes(self, *, with_users: bool) -> Routes:
+        """Return the routes that may be public. Without `with_users`, the status names users only to an operator."""
+        return {"/status": {"GET": partial(self._on_status, with_users)}, **self._history.routes()}
 
     def _list_routes(self, *, private: bool) -> Routes:
         """Return the routes that name clients. They are `private` behind a login and on the admin socket."""
@@ -287,7 +300,7 @@ class Monitor:
 
     def socket_routes(self) -> Routes:
         """Return the HTTP routes for `Admin`, which audits them. They omit watching, publishing and calling."""
-        return {**self._public_routes(), **self._overview_routes(), **self._private_routes()}
+        return {**self._public_routes(), **self._overview_routes(with_users=True), **self._private_routes()}
 
     def protect(self, guard: PortGuard, proxies: TrustedProxies | None) -> None:
         """Let `guard` decide on the port's routes, and trust the reverse `proxies`. Call this before `listen`."""
@@ -297,7 +310,7 @@ class Monitor:
     def port_routes(self) -> Routes:
         """Return the routes of the monitoring port. Without a guard, it changes nothing and has no private route."""
         public = self._public_routes()
-        overview = self._overview_routes()
+        overview = self._overview_routes(with_users=self._show_clients and self._guard is None)
         if self._guard is not None:
             return self._guard.port_routes(public=public, overview=overview, private=self._private_routes())
         if self._needs_login:  # never serve more because the guard is missing
@@ -359,7 +372,7 @@ class Monitor:
         crowded = bool(cluster and machine_with_majority(cluster))
         slow = cluster.get("slow_nodes", []) if cluster else []
         return Reading(
-            status={**with_problems(self._node.status()), "machine_has_majority": crowded, "slow_nodes": slow},
+            status={**self._own_status(), "machine_has_majority": crowded, "slow_nodes": slow},
             counters=self._counters,
             reactor_lag=self._reactor_lag.distribution(),
             round_trips=self._links.round_trips() if self._links else {},
@@ -383,12 +396,15 @@ class Monitor:
         status = self._node.status()
         respond(_health(request, checks(status), storage_notes(status)))
 
-    def _on_status(self, request: HttpRequest, respond: Respond) -> None:
-        self._cluster_status.ask(lambda status: respond(json(_with_diagnosis(status))))
+    def _on_status(self, with_users: bool, request: HttpRequest, respond: Respond) -> None:
+        with_users = with_users or request.operator is not None
+        self._cluster_status.ask(lambda status: respond(json(_with_diagnosis(status, with_users=with_users))))
 
 
-def _with_diagnosis(status: ClusterReport) -> dict[str, Any]:
-    found = {"problems": cluster_problems(status), "notes": cluster_notes(status)}
+def _with_diagnosis(status: ClusterReport, *, with_users: bool) -> dict[str, Any]:
+    status = with_disruption_notes(status, with_users=with_users)
+    notes = cluster_notes(status)
+    found = {"problems": cluster_problems(status), "notes": notes, "clients_affected": are_clients_affected(notes)}
     return {**status, "undecided": no_quorum_reason(status), **found}
 
 

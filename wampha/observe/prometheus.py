@@ -19,6 +19,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 
 from wampha.metrics import CATALOGUE, MEASURES, Counters, Distribution
 from wampha.observe import job_metrics
+from wampha.observe.status.disruption_notes import disruption_notes
 from wampha.observe.status.health import node_problems
 from wampha.routing.ports import Clock
 from wampha.stages import Stage
@@ -106,6 +107,10 @@ def _from_links(key: Literal["queue_bytes", "behind", "lifeline"]) -> Callable[[
     return lambda now: [((peer,), float(link[key])) for peer, link in now.status["links"].items() if key in link]
 
 
+def _of_disruptions(reading: Reading, key: str) -> list[tuple[tuple[str, ...], float]]:
+    return [((note["kind"],), note[key]) for note in disruption_notes([reading.status], with_users=False)]
+
+
 def _from_counters(**labels: str) -> Callable[[Reading], _Labelled]:
     """Return a reader for a labelled counter. `labels` maps each label value to a counter name."""
     return lambda now: [((value,), now.counters[name]) for value, name in labels.items()]
@@ -157,6 +162,18 @@ GAUGES: Final[tuple[Family, ...]] = (
         "wampha_problems",
         "current problems of this node, by kind; `wampha status` describes them",
         lambda now: sorted(Counter((problem.kind,) for problem in node_problems(now.status)).items()),
+        ("kind",),
+    ),
+    Family(
+        "wampha_disruptions",
+        "closes, pauses, refusals and losses in the last five minutes, for each kind that is repeated on this node",
+        lambda now: _of_disruptions(now, "count"),
+        ("kind",),
+    ),
+    Family(
+        "wampha_disruption_age_seconds",
+        "time since the latest case of each kind in wampha_disruptions",
+        lambda now: _of_disruptions(now, "age_s"),
         ("kind",),
     ),
     Family("wampha_uptime_seconds", "time since the node started", lambda now: now.status.get("uptime_s")),

@@ -1,4 +1,7 @@
-"""Remember the latest failed calls and refused requests for the dashboard. Only error paths use this module."""
+"""Remember the latest failed calls and refused requests for the dashboard, and count the refusals for the status.
+
+Only error paths use this module.
+"""
 
 from __future__ import annotations
 
@@ -7,8 +10,11 @@ from typing import Final, Protocol
 
 import msgspec
 
+from wampha.disruptions import Identity
 from wampha.errors import WampError
 from wampha.names.redaction import shown_peer, without_tokens
+from wampha.problems import Problems
+from wampha.routing.refusal_reasons import reason_for_refusal
 from wampha.state.commands import EventToStore
 
 # The groups of failures. Each has its own limit, so that a flood in one group displaces nothing in the others.
@@ -45,16 +51,6 @@ class Failure(msgspec.Struct, array_like=True):
     peer: str = ""
 
 
-class Requester(Protocol):
-    """The session whose request failed."""
-
-    @property
-    def realm(self) -> str: ...
-
-    @property
-    def authid(self) -> str: ...
-
-
 class FailureWatcher(Protocol):
     """An object that learns at once of each message that has no effect (`Tracer`)."""
 
@@ -67,10 +63,11 @@ class FailureWatcher(Protocol):
 class RecentFailures:
     """The failures of this process's clients in the last 24 hours, in limited tables."""
 
-    def __init__(self, wall_ms: Callable[[], int] = lambda: 0) -> None:
+    def __init__(self, wall_ms: Callable[[], int] = lambda: 0, problems: Problems | None = None) -> None:
         # group -> key -> failure; the one that recurred last is at the end
         self._groups: Final[dict[str, dict[FailureKey, Failure]]] = {group: {} for group in GROUPS}
         self._wall_ms: Final = wall_ms
+        self._problems: Final = problems
         self.watcher: FailureWatcher | None = None
 
     def add(self, group: str, key: FailureKey, cause: str, *, authid: str = "", peer: str = "") -> None:
@@ -94,9 +91,16 @@ class RecentFailures:
         if self.watcher is not None:
             self.watcher.failed(failure)
 
-    def add_refusal(self, session: Requester, request: str, uri: str, error: WampError) -> None:
+    def add_refusal(self, session: Identity, request: str, uri: str, error: WampError) -> None:
         """Count a request that the router refused. `uri` is its topic or procedure."""
         self.add(REQUESTS, FailureKey(session.realm, request, uri, error.uri), error.cause, authid=session.authid)
+        self.count_disruption(session, uri, error)
+
+    def count_disruption(self, session: Identity, uri: str, error: WampError) -> None:
+        """Count one of the router's own errors for the notes of the status."""
+        reason = reason_for_refusal(uri, error)
+        if reason is not None and self._problems is not None:
+            self._problems.count(reason, session, uri, error.cause)
 
     def of(self, group: str) -> Iterable[Failure]:
         """Return a group's failures that last occurred within 24 hours, oldest first."""

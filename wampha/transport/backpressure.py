@@ -140,3 +140,9 @@ class Backpressure:
             del waiting[producer]
             if not waiting:
                 del self._waiting[awaited]
+
+
+def uri_of(message: object) -> str:
+    """Return the topic or procedure of a WAMP message or an MQTT packet, or "" if it has none."""
+    uri = getattr(message, "topic", "") or getattr(message, "procedure", "")
+    return uri.decode(errors="replace") if isinstance(uri, bytes) else str(uri)

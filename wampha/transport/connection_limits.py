@@ -15,6 +15,7 @@ from weakref import WeakSet
 from twisted.internet.address import IPv4Address, IPv6Address
 
 from wampha.auth.throttle import SharedCounts, Unshared, rate_limit_key
+from wampha.disruptions import Reason, User
 from wampha.limits import KIB, MIB, Limits
 from wampha.metrics import Counters
 from wampha.routing.ports import NO_AUDIT, Audit
@@ -35,6 +36,11 @@ _ALL: Final = b"*"  # the key of all connections in the shared counts
 FULL: Final = "This node has reached its connection limit; connect to another one, or try again later."
 SUSPENDED: Final = "This node is not serving clients right now. Try again later."
 CROWDED: Final = "Too many connections from your address to this node; close some, or try again later."
+_ADDRESS_FULL: Final = Reason(
+    "address_full",
+    "connections were refused because their address had reached `limits.address_connections_max`",
+    "raise it if many users share one address; behind a proxy, set the listener's `trusted_proxies`",
+)
 
 
 class ConnectionLimit:
@@ -137,6 +143,7 @@ class ConnectionLimit:
         if self._by_address.get(address, 0) + self.shared.elsewhere(address.encode()) > limit:
             self._counters.add("connections_refused_address")
             self._audit.record("connection_refused", {"address": address, "limit": "address_connections_max"})
+            self._counters.problems.count(_ADDRESS_FULL, User("", address))
             return CROWDED
         return None
 

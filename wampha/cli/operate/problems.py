@@ -27,7 +27,7 @@ def problems(url: str, config: Path | None, as_json: bool, login: OperatorLogin)
 
     These are the problems that `wampha status` would have shown. Times are local. A node checks for problems every ten
     seconds (every minute in a large cluster), and one second after any node joins, leaves or dies. After a normal
-    start, the list can show nodes that were briefly not ready.
+    start, the list can show nodes that were briefly not ready. Only `wampha status` shows the notes on clients.
 
     \b
         wampha problems
@@ -36,6 +36,8 @@ def problems(url: str, config: Path | None, as_json: bool, login: OperatorLogin)
     response = StatusSource(url, config).ask(lambda where: fetch_list(where, "/problems", login))
     with reading_response():
         Printer().line(to_json(response) if as_json else "\n".join(_lines(response)))
+    if not as_json:
+        print_note("This list omits notes. `wampha status` shows if clients are delayed, refused or disconnected.")
 
 
 def _lines(response: Mapping[str, Any]) -> list[str]:

@@ -5,7 +5,6 @@ GET /failures [?search=TEXT] [&realm=NAME]
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, Final
@@ -13,6 +12,7 @@ from typing import Any, Final
 import attrs
 from msgspec.structs import replace
 
+from wampha.auth.dynamic import authenticator_outcome
 from wampha.names.workers import nodes_in
 from wampha.observe.http.server import HttpRequest, Respond, Routes
 from wampha.observe.lists.searches import Wanted, matches
@@ -32,8 +32,6 @@ _REFUSALS: Final = {  # kind of audit record -> what was refused
     "mqtt_refused": "connect",  # a listener's record; extensions add the failures of their sessions themselves
     "violation": "protocol",
 }
-# An authenticator's own text follows this part of a cause. It may quote the client's password.
-_AUTHENTICATOR_SAID: Final = re.compile(r"\S+ (?:answered \S+|returned an invalid response)(?=: )")
 # The causes of these refusals reveal nothing about a user's credentials.
 _HARMLESS: Final = frozenset(
     f"wamp.error.{name}"
@@ -60,8 +58,7 @@ class RefusalRecorder:
         cause = fields.get("cause") or fields.get("message", "")
         if "limit" in fields:
             cause = f"This address has reached `{fields['limit']}`."
-        if said := _AUTHENTICATOR_SAID.match(cause):
-            cause = said[0]
+        cause = authenticator_outcome(cause) or cause
         subject = fields.get("authid") or fields.get("origin") or fields.get("path") or fields.get("address", "")
         key = FailureKey(fields.get("realm", ""), request, subject, fields.get("reason", ""), cause)
         self._failures.add(LOGINS, key, cause, peer=fields.get("peer", "").partition(" ")[0])

@@ -23,6 +23,9 @@ function renderSummary(overview, nodes, absent) {
   } else if (failing) {
     kind = "warn";
     text += `, but ${percent(failing)} of the calls fail`;
+  } else if (overview.clients_affected) {
+    kind = "warn";
+    text += ", but some clients are affected";
   } else if (overview.leader && nodes.length > 1) {
     text += ` · ${overview.leader} is leader in term ${overview.term}`;
   }

@@ -7,6 +7,7 @@ from typing import Any, Final, NamedTuple, Protocol
 
 from wampha.errors import Unavailable
 from wampha.names.workers import has_workers
+from wampha.observe.status.disruption_notes import without_tallies
 from wampha.observe.status.slow_nodes import delays_in, slow_nodes
 from wampha.observe.status.workers import merge_cluster_status
 from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
@@ -26,6 +27,8 @@ _KEEP_S: Final = 70.0  # the lifetime of an answer's delays; the history of a la
 
 class ReportOf(Question, frozen=True, tag="ReportOf"):
     """Asks a node for its entry in the cluster status."""
+
+    with_tallies: bool = False  # these name users, and an earlier release would show them to everybody
 
 
 class Reporter(Protocol):
@@ -69,7 +72,7 @@ class ClusterStatus:
         self._round = 0  # identifies the current round of queries, so that late answers are ignored
         self.latest: ClusterReport | None = None
         self._latest_at = 0.0
-        cluster_queries.answer(ReportOf, lambda _: reporter.report(), answers=dict[str, Any])  # keeps unknown fields
+        cluster_queries.answer(ReportOf, self._report_for, answers=dict[str, Any])  # keeps unknown fields
 
     def ask(self, callback: Callable[[ClusterReport], None]) -> None:
         """Call `callback` with the cluster status, at once or within `TIMEOUT_S`."""
@@ -88,6 +91,10 @@ class ClusterStatus:
         """Return the round trip of the queries to each of these members, if it has answered one lately."""
         answers = self._recent_answers()
         return {name: round(answers[name].round_trip_s, 4) for name in names if name in answers}
+
+    def _report_for(self, question: ReportOf) -> NodeStatus:
+        report = self._reporter.report()
+        return report if question.with_tallies else without_tallies(report)
 
     def _recent_answers(self) -> dict[str, _Answer]:
         since = self._clock.now() - _KEEP_S
@@ -120,7 +127,7 @@ class ClusterStatus:
                 self._finish_if_complete()
 
         try:
-            self._cluster_queries.ask(ReportOf(), on_result, nodes=[peer], extra_s=_LATE_S)
+            self._cluster_queries.ask(ReportOf(with_tallies=True), on_result, nodes=[peer], extra_s=_LATE_S)
         except Unavailable:  # too many pending queries; the node counts as missing after the timeout
             return
 

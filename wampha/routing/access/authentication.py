@@ -11,6 +11,7 @@ from wampha.auth.anonymous import Anonymous
 from wampha.auth.cookie import METHOD as COOKIE
 from wampha.auth.cookie import CookieFirst, is_cookie_login
 from wampha.auth.digests import has_expired
+from wampha.auth.dynamic import authenticator_outcome, is_authenticator_fault
 from wampha.auth.fixed import FixedLogin
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.signed_tickets import PROVIDER as SIGNED
@@ -18,6 +19,7 @@ from wampha.auth.steps import Grant, LoginRequest, RandomSource, Steps, login_ex
 from wampha.auth.throttle import rate_limit_key
 from wampha.auth.ticket import METHOD as TICKET
 from wampha.auth.tls import METHOD as TLS
+from wampha.disruptions import Reason, User
 from wampha.errors import LoginFailed, SessionRefused
 from wampha.messages.model import NO_OPTIONS
 from wampha.routing.access.auth_calls import AuthCalls
@@ -31,6 +33,12 @@ from wampha.routing.realms.realms import Realms
 from wampha.routing.rules.client_features import is_first_command_line
 from wampha.routing.rules.permissions import Permissions, Rights
 from wampha.routing.sessions.session import Session
+
+_FAILING: Final = Reason(
+    "authenticator_failing",
+    "logins failed because their authenticator crashed, gave no valid answer in time, or was not registered",
+    "read the authenticator's log, and check its database",
+)
 
 
 class LoginSetup(NamedTuple):
@@ -172,6 +180,9 @@ class Authentication:
         if isinstance(refused, LoginFailed):
             self._counters.add("authentications_failed")
             self.failures[request.method] = self.failures.get(request.method, 0) + 1
+        if is_authenticator_fault(refused):  # omit the unverified authid, which may be a mistyped password
+            cause = authenticator_outcome(refused.cause)
+            self._counters.problems.count(_FAILING, User(request.realm, ""), cause=cause)
         self._audit_refusal({**_who(request), "authid": request.authid}, refused)
 
     def _audit_refusal(self, fields: Mapping[str, Any], refused: SessionRefused) -> None:

@@ -23,6 +23,7 @@ import attrs
 import msgspec
 
 from wampha.auth.steps import CallProcedure, Grant, ProcedureResult
+from wampha.disruptions import Reason, User
 from wampha.errors import LASTING, RAISED, AuthorizationFailed, AwaitingAuthorization, NotAuthorized
 from wampha.messages.model import NO_OPTIONS, Options
 from wampha.messages.options import KEY_EXPIRES
@@ -34,9 +35,20 @@ from wampha.routing.ports import Audit, Client, Clock, Outbox
 from wampha.routing.rules.permissions import PLAIN, REFUSED, REST, UNDECIDED, VERBS, Authorizer, Permissions, Verdict
 
 _VERDICTS_MAX: Final = 1000  # cached per session; a full cache drops the oldest
-_BACKLOG_SHOWN_S: Final = 20.0
 _DENIALS: Final = (NotAuthorized.uri, "wamp.error.authorization_denied")  # errors that deny access
 _DISCLOSED: Final = Verdict(allowed=True, disclose=True)
+_FAILING: Final = Reason(
+    "authorizer_failing",
+    "requests failed because their authorizer raised an error, gave no answer in time, or was not registered",
+    "read the authorizer's log, and check its database; a session's later messages wait for each answer",
+    repeats=2,
+)
+_BEHIND: Final = Reason(
+    "authorizations_behind",
+    "sessions sent requests faster than their authorizer decided on them, so they fell behind",
+    "set `authorizer_parallel: true` for their role, make the authorizer faster, or let it return `cache`",
+    repeats=1,
+)
 
 
 class _Response(msgspec.Struct):
@@ -144,14 +156,13 @@ class Authorization:
     def report_backlog(self) -> None:
         if self._was_unavailable or not self._awaited:  # the cause is an outage, or a payload check
             return
-        remedy = "Make it faster"
+        cause = f"session {self._session} waits for {self.procedure}"
         if not self.is_parallel:
-            remedy = f"Set `authorizer_parallel: true` for the role {self._grant.authrole!r}"
-        message = (
-            f"session {self._session} sends requests faster than {self.procedure} authorizes them, so they fall "
-            f"behind. {remedy}, or let the authorizer return `cache`, which also helps if the requests have one URI"
-        )
-        self._counters.problems.report("authorizations_behind", message, str(self._session), for_s=_BACKLOG_SHOWN_S)
+            cause += f"; set `authorizer_parallel: true` for the role {self._grant.authrole!r}"
+        self._count(_BEHIND, next(iter(self._awaited)), cause)
+
+    def _count(self, reason: Reason, key: _Key, cause: str) -> None:
+        self._counters.problems.count(reason, User(self._realm, self._grant.authid), key.uri, cause)
 
     @property
     def is_parallel(self) -> bool:
@@ -229,6 +240,8 @@ class Authorization:
             self._counters.add("authorizations_failed")
             fields = {**self._subject(), "procedure": self._authorizer.procedure, "action": key.action, "uri": key.uri}
             self._audit.record("authorizer_failed", {**fields, "why": response})
+            outcome = result.error or "an invalid response"  # the error's text may quote a secret
+            self._count(_FAILING, key, f"the check of `{key.action}` by {self.procedure} ended with {outcome}")
             response = _Response(allow=False)
         if len(self._verdicts) >= _VERDICTS_MAX:
             del self._verdicts[next(iter(self._verdicts))]

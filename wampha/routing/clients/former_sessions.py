@@ -32,7 +32,9 @@ from wampha.routing.sessions.session_updates import SessionUpdates
 from wampha.state.commands import Incarnation
 
 _HANDLE: Final = re.compile(r"([0-9]{1,19})\.([0-9]{1,16})\.([0-9a-f]{32})")  # incarnation, session, proof
-_SUCCEEDED: Final = Ending(EndReason.EXPELLED, REPLACED, "The client of this session has opened another one.")
+_SUCCEEDED: Final = Ending(
+    EndReason.EXPELLED, REPLACED, "The client of this session has opened another one.", is_routine=True
+)
 _WAIT_MAX_S: Final = 15.0  # for a member that does not answer; the cluster declares a silent node dead earlier
 _FORMERS_MAX: Final = 10_000  # logins that queue for one node, and finished waits that are remembered
 _POLL_S: Final = 0.01  # between checks of a session's unread input, which only the kernel may know

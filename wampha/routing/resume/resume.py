@@ -40,6 +40,7 @@ from wampha.routing.resume.takeover import Takeover, Takeovers
 from wampha.routing.rpc import moving_calls
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rules.client_features import ClientFeatures
+from wampha.routing.sessions.close_reasons import count_close
 from wampha.routing.sessions.details_like_crossbar import connection_details
 from wampha.routing.sessions.end_reasons import LOGGED_OUT, LOST, Ending
 from wampha.routing.sessions.kill import SessionEnder, SessionKiller
@@ -189,6 +190,7 @@ class ResumeCoordinator:
             self._manager.end_session(session, ending)
             return
         self._audit.record("detached", fields)
+        count_close(self._counters.problems, session, ending)
         session.connection = None
         self._session_registry.detached(session)
         self._realms[session.realm].dealer.callees.mark_away(session)

@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple, Protocol
 
 import attrs
 
+from wampha.disruptions import Reason
 from wampha.errors import SessionRefused, SessionUnavailable, Unavailable
 from wampha.messages.model import Options
 from wampha.routing.access.authentication import Authentication
@@ -43,6 +44,12 @@ _SHRINK_TO: Final = 7 / 8  # shrink queues to this fraction of the node's limit,
 
 
 _NO_KEY: Final = Key(b"", 0, 0)
+_EVENTS_DROPPED: Final = Reason(
+    "detached_events_dropped",
+    "events were dropped because the queue of a resumable session was full",
+    "raise the limits of the realm's `resumption`, or `limits.detached_bytes_max`",
+    repeats=1,
+)
 
 
 class PlannedMoveRules(ResumptionRules):
@@ -303,6 +310,8 @@ class Resumptions:
         """
         session_outbox = resumption.session_outbox
         self._counters.add("resumable_events_dropped", session_outbox.dropped - resumption.dropped)
+        if session_outbox.dropped > resumption.dropped:
+            self._counters.problems.count(_EVENTS_DROPPED, resumption.session)
         resumption.dropped = session_outbox.dropped
         more = session_outbox.used_bytes - resumption.accounted_bytes
         resumption.accounted_bytes = session_outbox.used_bytes

@@ -92,6 +92,8 @@ class CallOutcomes:
             "The callee answered with this error." if error is None else error.cause,
             authid=caller.authid,
         )
+        if error is not None and not is_routers:  # the parts that make those calls have their own notes
+            self._failures.count_disruption(caller, pending.call.procedure, error)
         return not is_apart
 
     def _count(self, outcome: str) -> None:

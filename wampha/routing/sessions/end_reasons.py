@@ -12,12 +12,33 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from wampha.auth.cookie import LOGOUT
+from wampha.disruptions import Reason
 from wampha.errors import Unavailable
 from wampha.state import session_updates
 
 SYSTEM_SHUTDOWN: Final = "wamp.close.system_shutdown"
 REPLACED: Final = session_updates.REPLACED
 Notify = Callable[[], None]  # sends one client its last messages
+
+# The reasons for the status that are more exact than those of `close_reasons.py`
+CLIENTS_SILENT: Final = Reason(
+    "clients_silent",
+    "clients were disconnected because they answered no ping (`limits.ping_timeout_s`), or missed their keep-alive",
+    "check their network, and that they don't block their event loop",
+    per_user=True,
+)
+LOGINS_EXPIRED: Final = Reason(
+    "logins_expired",
+    "clients were disconnected because their token or login expired",
+    "let them renew it earlier, or give it a longer life; a throttled client's renewal comes late",
+    per_user=True,
+)
+SESSIONS_REPLACED: Final = Reason(
+    "sessions_replaced",
+    "clients were disconnected because another one took their session key or MQTT client id",
+    "give each client its own",
+    per_user=True,
+)
 
 
 class EndReason(enum.Enum):
@@ -57,6 +78,8 @@ class Ending(NamedTuple):
     reason: str = ""  # the URI for GOODBYE, ABORT and the audit log
     message: str | None = None
     may_retry: bool = False  # a login is refused because its authenticator has crashed
+    is_routine: bool = False  # the status does not count it
+    disruption: Reason | None = None  # the status counts it under this reason, instead of the one for `cause`
 
     def audit_fields(self) -> dict[str, str]:
         """Return the reason and message for the audit log, omitting empty ones."""
@@ -68,9 +91,14 @@ LOGGED_OUT: Final = Ending(
     EndReason.EXPELLED,
     LOGOUT,
     "The user logged out in another session, or another user logged in with this browser.",
+    is_routine=True,
 )
-STOPPING: Final = Ending(EndReason.SENT_AWAY, SYSTEM_SHUTDOWN, "This node is being stopped; connect to another one.")
-DRAINED: Final = Ending(EndReason.SENT_AWAY, SYSTEM_SHUTDOWN, "This node is being drained; connect to another one.")
+STOPPING: Final = Ending(
+    EndReason.SENT_AWAY, SYSTEM_SHUTDOWN, "This node is being stopped; connect to another one.", is_routine=True
+)
+DRAINED: Final = Ending(
+    EndReason.SENT_AWAY, SYSTEM_SHUTDOWN, "This node is being drained; connect to another one.", is_routine=True
+)
 SUSPENDED: Final = Ending(
     EndReason.UNAVAILABLE, Unavailable.uri, "This node cannot serve clients at the moment; connect to another one."
 )
@@ -79,13 +107,18 @@ EVENTS_MISSED: Final = Ending(
     EndReason.SENT_AWAY, "wampha.close.events_missed", "An ordered event could not be delivered; connect and resume."
 )
 LOGIN_EXPIRED: Final = Ending(
-    EndReason.SENT_AWAY, "wampha.close.login_expired", "The login has expired; connect and log in again."
+    EndReason.SENT_AWAY,
+    "wampha.close.login_expired",
+    "The login has expired; connect and log in again.",
+    disruption=LOGINS_EXPIRED,
 )
 SILENT: Final = Ending(
     EndReason.SENT_AWAY, "wampha.close.callee_silent", "No response within the procedure's silence_s; connect again."
 )
 # Only for resumable sessions:
-NOT_RESUMED: Final = Ending(EndReason.LOST, "wamp.error.timeout", "The session was not resumed in time.")
+NOT_RESUMED: Final = Ending(
+    EndReason.LOST, "wamp.error.timeout", "The session was not resumed in time.", is_routine=True
+)
 OVERFLOWED: Final = Ending(
     EndReason.SENT_AWAY, "wampha.close.buffer_full", "Too many undelivered messages were queued for the session."
 )

@@ -21,8 +21,9 @@ from wampha.messages.serializers import JsonSerializer
 from wampha.messages.writing import JsonWriter
 from wampha.names.peer import ClientAddress
 from wampha.routing.ports import Cancellable
+from wampha.transport.backpressure import uri_of
 from wampha.transport.http.local_client import LocalClient, NoReply, Reply
-from wampha.web.bridge.json_post import JsonPost, send_error
+from wampha.web.bridge.json_post import JsonPost
 from wampha.web.context import WebContext
 from wampha.web.refusal import Refused
 
@@ -95,7 +96,7 @@ class Bridge(JsonPost):
             return
         del self._exchanges[exchange]
         if isinstance(reply, NoReply):
-            send_error(exchange.http_request, reply.status, reply.message)
+            self.refuse(exchange.http_request, reply.status, reply.message, uri_of(exchange.pending_message))
         else:
             self.send_reply(exchange.http_request, reply)
 
@@ -178,7 +179,8 @@ class Exchange:
         """`bridge.complete` is called once, in a later event-loop iteration, unless `end` is called first."""
         self.http_request: Final = http_request
         self._bridge: Final = bridge
-        self._message: Final = message
+        self.pending_message: Final = message
+        self.user: Final = bridge.user
         self._request_id: Final = request_id
         self._service: Final = bridge.service
         self._ended = False
@@ -208,7 +210,7 @@ class Exchange:
         self._stop_waiting_for_lease()
         self._service.write_batcher.begin()
         try:
-            self._bridge.session.request(self._message, self._complete)
+            self._bridge.session.request(self.pending_message, self._complete)
         except RetryLater as retry:
             self._service.backpressure.wait(self, retry.awaited)
         else:

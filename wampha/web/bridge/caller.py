@@ -13,7 +13,7 @@ from wampha.messages.payload import Untranscodable
 from wampha.routing.replies import CALL
 from wampha.transport.http.local_client import Reply
 from wampha.web.bridge.bridge import Bridge, error_document, payload_fields
-from wampha.web.bridge.json_post import send_error, send_json
+from wampha.web.bridge.json_post import send_json
 
 
 class Caller(Bridge):
@@ -35,6 +35,6 @@ class Caller(Bridge):
             try:
                 parts = dict(payload_fields(reply.payload))
             except Untranscodable as problem:
-                send_error(request, HTTPStatus.BAD_GATEWAY, f"The result cannot be converted to JSON: {problem}.")
+                self.refuse(request, HTTPStatus.BAD_GATEWAY, f"The result cannot be converted to JSON: {problem}.")
             else:
                 send_json(request, parts or {"args": Raw(b"[null]")})

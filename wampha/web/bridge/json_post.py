@@ -16,6 +16,7 @@ from twisted.web.resource import Resource
 from twisted.web.server import NOT_DONE_YET
 
 from wampha.config.paths import BridgePath
+from wampha.disruptions import Reason, User
 from wampha.web.bridge.signature import SignatureVerifier
 from wampha.web.context import WebContext
 from wampha.web.cross_origin import answer_preflight, check_origin, header_of, page_origin
@@ -28,6 +29,11 @@ _ALLOWED: Final = "POST, PUT, OPTIONS"
 _UTF_8: Final = ("utf-8", "utf8")
 _BROWSER_HEADERS: Final = ("sec-fetch-site", "sec-fetch-mode")  # a page cannot suppress these or `Origin`
 RETRY_S: Final = 1  # for Retry-After; about the duration of an election
+_REFUSED: Final = Reason(
+    "bridge_requests_failed",
+    "the HTTP bridge refused requests, or got no reply to them in time",
+    "read the error in the response's body, and correct the request or the path's settings",
+)
 
 
 class JsonPost(Resource):
@@ -41,6 +47,7 @@ class JsonPost(Resource):
         service = context.service
         self.service: Final = service
         self.body_bytes_max: Final[int] = min(settings.body_bytes_max, service.limits.message_bytes_max)
+        self.user: Final = User(settings.realm, f"HTTP bridge as {settings.role}")  # its path may be a secret
         self._origins: Final = service.origins
         self._networks: Final = [ipaddress.ip_network(network) for network in settings.networks]  # empty allows all
         self._only_tls: Final = settings.only_tls
@@ -78,8 +85,16 @@ class JsonPost(Resource):
             else:
                 self.handle(self._checked_body(request), request)
         except Refused as refused:
-            send_error(request, refused.status, str(refused))
+            self.refuse(request, refused.status, str(refused))
         return NOT_DONE_YET
+
+    def refuse(self, request: Any, status: HTTPStatus, error: str, uri: str = "") -> None:
+        """Respond with an error message, in the JSON format that Crossbar's bridge clients expect."""
+        self.count_refusal(status, error, uri)
+        send_json(request, {"error": error, "args": [], "kwargs": {}}, status)
+
+    def count_refusal(self, status: HTTPStatus, error: str, uri: str = "") -> None:
+        self.service.counters.problems.count(_REFUSED, self.user, uri, f"HTTP {status.value}: {error}")
 
     def _checked_body(self, request: Any) -> bytes:
         """Return the body. Raise Refused for a wrong method, content type, network or signature, or missing TLS."""
@@ -116,11 +131,6 @@ def send_json(request: Any, document: Mapping[str, Any], status: HTTPStatus = HT
     if status == HTTPStatus.SERVICE_UNAVAILABLE:
         request.setHeader("Retry-After", str(RETRY_S))
     request.send(msgspec.json.encode(document), f"{_JSON}; charset=UTF-8")
-
-
-def send_error(request: Any, status: HTTPStatus, error: str) -> None:
-    """Respond with an error message, in the JSON format that Crossbar's bridge clients expect."""
-    send_json(request, {"error": error, "args": [], "kwargs": {}}, status)
 
 
 def is_from_browser(request: Any) -> bool:

@@ -9,6 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from tests.support.core import ALL, Cluster, Peer
+from tests.support.disruptions import disruption_counts
 from tests.support.profile_rules import limits_with
 from tests.unit.routing.steps import kinds, run
 from wampha.errors import RetryLater
@@ -146,11 +147,11 @@ def test_the_status_names_a_gateway_that_falls_behind_and_the_setting_that_cures
         rooms.answer(*reversed(questions))
     rooms.run()
     assert [each.request for each in rooms.member.take()] == requests[: 160 if is_parallel else 80]
-    notes = rooms.cluster["b"].counters.problems.current()
-    assert [each.kind for each in notes] == ([] if is_parallel else ["authorizations_behind"])
+    notes = rooms.cluster["b"].counters.problems.disruptions.fresh()
+    assert [each.reason.kind for each in notes] == ([] if is_parallel else ["authorizations_behind"])
     for note in notes:
-        assert f"session {rooms.member.client_handler.session.id} " in note.message
-        assert "`authorizer_parallel: true` for the role 'member'" in note.message
+        assert f"session {rooms.member.client_handler.session.id} " in note.shares[0].cause
+        assert "`authorizer_parallel: true` for the role 'member'" in note.shares[0].cause
 
 
 def test_the_status_names_a_gateway_whose_backlog_the_node_has_not_read(rooms: Rooms) -> None:
@@ -160,14 +161,14 @@ def test_the_status_names_a_gateway_whose_backlog_the_node_has_not_read(rooms: R
                 rooms.member.publish("news", Payload.of(["x" * 20_000]))
         rooms.run(0.1)
         rooms.answer(*rooms.questions())
-    assert [each.kind for each in rooms.cluster["b"].counters.problems.current()] == ["authorizations_behind"]
+    assert disruption_counts(rooms.cluster["b"].counters).keys() == {"authorizations_behind"}
 
 
 def test_an_authorizer_that_hangs_is_not_reported_as_a_backlog(rooms: Rooms) -> None:
     for number in range(30):
         rooms.member.publish(f"news.{number}")
         rooms.run(0.5)
-    assert "authorizations_behind" not in [each.kind for each in rooms.cluster["b"].counters.problems.current()]
+    assert disruption_counts(rooms.cluster["b"].counters).keys() == {"authorizer_failing"}
 
 
 def test_a_parallel_authorizer_that_has_become_slower_still_gets_many_questions() -> None:

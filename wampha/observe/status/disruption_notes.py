@@ -1,0 +1,149 @@
+"""Turns the disruptions that processes have counted (`wampha/disruptions.py`) into the notes of the status.
+
+A process's tallies name users. They go only to nodes that ask for them, and never into `/status` as they are.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, Final
+
+from wampha.disruptions import DISRUPTION_TEXT_MAX, FRESH_MINUTES, Disruptions, Share
+from wampha.routing.failures import shortened
+from wampha.status import ClusterReport, NodeStatus, ShareStatus, TallyStatus
+
+_REPORTED_SHARES: Final = 3  # for each reason and process
+_NAMED_NODES: Final = 3
+_ONGOING_S: Final = 10.0
+
+
+def tallies_of(disruptions: Disruptions) -> list[TallyStatus]:
+    """Return this process's tallies. Each has its own texts, so a node of another release can show it too."""
+    return [
+        TallyStatus(
+            kind=reason.kind,
+            effect=reason.effect,
+            remedy=reason.remedy,
+            repeats=reason.repeats,
+            per_user=reason.per_user,
+            count=total,
+            age_s=round(age_s, 1),
+            shares=[_share_status(share) for share in shares[:_REPORTED_SHARES]],
+        )
+        for reason, total, age_s, shares in disruptions.fresh()
+    ]
+
+
+def _share_status(share: Share) -> ShareStatus:
+    return ShareStatus(
+        realm=shortened(share.user.realm),
+        authid=shortened(share.user.authid),
+        count=share.count,
+        uri=shortened(share.uri),
+        cause=shortened(share.cause, 2 * DISRUPTION_TEXT_MAX),
+    )
+
+
+def without_tallies(node: NodeStatus) -> NodeStatus:
+    """Replace a node's tallies with notes that name no user. Nodes and commands of earlier releases show these."""
+    if "disruptions" not in node:
+        return node
+    notes = disruption_notes([node], with_users=False)
+    public: NodeStatus = {**node, "notes": [*node.get("notes", ()), *notes]}
+    del public["disruptions"]
+    return public
+
+
+def with_disruption_notes(status: ClusterReport, *, with_users: bool) -> ClusterReport:
+    """Return the cluster's status for `/status`, with one note for each reason in place of the nodes' tallies."""
+    notes = disruption_notes(status["nodes"], with_users=with_users)
+    return {**status, "nodes": [without_tallies(node) for node in status["nodes"]], "disruptions": notes}
+
+
+def disruption_notes(nodes: Iterable[NodeStatus], *, with_users: bool) -> list[dict[str, Any]]:
+    """Return a note for each reason that is repeated on these nodes together."""
+    notes = []
+    for names, tallies in _by_kind(nodes):
+        first = tallies[0]
+        count = sum(tally["count"] for tally in tallies)
+        largest = _largest_share(tallies)
+        repeats = largest["count"] if first["per_user"] else count
+        if repeats < first["repeats"]:
+            continue
+        age_s = min(tally["age_s"] for tally in tallies)
+        note: dict[str, Any] = {
+            "node": names[0] if len(names) == 1 else None,
+            "kind": first["kind"],
+            "message": f"{first['effect']} ({_frequency(count, age_s, names)}); {first['remedy']}",
+            "subject": "",
+            "count": count,
+            "age_s": age_s,
+        }
+        if with_users:
+            note["message"] += _details(largest)
+            note["largest_user"] = largest
+        notes.append(note)
+    return notes
+
+
+def _by_kind(nodes: Iterable[NodeStatus]) -> Iterator[tuple[list[str], list[TallyStatus]]]:
+    """Yield the names of the nodes that have a kind, and its tallies. A node has a tally from each worker."""
+    names: dict[str, set[str]] = {}
+    tallies: dict[str, list[TallyStatus]] = {}
+    for node in nodes:
+        for tally in node.get("disruptions", ()):
+            names.setdefault(tally["kind"], set()).add(node["name"])
+            tallies.setdefault(tally["kind"], []).append(tally)
+    for kind in sorted(tallies):
+        yield sorted(names[kind]), tallies[kind]
+
+
+def _largest_share(tallies: Iterable[TallyStatus]) -> ShareStatus:
+    counts = Counter[tuple[str, str]]()
+    latest: dict[tuple[str, str], ShareStatus] = {}
+    for tally in sorted(tallies, key=lambda tally: tally["age_s"]):
+        for share in tally["shares"]:
+            user = (share["realm"], share["authid"])
+            counts[user] += share["count"]
+            latest.setdefault(user, share)
+    user, count = counts.most_common(1)[0]
+    return {**latest[user], "count": count}
+
+
+def _frequency(count: int, age_s: float, names: Sequence[str]) -> str:
+    where = ""
+    if len(names) > _NAMED_NODES:
+        where = f" on {len(names)} nodes"
+    elif len(names) > 1:
+        where = f" on {', '.join(names)}"
+    last = "just now" if age_s < _ONGOING_S else f"under {int(age_s // 60) + 1} min ago"
+    return f"{_times(count)} in {FRESH_MINUTES} min{where}, last {last}"
+
+
+def _times(count: int) -> str:
+    return "once" if count == 1 else f"{count:,} times"
+
+
+def _details(share: ShareStatus) -> str:
+    """Return the sentences about the largest user. The cause comes last, because it may quote a client."""
+    text = ""
+    if share["authid"]:
+        realm = f" in realm {_quoted(share['realm'])}" if share["realm"] else ""
+        text += f". Largest user: {_quoted(share['authid'])}{realm} ({_times(share['count'])})"
+    elif share["realm"]:
+        text += f". Realm: {_quoted(share['realm'])}"
+    if share["uri"]:
+        text += f". Latest URI: {_quoted(share['uri'])}"
+    if share["cause"]:
+        text += f". Latest cause: {_printable(share['cause'])}"
+    return text
+
+
+def _quoted(name: str) -> str:
+    """Quote a client's string. Escape backticks too, which the dashboard would take for the start of code."""
+    return repr(name).replace("`", "\\x60")
+
+
+def _printable(text: str) -> str:
+    return "".join(each if each.isprintable() else repr(each)[1:-1] for each in text)

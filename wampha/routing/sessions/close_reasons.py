@@ -1,0 +1,83 @@
+"""Gives each unplanned end of a session's connection a reason for the status (`wampha/disruptions.py`)."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from wampha.auth.anonymous import METHOD as ANONYMOUS
+from wampha.disruptions import Identity, Reason, User
+from wampha.problems import Problems
+from wampha.routing.sessions.end_reasons import REPLACED, SESSIONS_REPLACED, SILENT, Ending, EndReason
+from wampha.routing.sessions.session import Session
+
+_DISCONNECTED: Final = Reason(
+    "clients_disconnected",
+    "the node disconnected clients because of a limit or a temporary failure",
+    "remove the cause, which the audit log gives for each client",
+)
+_VIOLATED: Final = Reason(
+    "protocol_violated",
+    "clients were disconnected for a message that breaks the protocol or a limit",
+    "correct the client that sends it; the audit log gives each cause under `violation`",
+)
+_EXPELLED: Final = Reason(
+    "sessions_expelled",
+    "a kill or a changed configuration ended several sessions of one user",
+    "if that is not intended, find the cause in the audit log under `expelled`",
+    per_user=True,
+)
+_BACKENDS_LOST: Final = Reason(
+    "backends_disconnecting",
+    "backends lost their connection without GOODBYE, while they had procedures",
+    "look for a note on oversized or invalid messages; otherwise read the backend's log for a crash",
+    per_user=True,
+)
+
+_BY_CAUSE: Final[Mapping[EndReason, Reason | None]] = {
+    EndReason.CUT: _DISCONNECTED,
+    EndReason.VIOLATION: _VIOLATED,
+    EndReason.REFUSED: _DISCONNECTED,
+    EndReason.EXPELLED: _EXPELLED,
+    EndReason.SENT_AWAY: _DISCONNECTED,
+    EndReason.UNAVAILABLE: _DISCONNECTED,
+    # The client, or its network, has ended these.
+    EndReason.LEFT: None,
+    EndReason.ABORTED: None,
+    EndReason.LOST: None,
+}
+
+
+def count_close(problems: Problems, session: Session, ending: Ending) -> None:
+    """Count the end of a session or of its connection. Call this while the session still has its calls."""
+    is_drained = session.departure is not None
+    is_offline = session.client.peer.endpoint == "offline"  # the end of a guest's connection was counted before
+    if ending.is_routine or is_drained or is_offline:
+        return
+    cause = ending.message or ending.reason
+    reason = _reason_of(ending)
+    if reason is not None:
+        problems.count(reason, _user_of(session), _running_procedure(session), cause)
+    if session.registrations and (ending.cause.is_abrupt or ending is SILENT):
+        problems.count(_BACKENDS_LOST, _user_of(session), _running_procedure(session), cause)
+
+
+def _reason_of(ending: Ending) -> Reason | None:
+    if ending.cause is EndReason.EXPELLED and ending.reason == REPLACED:
+        return SESSIONS_REPLACED
+    return ending.disruption or _BY_CAUSE[ending.cause]
+
+
+def _user_of(session: Session) -> Identity:
+    """Identify an anonymous client by its address, because it gets a new authid on each connection."""
+    if session.grant.authmethod == ANONYMOUS and session.client.peer.host:
+        return User(session.realm, f"anonymous at {session.client.peer.host}")
+    return session
+
+
+def _running_procedure(session: Session) -> str:
+    """Return the procedure of the session's newest unanswered call, which is the likeliest cause, or ""."""
+    if not session.invocations:
+        return ""
+    newest = next(reversed(session.invocations.values()))
+    return session.registrations.get(newest.registration, "")

@@ -41,7 +41,7 @@ def test_a_paused_stream_arrives_whole_and_delays_no_other_caller(cluster, prefi
     with cluster["a"].session() as caller, cluster["a"].session() as other:
         fill_queue(cluster, caller, prefix)
         for _ in range(PIECES):  # a generator that ran on would make a piece in each of these round trips
-            assert other.call(f"{prefix}.running") == [1]
+            assert other.call(f"{prefix}.running") == [[1]]
         assert [caller.next(RESULT)[3][0][0] for _ in range(PIECES)] == list(range(PIECES))
         assert "progress" not in caller.next(RESULT)[2]
 
@@ -50,4 +50,4 @@ def test_a_paused_generator_ends_with_its_caller(cluster, prefix):
     with cluster["a"].session() as caller, cluster["a"].session() as other:
         fill_queue(cluster, caller, prefix)
         caller.connection.socket.close()
-        eventually(lambda: other.call(f"{prefix}.running") == [0], START_S, "the generator ends")
+        eventually(lambda: other.call(f"{prefix}.running") == [[0]], START_S, "the generator ends")

@@ -58,6 +58,7 @@ def test_a_fourth_such_callee_does_not_get_the_call():
         backend.client_leaves()
         scene.run()
     assert invoked(spared) == []
+    assert scene["a"].counters["call_repeats_reached"] == 1
     assert scene.caller.one().payload.kwargs() == {**UNKNOWN, "lost_callees": 3}
 
 

@@ -136,11 +136,15 @@ class WaitPolicy:
         self._counters.add("calls_repeated")
         return True
 
-    @staticmethod
-    def may_reroute(pending: PendingCall, lost: Callee) -> bool:
+    def may_reroute(self, pending: PendingCall, lost: Callee) -> bool:
         """Return True if a lost callee's option `_repeatable` lets another callee get the call."""
         history = pending.ensure_history()
-        return lost.repeatable and not history.losses and history.abrupt_losses <= REPEATS_MAX
+        if not lost.repeatable or history.losses:
+            return False
+        if history.abrupt_losses > REPEATS_MAX:
+            self._counters.add("call_repeats_reached")
+            return False
+        return True
 
     @staticmethod
     def lost(pending: PendingCall) -> WampError:

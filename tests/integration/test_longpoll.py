@@ -20,7 +20,7 @@ from tests.support.browser import HOW, Page, browser, program
 from tests.support.longpoll import LongPollClient
 from tests.support.nodes import START_S, Cluster, NodeProcess, client_settings, eventually, free_ports
 from tests.support.proxies import LosingProxy
-from tests.support.wampclient import Session
+from tests.support.wampclient import CALL, REGISTER, REGISTERED, YIELD, AnsweredError, Session
 
 LIBRARY: Final = Path(__file__).with_name("js") / "node_modules/autobahn-browser/autobahn.min.js"
 MANUAL: Final = (Path(__file__).parents[2] / "docs/reference/web.md").read_text()
@@ -74,6 +74,7 @@ PATHS: Final = [
     {"path": "/hasty", "type": "longpoll", "request_timeout_s": 1.0, "session_timeout_s": 2.0},
     {"path": "/members", "type": "longpoll", "auth": MEMBERS},
     {"path": "/public", "type": "longpoll", "origins": ["*"]},
+    {"path": "/small", "type": "longpoll", "limits": {"message_bytes_max": 4096}},
     {"path": "/ws", "type": "websocket"},
 ]
 
@@ -290,3 +291,16 @@ def test_a_repeated_request_recovers_messages_that_a_proxy_lost(page: Page, site
         found = joined(page, site._replace(port=proxy.port), EVENTS, path, host)
         assert found == [list(range(50)), "closed", "wamp.close.normal"]
         assert proxy.lost >= 5
+
+
+def test_an_oversized_result_fails_its_call(site: Site) -> None:
+    callee = LongPollClient(site.port, "/small").join()
+    callee.send(REGISTER, 1, {}, "com.example.large")
+    assert callee.receive()[0] == REGISTERED
+    with site.session() as caller:
+        for _ in range(3):  # the results reach different processes
+            call = caller.start(CALL, {}, "com.example.large")
+            invocation = callee.receive()[1]
+            assert callee.post("send", [YIELD, invocation, {}, ["x" * 5000]])[0] == 413
+            with pytest.raises(AnsweredError, match=r"payload_size_exceeded.*the limit is 4096"):
+                caller.answer(call)

@@ -28,16 +28,15 @@ _JSON_INTEGERS: Final = re.compile(rb"\s*\[((?:\s*\d+\s*,)+)")
 def bare_request(family: Family, data: bytes) -> BareRequest | None:
     """Return a message's type and id, without its URI and payload. `data` may be only the start of the message.
 
-    Return None if those are unreadable, or if the message must end its session. That holds for a PUBLISH without
-    `acknowledge`, whose sender would not notice the loss. The released client libraries rely on it for a long REGISTER.
+    Return None if those are unreadable, or if the message must end its session. The released client libraries rely on
+    that for a long REGISTER.
     """
     found = _name_and_id(family, data[:_LEADING_BYTES])
     if found is None:
         return None
     name, request = found
     if name == "PUBLISH":
-        options = _flag(family, data, "acknowledge")
-        return Publish(request, options, "", NOTHING) if options else None
+        return Publish(request, _flag(family, data, "acknowledge"), "", NOTHING)
     if name == "SUBSCRIBE":
         return Subscribe(request, NO_OPTIONS, "")
     if name == "CALL":
@@ -63,7 +62,7 @@ def _name_and_id(family: Family, data: bytes) -> tuple[str, int] | None:
 def _flag(family: Family, data: bytes, name: str) -> Options:
     """Return `{name: True}` if the data has that entry anywhere, and otherwise no options.
 
-    A match in the payload does no harm: the sender then gets a needless ERROR or INTERRUPT, instead of ABORT.
+    After a match in the payload, the sender gets a needless ERROR or INTERRUPT. At worst, it then ends its session.
     """
     if family is JSON:
         is_set = re.search(rb'"%b"\s*:\s*true' % name.encode(), data) is not None

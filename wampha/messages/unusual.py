@@ -94,14 +94,14 @@ class FallbackReader:
             return None
         parts = self._split(head + _LIST_ENDS[self._family])
         if parts is None or not parts.payload:
-            # A CALL's option `progress` may be cut off. The rest of its upload would then start a new call.
-            return None if isinstance(request, Call) else request
+            # An option may be cut off. Without `progress`, the rest of an upload would start a new call. Without
+            # `acknowledge`, a publisher would wait forever.
+            may_lack_option = isinstance(request, Call) or (isinstance(request, Publish) and not request.options)
+            return None if may_lack_option else request
         try:
-            message = self._header(parts)
+            return self._header(parts)
         except ProtocolViolation:
             return request
-        is_unanswered = isinstance(message, Publish) and not message.options.get("acknowledge")
-        return None if is_unanswered else message
 
     def read(self, data: bytes, error: Exception) -> Any:
         """Parse a message after the fast reader raised `error`. Return `InvalidPayload` if only the payload is refused.

@@ -337,6 +337,16 @@ class LongPollConnection(ClientConnection):
         else:
             self.handle_request(request)
 
+    def fail_oversized(self, head: bytes) -> None:
+        """Fail the call that a refused message answers, unless input is paused. `head` is the message's start."""
+        self.service.counters.add("messages_too_large")
+        if not self.flowing or not self.service.lease_gate.open():
+            return
+        bytes_max = self.message_bytes_max()
+        if self._subprotocol.batching is not None:
+            head = self._subprotocol.batching.oversized_first(head, bytes_max)
+        self._refuse_oversized(head, f"more than {bytes_max}", closes=True)
+
     def _count(self, size: int, sent: Sent) -> Sent:
         """Add `size` to the client's unhandled input bytes, and disconnect the client if they exceed 64 MiB.
 

@@ -10,7 +10,7 @@ from typing import Final
 
 from wampha.errors import PayloadSizeExceeded
 from wampha.limits import KIB, MIB
-from wampha.messages.model import Error, InvalidPayload, Yield
+from wampha.messages.model import Error, InvalidPayload, Publish, Yield
 from wampha.routing.sessions.session import Session
 from wampha.transport.output.frames import Serializer
 
@@ -25,13 +25,10 @@ class SkippedMessage:
 
     deadline: float
     head: bytearray = field(default_factory=bytearray)
-    received: int = 0  # bytes
     is_refused: bool = False  # the router has got the refusal of its request
-    first_ends_at: int | None = None  # in a batch, the end of the first WAMP message, once that is known
 
     def add(self, data: bytes) -> None:
         self.head += data[: HEAD_BYTES - len(self.head)]
-        self.received += len(data)
 
 
 def refusal_of(
@@ -46,8 +43,11 @@ def refusal_of(
     if message is None:
         return None
     is_answer = isinstance(message, Yield | Error)
+    if closes and not is_answer:
+        return None
+    is_unacknowledged = isinstance(message, Publish) and not message.options.get("acknowledge")
     # The released client libraries expect the close after any other oversized request.
-    if not is_answer and (closes or not session.has_served_others):
+    if not (is_answer or is_unacknowledged or session.has_served_others):
         return None
     subject = "The callee's answer" if is_answer else f"The {type(message).__name__.upper()}"
     text = f"{subject} has {size} bytes, and the limit is {bytes_max}. Send less, or raise `limits.message_bytes_max`."

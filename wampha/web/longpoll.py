@@ -29,6 +29,7 @@ from wampha.transport.connection_details import connection_details
 from wampha.transport.connection_limits import FULL, SUSPENDED
 from wampha.transport.liveness import tcp_status
 from wampha.transport.longpoll import ENDED, LongPollConnection, Mailbox, separator_of
+from wampha.transport.oversized import HEAD_BYTES
 from wampha.transport.tls import client_certificate
 from wampha.transport.websocket.message_batching import subprotocols
 from wampha.web.context import WebContext
@@ -105,6 +106,19 @@ class LongPoll(Resource):
             request.send_text(refused.status, str(refused))
         return NOT_DONE_YET
 
+    def on_oversized(self, request: Any) -> None:
+        """Fail the call that an oversized `send` answers. Clients end their session after the status 413."""
+        try:
+            self._check_origin(request)
+        except Refused:
+            return
+        segments = _segments(request)
+        if request.method != b"POST" or segments[1:] != ["send"]:
+            return
+        session = self._sessions.find(self._settings.path, segments[0])
+        if session is not None:
+            session.fail_oversized(request.content.read(HEAD_BYTES))
+
     def _check_origin(self, request: Any) -> None:
         """Check the `Origin` header by the rules for WebSocket, and count and audit a refusal."""
         try:
@@ -120,7 +134,7 @@ class LongPoll(Resource):
 
     def _dispatch(self, request: Any) -> None:
         open_path = f"{self._settings.path.rstrip('/')}/open"
-        segments = [segment.decode("latin-1") for segment in request.postpath if segment]
+        segments = _segments(request)
         if request.method != b"POST":
             request.setHeader("Allow", _ALLOWED)
             raise Refused(
@@ -326,6 +340,10 @@ class _ReceiveRequest:
             self._reactor.callLater(_CHECK_S, self._check_delivery, channel, line, status.segments, checks_left)
         else:
             self._session.unreached()
+
+
+def _segments(request: Any) -> list[str]:
+    return [segment.decode("latin-1") for segment in request.postpath if segment]
 
 
 def _send_no_content(request: Any) -> None:

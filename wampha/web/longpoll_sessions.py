@@ -5,7 +5,7 @@ worker. A session id starts with the identity (incarnation) of the node that hol
 
     node that got the request                             node that holds the session
     ---------------------------------------------------------------------------------
-    LongPollRequest (send, receive, close, unreached) -->
+    LongPollRequest (a step such as send or receive)  -->
                                                       <-- True if the session exists
                                                       <-- LongPollReply, once it is ready
     True if the client was still connected            -->
@@ -45,6 +45,9 @@ class LongPollSession(Protocol):
     def send(self, body: bytes, sent: Sent) -> None:
         """Handle a message or batch from the client, then call `sent` once."""
 
+    def fail_oversized(self, head: bytes) -> None:
+        """Fail the call that a refused message answers, so that nothing repeats it. `head` is the message's start."""
+
     def fetch(self, fetch: Fetch) -> None:
         """Answer a `receive` request when messages are available, or after a timeout."""
 
@@ -69,7 +72,7 @@ class LongPollRequest(Question, frozen=True, tag="LongPollRequest"):
     path: str  # the configured path
     session: str
     step: str
-    body: bytes = b""  # the messages for `send`, or the mark for `receive`
+    body: bytes = b""  # the messages for `send`, their start for `oversized`, or the mark for `receive`
 
 
 class LongPollReply(Question, frozen=True, tag="LongPollReply"):
@@ -259,6 +262,8 @@ class LongPollSessions:
             )
         elif request.step == "receive":
             session.fetch(_RemoteFetch(self, request, session))
+        elif request.step == "oversized":  # releases up to 0.13.0 ignore it
+            session.fail_oversized(request.body)
         elif request.step == "close":
             session.leave()
         elif request.step == "unreached":
@@ -298,6 +303,9 @@ class _RemoteSession:
             sent(reply.problem)
 
         self._forward("send", body, on_reply)
+
+    def fail_oversized(self, head: bytes) -> None:
+        self._sessions.forget(self._forward("oversized", head, lambda reply, answer: None))
 
     def fetch(self, fetch: Fetch) -> None:
         def on_reply(reply: LongPollReply, answer: Callable[[bool], None]) -> None:

@@ -137,8 +137,8 @@ class Request(BaseRequest, server.Request):
                 self.channel.force_close()
         elif streams:
             self.content.write(data)
-        elif self._buffered is not None and self._body_bytes <= self._bytes_max and not self.refused:
-            self._buffer(data, self._buffered)
+        elif self._buffered is not None and self._buffered < self._bytes_max and not self.refused:
+            self._buffer(data[: self._bytes_max - self._buffered], self._buffered)
 
     def _buffer(self, data: bytes, buffered: int) -> None:
         site = self.channel.site
@@ -188,6 +188,8 @@ class Request(BaseRequest, server.Request):
         self.setHeader(b"X-Content-Type-Options", b"nosniff")
         if self._body_bytes > self._bytes_max:
             self.channel.site.counters.add("web_requests_refused")
+            if hasattr(resrc, "on_oversized"):
+                resrc.on_oversized(self)
             self.send_text(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, self._too_long)
         elif isinstance(resrc, WebSocketFactory):
             self.channel.upgrade(self, resrc)

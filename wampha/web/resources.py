@@ -15,6 +15,7 @@ from wampha.web.context import WebContext
 #   needs_no_client_address  True: a trusted proxy need not name a client, so its health checks work
 #   accepts_websocket        True: it also gets WebSocket handshakes
 #   body_bytes_max           the largest body that it accepts in `request.content`; without this it gets no body
+#   on_oversized(request)    called before a larger body gets 413, if `request.content` has the start of that body
 #   streams_bodies           True: it is called before the body arrives, and `request.content` is an `IncomingBody`
 FACTORIES: Final[Mapping[str, str]] = {
     "archive": "wampha.web.files.archive:Archive",

@@ -1,4 +1,4 @@
-"""Bad options fail their request, and end a session only if its client would not learn of that failure."""
+"""Bad options fail their request, and their session continues."""
 
 from __future__ import annotations
 
@@ -47,6 +47,17 @@ def test_only_the_request_fails(family, cause, code, payload):
     assert isinstance(peer.one(), Published)
 
 
+@pytest.mark.parametrize("family", FAMILIES)
+@pytest.mark.parametrize("options", [*BAD.values(), {**LONG, "acknowledge": False}], ids=range(4))
+def test_an_unacknowledged_publication_is_dropped_without_an_answer(family, options):
+    peer = Node().join()
+    peer.subscribe("a.b")
+    peer.take()
+    peer.receive(WIRE.parse(family, [16, peer.request(), {**options, "exclude_me": False}, "a.b", [1]]))
+    peer.publish("a.b", acknowledge=True)
+    assert isinstance(peer.one(), Published)
+
+
 def test_a_key_that_is_invalid_binary_fails_only_its_request():
     refusal = WIRE[Family.JSON].parse(rb'[ 16, 7, {"transaction_hash": "\u0000?", "acknowledge" : true}, "a", [1]]')
     assert (refusal.message.request, refusal.error.uri) == (7, INVALID)
@@ -80,8 +91,6 @@ def test_the_rest_of_a_refused_upload_starts_no_call(family):
 @pytest.mark.parametrize(
     "message",
     [
-        [16, 7, LONG, "a"],
-        [16, 7, {**LONG, "acknowledge": False}, "a"],
         [64, 7, LONG, "a"],
         [48, 2**53 + 1, BAD["more than 1000 lists"], "a"],
         [48, "7", BAD["more than 1000 lists"], "a"],

@@ -107,22 +107,22 @@ def test_the_limit_is_exact_for_args_kwargs_and_options(family: Family, depth_ma
                 assert wire[family].parse(data).payload.count
         options = publish(family, options=nested(family, depth, maps=True))
         if refused:
-            with pytest.raises(ProtocolViolation, match=f"deeper than {depth_max}"):
-                wire[family].parse(options)
+            assert f"deeper than {depth_max}" in str(wire[family].parse(options).error)
         else:
             assert wire[family].parse(options).options
 
 
-@pytest.mark.limit("nesting_depth_max")  # ERROR invalid_argument for a payload, otherwise ABORT protocol_violation
+@pytest.mark.limit("nesting_depth_max")  # ERROR invalid_argument for a request, otherwise ABORT protocol_violation
 @pytest.mark.slow
 @pytest.mark.parametrize("depth", [100, 1000, 5000, 300_000])  # libraries refuse it from 1,000 on, or much later
 @pytest.mark.parametrize("family", FAMILIES)
 def test_absurd_nesting_is_refused_and_counted(family: Family, depth: int) -> None:
     wire = Wire()
     assert "deeper than 64" in wire.refusal(family, publish(family, args=nested(family, depth, maps=False)))
-    for data in (publish(family, options=nested(family, depth, maps=True)), nested(family, depth, maps=False)):
-        with pytest.raises(ProtocolViolation, match="deeper than 64"):
-            wire[family].parse(data)
+    options = publish(family, options=nested(family, depth, maps=True))
+    assert "deeper than 64" in str(wire[family].parse(options).error)
+    with pytest.raises(ProtocolViolation, match="deeper than 64"):
+        wire[family].parse(nested(family, depth, maps=False))
     assert wire.counters["messages_too_deep"] == 3
 
 

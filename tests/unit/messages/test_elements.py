@@ -117,7 +117,7 @@ def test_the_limit_is_exact_for_args_and_session_messages(family: Family) -> Non
         if refused:
             assert "more than 1000 " in wire.refusal(family, ENCODE[family](publish))
             assert "more than 1000 " in str(wire.parse(family, subscribe).error)
-            for message in (hello, [16, 1, subscribe[2], "a", []]):
+            for message in (hello, [64, 1, subscribe[2], "a"]):
                 with pytest.raises(ProtocolViolation, match="more than 1000 "):
                     wire.parse(family, message)
         else:

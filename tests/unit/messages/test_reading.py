@@ -121,15 +121,15 @@ def test_overlong_receiver_lists_are_truncated(wire: Wire, family: Family) -> No
         assert (len(options["exclude"]), len(options["_own"])) == (kept, entries)
 
 
-@pytest.mark.limit("options_bytes_max")  # ABORT protocol_violation
+@pytest.mark.limit("options_bytes_max")  # ERROR invalid_argument
 @pytest.mark.parametrize("family", FAMILIES)
 def test_options_are_bounded_in_bytes(wire: Wire, family: Family) -> None:
     longest = Limits().options_bytes_max
     assert wire.parse(family, [16, 7, {"_own": "x" * (longest - 20)}, "a"]).options
     for options in ({"_own": "x" * longest}, {"exclude": [2**40] * 900_000}):
-        with pytest.raises(ProtocolViolation, match=f"PUBLISH has options of more than {longest} bytes"):
-            wire.parse(family, [16, 7, options, "a"])
-    assert wire.counters["messages_malformed"] == 2
+        refusal = wire.parse(family, [16, 7, options, "a"])
+        assert f"PUBLISH has options of more than {longest} bytes" in str(refusal.error)
+    assert (wire.counters["payloads_refused"], wire.counters["messages_malformed"]) == (2, 0)
 
 
 @pytest.mark.limit("options_bytes_max")

@@ -2,117 +2,21 @@
 
 from __future__ import annotations
 
-import random
-import zlib
 from unittest.mock import patch
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.fuzz.seats import Seat, masked_frame
-from tests.support.core import EVERYTHING
-from tests.support.mqtt_node import MqttNode, held_bytes
-from tests.support.transports import websocket_request
-from tests.support.wampclient import ABORT, CALL, ERROR, HELLO, INTERRUPT, PUBLISH, REGISTER, YIELD
-from tests.support.wire import ENCODE, FAMILIES
+from tests.fuzz.seats import masked_frame
+from tests.support.mqtt_node import held_bytes
+from tests.support.wampclient import ABORT, CALL, ERROR, INTERRUPT, PUBLISH, REGISTER, YIELD
+from tests.support.wire import FAMILIES
+from tests.unit.transport.oversized_scene import LARGE, LIMIT, NOISE, TOO_LARGE, Scene
 from wampha.errors import RetryLater
-from wampha.limits import KIB, MIB, Limits
+from wampha.limits import KIB, MIB
 from wampha.messages.model import Result
-from wampha.messages.payload import Family
 from wampha.routing.replies import INVOCATION
-from wampha.transport.websocket.compressed import CompressedWebSocketConnection
-from wampha.transport.websocket.deflate import Compression
-
-LIMIT = 128 * KIB
-LARGE = "x" * 200_000
-NOISE = random.Random(1).randbytes(200_000).hex()  # it exceeds the limit even if it is compressed
-TOO_LARGE = "wamp.error.payload_size_exceeded"
-FEATURES = {"features": {"progressive_call_results": True, "call_canceling": True}}
-FIN = 0x80
-COMPRESSED = 0x40
-
-
-def frame(first, body):
-    return bytes([first]) + masked_frame(2, body)[1:]
-
-
-class Scene:
-    """A backend on a real protocol stack, which serves the first call of a user."""
-
-    def __init__(self, family=Family.JSON, *, websocket=True, batched=False, compressed=False, is_called=True):
-        self.node = MqttNode(Limits(message_bytes_max=LIMIT))
-        self.is_compressed = compressed
-        self.backend = Seat(self._connect(family, websocket, batched), family, websocket=websocket, batched=batched)
-        self.backend.say([HELLO, "realm1", {"roles": {"callee": FEATURES, "caller": {}}, "x_former": ""}])
-        self.node.pass_time(0.1)
-        self.backend.say([REGISTER, 1, {}, "read"])
-        self.node.pass_time(0.1)
-        self.user = self.node.core.join(features=EVERYTHING)
-        if is_called:
-            self.user.call("read", receive_progress=True)
-        self.node.rest()
-        self.opening = self.backend.transport.taken()
-
-    def _connect(self, family, websocket, batched):
-        node = self.node
-        if self.is_compressed:
-            node.service.compression = Compression(CompressedWebSocketConnection, node.reactor)
-            node.websocket.protocol = CompressedWebSocketConnection
-        if websocket:
-            name = f"wamp.2.{family.name.lower()}{'.batched' if batched else ''}"
-            handshake = websocket_request(name, "/ws", "Sec-WebSocket-Extensions: permessage-deflate")
-        else:
-            handshake = bytes((0x7F, 0xF1 + family, 0, 0))
-        socket = node.socket(node.websocket if websocket else node.rawsocket)
-        socket.protocol.dataReceived(handshake)
-        node.rest()
-        socket.taken()
-        return socket
-
-    def body(self, *messages):
-        bodies = [ENCODE[self.backend.family](each) for each in messages]
-        if not self.backend.batched:
-            return bodies[0]
-        if self.backend.family is Family.JSON:
-            return b"".join(each + b"\x1e" for each in bodies)
-        return b"".join(len(each).to_bytes(4) + each for each in bodies)
-
-    def frames(self, *messages, fragment_bytes=MIB):
-        """Return the frames of one WebSocket message."""
-        body = self.body(*messages)
-        first = 2
-        if self.is_compressed:
-            deflater = zlib.compressobj(1, wbits=-15)
-            body = (deflater.compress(body) + deflater.flush(zlib.Z_SYNC_FLUSH))[:-4]
-            first |= COMPRESSED
-        frames = []
-        for at in range(0, len(body), fragment_bytes):
-            is_last = at + fragment_bytes >= len(body)
-            frames.append(frame(first | FIN if is_last else first, body[at : at + fragment_bytes]))
-            first = 0
-        return frames
-
-    def feed(self, *parts, read_bytes=60_000):
-        data = b"".join(parts)
-        for at in range(0, len(data), read_bytes):
-            self.backend.transport.protocol.dataReceived(data[at : at + read_bytes])
-        self.node.pass_time(0.2)
-
-    def send(self, *messages, **options):
-        self.feed(*self.frames(*messages, **options))
-
-    def check_still_serves(self):
-        self.user.call("read")
-        self.send([YIELD, 2, {}, ["small"]])
-        assert self.user.one().payload.args() == ["small"]
-        assert self.node.core.counters["messages_too_large"] == 1
-
-    def check_closed(self):
-        data = self.backend.transport.taken()
-        assert data[data.rindex(b"\x88") + 2 :][:2] == (1009).to_bytes(2)
-        assert self.node.core.router.sessions() == 1
-        assert self.node.core.counters["messages_too_large"] == 1
 
 
 @pytest.mark.parametrize("family", FAMILIES)
@@ -201,7 +105,7 @@ def test_a_handlers_large_request_fails_alone(family, message):
 @pytest.mark.parametrize(
     "message",
     [
-        [PUBLISH, 2, {}, "news", [{"acknowledge": True}, LARGE]],
+        [PUBLISH, 2, {"_long": LARGE, "acknowledge": True}, "news", [1]],
         [CALL, 2, {"_long": LARGE, "progress": True}, "other", [1]],
         [REGISTER, 2, {}, LARGE],
         [YIELD, LARGE],
@@ -222,20 +126,16 @@ def test_a_large_request_closes_the_connection_of_a_callee_that_serves_only_itse
 
 
 @pytest.mark.parametrize("family", FAMILIES)
-@pytest.mark.parametrize(("compressed", "text"), [(False, LARGE), (True, LARGE), (True, NOISE)], ids=range(3))
-def test_no_further_message_of_a_batch_vanishes_silently(family, compressed, text):
-    scene = Scene(family, batched=True, compressed=compressed)
-    scene.send([YIELD, 1, {}, [text]], [PUBLISH, 2, {}, "news"])
-    assert scene.user.one().error == TOO_LARGE
-    scene.check_closed()
-
-
-@pytest.mark.parametrize("family", FAMILIES)
-def test_a_small_result_is_not_blamed_for_its_batch(family):
-    scene = Scene(family, batched=True)
-    scene.send([YIELD, 1, {}, ["small"]], [PUBLISH, 2, {}, "news", [LARGE]])
-    assert scene.user.one().error == "wamp.error.canceled"
-    scene.check_closed()
+@pytest.mark.parametrize("is_called", [False, True])
+def test_a_large_unacknowledged_publication_is_dropped_and_logged(family, is_called):
+    scene = Scene(family, is_called=is_called)
+    scene.send([PUBLISH, 2, {}, "news", [{"acknowledge": True}, LARGE]])
+    assert scene.backend.hear() == []
+    (record,) = scene.node.audited("payload_refused")
+    assert (record["request"], record["topic"]) == ("PUBLISH", "news")
+    if not is_called:
+        scene.user.call("read")
+    scene.check_still_serves()
 
 
 @pytest.mark.parametrize("family", FAMILIES)

@@ -13,6 +13,7 @@ from wampha.transport.output.frames import MASKED_HEADER_MIN
 from wampha.transport.oversized import SkippedMessage
 from wampha.transport.websocket import message_batching
 from wampha.transport.websocket.message_batching import Batching
+from wampha.transport.websocket.oversized_batch import BatchEntry, OversizedBatch
 from wampha.transport.websocket.protocol import UNBOUNDED, WebSocketConnection
 
 _PORTION_MAX: Final = 65536  # bytes of a batch per event-loop iteration: the same as one socket read
@@ -23,6 +24,7 @@ class BatchedWebSocketConnection(WebSocketConnection):
 
     _batching: Batching
     _rest: Iterator[bytes] | None = None  # messages of the current batch that are not routed yet
+    _oversized: OversizedBatch | None = None  # replaces `_rest` for a callee's batch above the limit
 
     def use(self, batching: Batching) -> None:
         assert self._serializer is not None
@@ -39,8 +41,11 @@ class BatchedWebSocketConnection(WebSocketConnection):
         """Route the rest of the current batch. Then handle `data`, or buffer it if input is paused again."""
         rest = self._rest
         self._rest = None
-        if rest is not None and self.phase is Phase.OPEN:
-            self._route_messages(rest)
+        if (rest is not None or self._oversized is not None) and self.phase is Phase.OPEN:
+            if rest is None:
+                self._route_oversized()
+            else:
+                self._route_messages(rest)
             if self.phase is Phase.OPEN and not self.flowing:
                 self.hold_rest(data)
                 return
@@ -55,27 +60,10 @@ class BatchedWebSocketConnection(WebSocketConnection):
     def _split(self, body: bytes) -> Iterator[bytes]:
         return self._batching.split(body)
 
-    def _add_skipped(self, skipped: SkippedMessage, data: bytes) -> None:
-        offset = skipped.received
-        skipped.add(data)
-        if skipped.first_ends_at is None:
-            skipped.first_ends_at = self._batching.end_of_first(skipped.head, data, offset)
-
-    def _may_skip(self, skipped: SkippedMessage) -> bool:
-        """Skip only a batch of one message. Further messages would vanish without an error."""
-        has_more = skipped.first_ends_at is not None and skipped.first_ends_at < self.message_data_total_length
-        return not has_more and super()._may_skip(skipped)
-
-    def _wamp_head(self, head: bytes) -> bytes:
-        """Return the start of the batch's first message, or nothing if that one is known to be within the limit."""
-        end = self._batching.end_of_first(head, head, 0)
-        if end is not None and end <= self.maxMessagePayloadSize:
-            return b""
-        return head[message_batching.PREFIX :] if self._batching is message_batching.BINARY else head
-
     def on_closed(self, reason: Failure | None = None) -> None:
         """Discard the unrouted messages of the current batch. Then clean up as for any closed connection."""
         self._rest = None
+        self._forget_oversized()
         super().on_closed(reason)
 
     def _route_messages(self, messages: Iterator[bytes]) -> None:
@@ -85,11 +73,83 @@ class BatchedWebSocketConnection(WebSocketConnection):
             for message in messages:
                 super().route(message)
                 handled += len(message) + MASKED_HEADER_MIN
-                if handled > _PORTION_MAX and self.flowing:
-                    self.stop_flow()
-                    self.service.write_batcher.resume_later(self)
+                if handled > _PORTION_MAX:
+                    self._let_others_run()
                 if not self.flowing:
                     self._rest = messages
                     return
         except ProtocolViolation as violation:
             self.violated(str(violation))
+
+    def _let_others_run(self) -> None:
+        if self.flowing:
+            self.stop_flow()
+            self.service.write_batcher.resume_later(self)
+
+    # ---- a callee's oversized batch
+
+    def _new_oversized(self, deadline: float) -> OversizedBatch:
+        return OversizedBatch(
+            separator=self._batching.separator, kept_bytes_max=self.maxMessagePayloadSize, deadline=deadline
+        )
+
+    def _forget_oversized(self) -> None:
+        self._oversized = None
+
+    def _add_skipped(self, skipped: SkippedMessage, data: bytes) -> None:
+        if self.phase is not Phase.OPEN:
+            return
+        if self._oversized is None:
+            self._oversized = self._new_oversized(skipped.deadline)
+        self._oversized.add(data)
+
+    def _continue_skipping(self, skipped: SkippedMessage) -> None:
+        self._route_oversized()
+
+    def _end_skipping(self, skipped: SkippedMessage) -> None:
+        self._skipped = None
+        if self._oversized is not None:
+            self._oversized.has_arrived = True
+            self._route_oversized()
+
+    def _route_oversized(self) -> None:
+        """Route or refuse the batch's messages, until input is paused or all its received data is read."""
+        batch = self._oversized
+        while batch is not None and self.flowing:
+            portion = batch.read_bytes // _PORTION_MAX
+            if batch.entries:
+                self._route_entry(batch.entries.popleft())
+            elif batch.exceeds_limits(self.service.reactor.seconds()):
+                self._abandon_oversized(batch)
+                return
+            elif not batch.read_piece():
+                if batch.has_arrived:
+                    self._end_oversized(batch)
+                return
+            elif batch.read_bytes // _PORTION_MAX > portion:
+                self._let_others_run()
+
+    def _route_entry(self, entry: BatchEntry) -> None:
+        is_oversized = entry.size > self.maxMessagePayloadSize
+        if not is_oversized and len(entry.data) == entry.size:
+            super().route(entry.data)
+        elif is_oversized and self._refuse_oversized(entry.data, str(entry.size), closes=False):
+            self.service.counters.add("messages_too_large")
+        else:
+            self._close_batch()
+
+    def _abandon_oversized(self, batch: OversizedBatch) -> None:
+        entry = batch.current_entry()
+        if entry.size > self.maxMessagePayloadSize:
+            self._refuse_oversized(entry.data, f"at least {entry.size}", closes=True)
+        self._close_batch()
+
+    def _close_batch(self) -> None:
+        bytes_max = self.maxMessagePayloadSize
+        self._max_message_size_exceeded(bytes_max + 1, bytes_max, f"a batch has more than {bytes_max} bytes")
+
+    def _end_oversized(self, batch: OversizedBatch) -> None:
+        self._forget_oversized()
+        if batch.is_inside_message:
+            self.violated("the last message of a batch is incomplete")
+        self._let_others_run()

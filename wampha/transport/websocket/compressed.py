@@ -19,13 +19,14 @@ from wampha.messages.unusual import opening_bytes_max
 from wampha.transport.connection import OPEN
 from wampha.transport.output.frames import Serializer, header_length, websocket_frame
 from wampha.transport.output.write_batching import PORTION
-from wampha.transport.oversized import HEAD_BYTES, SkippedMessage
+from wampha.transport.oversized import HEAD_BYTES, SKIPPING_MAX_S
 from wampha.transport.websocket.batched import BatchedWebSocketConnection
 from wampha.transport.websocket.compression_limits import CompressionLimits, InflationQueue
 from wampha.transport.websocket.deflate import (
     COMPRESSED,
     Agreement,
     InflatedTooLarge,
+    Inflater,
     InvalidDeflate,
     inflate,
     inflated_pieces,
@@ -33,6 +34,7 @@ from wampha.transport.websocket.deflate import (
     negotiate,
 )
 from wampha.transport.websocket.message_batching import Batching
+from wampha.transport.websocket.oversized_batch import OversizedBatch
 from wampha.transport.websocket.protocol import EXTENSIONS, HEADER_END, UNBOUNDED, WebSocketConnection
 
 _PORTION_MAX: Final = 65536  # bytes inflated per iteration, as much as one socket read; 16 KiB can inflate to 16 MiB
@@ -76,7 +78,6 @@ class CompressedWebSocketConnection(WebSocketConnection):
     """A connection that may negotiate compression. If it does not, its class changes to `WebSocketConnection`."""
 
     READS_AHEAD = False  # a long frame may inflate to megabytes
-    SKIPS_COMPRESSED = True  # the connection can outlast an oversized compressed message
 
     _agreement: Agreement | None = None
     _inflated_bytes = 0  # since the last call of `consume`
@@ -191,8 +192,7 @@ class CompressedWebSocketConnection(WebSocketConnection):
                 exceeds = allowed
                 continue
             except InvalidDeflate as problem:
-                reason = f"a compressed message cannot be inflated: {problem}"
-                self._fail_connection(self.CLOSE_STATUS_CODE_INVALID_PAYLOAD, reason)
+                self._close_corrupt(problem)
                 return None
             else:
                 allowed = len(message)
@@ -203,23 +203,23 @@ class CompressedWebSocketConnection(WebSocketConnection):
         self._refuse_inflated(body, bytes_max)
         return None
 
+    def _close_corrupt(self, problem: InvalidDeflate) -> None:
+        reason = f"a compressed message cannot be inflated: {problem}"
+        self._fail_connection(self.CLOSE_STATUS_CODE_INVALID_PAYLOAD, reason)
+
     # ---- oversized messages
 
     def _refuse_inflated(self, body: bytes, bytes_max: int) -> None:
         """Fail the request of a message that inflates beyond the limit, or close the connection."""
-        head = super()._wamp_head(_inflated_head(body))
-        if self._refuse_oversized(head, f"more than {bytes_max}", closes=not self.SKIPS_COMPRESSED):
+        if self._refuse_oversized(_inflated_head(body), f"more than {bytes_max}", closes=False):
             self.service.counters.add("messages_too_large")
             self._count(bytes_max)
             return
         reason = f"a compressed message is too large: it inflates to more than {bytes_max} bytes"
         self._max_message_size_exceeded(bytes_max + 1, bytes_max, reason)
 
-    def _may_skip(self, skipped: SkippedMessage) -> bool:
-        return (self.SKIPS_COMPRESSED or not self._isMessageCompressed) and super()._may_skip(skipped)
-
     def _wamp_head(self, head: bytes) -> bytes:
-        return super()._wamp_head(_inflated_head(head) if self._isMessageCompressed else head)
+        return _inflated_head(head) if self._isMessageCompressed else head
 
     # ---- messages that wait
 
@@ -272,7 +272,7 @@ class CompressedWebSocketConnection(WebSocketConnection):
 
 
 class BatchedCompressedWebSocketConnection(CompressedWebSocketConnection, BatchedWebSocketConnection):  # type: ignore[misc]  # as `WebSocketConnection`
-    SKIPS_COMPRESSED = False  # only inflating all of a batch would show that it has no further message
+    _reserved_bytes = 0  # the oversized batch's share of `CompressionLimits.used_bytes`
 
     def use(self, batching: Batching) -> None:
         """Switch to this batch format. Each outgoing message is compressed separately, so clients can share it."""
@@ -301,6 +301,43 @@ class BatchedCompressedWebSocketConnection(CompressedWebSocketConnection, Batche
         # A loop variable would keep a long message in memory while the connection is paused.
         yield from starmap(note, self._batching.split_pieces(inflated_pieces(source.body)))
         self._source = None
+
+    # ---- a callee's oversized batch
+
+    def _refuse_inflated(self, body: bytes, bytes_max: int) -> None:
+        """Read a callee's batch that inflates beyond the limit piece by piece. Close any other client's connection."""
+        if self._callee() is None:
+            super()._refuse_inflated(body, bytes_max)
+            return
+        self._oversized = self._new_compressed(self.service.reactor.seconds() + SKIPPING_MAX_S)
+        self._oversized.add(body)
+        self._oversized.has_arrived = True
+        self._route_oversized()
+
+    def _new_oversized(self, deadline: float) -> OversizedBatch:
+        return self._new_compressed(deadline) if self._isMessageCompressed else super()._new_oversized(deadline)
+
+    def _new_compressed(self, deadline: float) -> OversizedBatch:
+        """Reserve the memory for one inflated message. Without that, the batch keeps only short messages."""
+        if self._limits.hold(self.maxMessagePayloadSize):
+            self._reserved_bytes = self.maxMessagePayloadSize
+        return OversizedBatch(
+            separator=self._batching.separator,
+            kept_bytes_max=self._reserved_bytes,
+            deadline=deadline,
+            pieces_of=Inflater().pieces,
+        )
+
+    def _forget_oversized(self) -> None:
+        super()._forget_oversized()
+        self._limits.used_bytes -= self._reserved_bytes
+        self._reserved_bytes = 0
+
+    def _route_oversized(self) -> None:
+        try:
+            super()._route_oversized()
+        except InvalidDeflate as problem:
+            self._close_corrupt(problem)
 
 
 CompressedWebSocketConnection.batched = BatchedCompressedWebSocketConnection

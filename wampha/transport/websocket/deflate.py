@@ -136,17 +136,40 @@ def inflated_prefix(data: bytes, bytes_max: int) -> bytes:
 
 def inflated_pieces(data: bytes) -> Iterator[bytes]:
     """Inflate a valid message lazily, in pieces of at most 16 KiB."""
-    inflating = _decompressor(b"")
-    window = b""
-    for at in range(0, len(data), _PIECE_BYTES):
-        rest = data[at : at + _PIECE_BYTES]
-        while (piece := inflating.decompress(rest, _PIECE_BYTES)) or inflating.eof:
-            window = (window + piece)[-_WINDOW_BYTES:]
-            rest = inflating.unconsumed_tail
-            if inflating.eof:
-                inflating, rest = _decompressor(window), inflating.unused_data
+    return Inflater().pieces(data)
+
+
+class Inflater:
+    """The decompressor for one message that may arrive in several parts."""
+
+    def __init__(self) -> None:
+        self._inflating = _decompressor(b"")
+        self._window = b""
+        self._ended_streams = 0
+
+    def pieces(self, part: bytes) -> Iterator[bytes]:
+        """Inflate the message's next part lazily, in pieces of at most 16 KiB. Raises InvalidDeflate."""
+        try:
+            for at in range(0, len(part), _PIECE_BYTES):
+                yield from self._inflate(part[at : at + _PIECE_BYTES])
+        except zlib.error as problem:
+            raise InvalidDeflate(str(problem).rpartition(": ")[2]) from None
+
+    def _inflate(self, rest: bytes) -> Iterator[bytes]:
+        while (piece := self._inflating.decompress(rest, _PIECE_BYTES)) or self._inflating.eof:
+            self._window = (self._window + piece)[-_WINDOW_BYTES:]
+            rest = self._inflating.unconsumed_tail
+            if self._inflating.eof:
+                rest = self._inflating.unused_data
+                self._begin_next_stream()
             if piece:
                 yield piece
+
+    def _begin_next_stream(self) -> None:
+        self._ended_streams += 1
+        if self._ended_streams > _STREAMS_MAX:
+            raise InvalidDeflate(f"it has more than {_STREAMS_MAX} DEFLATE streams")
+        self._inflating = _decompressor(self._window)
 
 
 class Compressor:

@@ -30,19 +30,18 @@ class Batching:
 
     def __init__(self, first: int, separator: bytes) -> None:
         """`first` is the first byte of each WebSocket frame. An empty `separator` selects length prefixes."""
-        self._separator: Final = separator
+        self.separator: Final = separator
         self.framing: Final[Callable[[bytes], bytes]] = (
             (lambda body: websocket_frame(first, body + separator)) if separator else _frame_binary
         )
         self.split: Final = partial(_split_separated, separator) if separator else _split_prefixed
         self.join: Final[Callable[[Sequence[bytes]], bytes]] = partial(joined, first)
 
-    def end_of_first(self, head: bytes | bytearray, piece: bytes, offset: int) -> int | None:
-        """Return the end of a batch's first message, if the batch's `head` or its `piece` at `offset` shows it."""
-        if not self._separator:
-            return PREFIX + int.from_bytes(head[:PREFIX], "big") if len(head) >= PREFIX else None
-        at = piece.find(self._separator)
-        return None if at < 0 else offset + at + 1
+    def oversized_first(self, head: bytes, bytes_max: int) -> bytes:
+        """Return the start of a batch's first message, or nothing if `head` shows that it is within `bytes_max`."""
+        if self.separator:
+            return b"" if self.separator in head[: bytes_max + 1] else head
+        return b"" if int.from_bytes(head[:PREFIX], "big") <= bytes_max else head[PREFIX:]
 
     def split_pieces(self, pieces: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
         """Split a batch that comes in pieces, and yield (offset in the batch, message). Raises ProtocolViolation.
@@ -55,15 +54,15 @@ class Batching:
             searched = len(pending)
             pending += piece
             while pending:
-                if self._separator:
+                if self.separator:
                     begin = 0
-                    end = pending.find(self._separator, searched)
+                    end = pending.find(self.separator, searched)
                 else:
                     begin = PREFIX
                     end = PREFIX + int.from_bytes(pending[:PREFIX], "big")
                 if not 0 <= end <= len(pending):
                     break
-                used = end + len(self._separator)
+                used = end + len(self.separator)
                 yield offset + begin, _cut(pending, begin, end, used)
                 offset = offset + used
                 searched = 0

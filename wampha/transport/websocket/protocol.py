@@ -452,12 +452,16 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol, metacla
             result = super().onFrameData(payload)
         else:
             self._add_skipped(skipped, payload)
-        if skipped is not None and (len(skipped.head) == HEAD_BYTES or self._is_overdue(skipped)):
-            self._check_skipped(skipped)
+        if skipped is not None:
+            self._continue_skipping(skipped)
         return result
 
     def _add_skipped(self, skipped: SkippedMessage, data: bytes) -> None:
         skipped.add(data)
+
+    def _continue_skipping(self, skipped: SkippedMessage) -> None:
+        if len(skipped.head) == HEAD_BYTES or self._is_overdue(skipped):
+            self._check_skipped(skipped)
 
     def _end_skipping(self, skipped: SkippedMessage) -> None:
         self._check_skipped(skipped)
@@ -470,7 +474,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol, metacla
         if self.phase is not OPEN:
             return
         size = self.message_data_total_length
-        stays_open = self._may_skip(skipped)
+        stays_open = size <= SKIPPED_BYTES_MAX and not self._is_overdue(skipped)
         if not skipped.is_refused:
             skipped.is_refused = True
             is_exact = self.current_frame.fin and not self._isMessageCompressed
@@ -481,9 +485,6 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol, metacla
             bytes_max = self.maxMessagePayloadSize
             reason = f"received WebSocket message size {size} exceeds payload limit of {bytes_max} octets"
             self._max_message_size_exceeded(size, bytes_max, reason)
-
-    def _may_skip(self, skipped: SkippedMessage) -> bool:
-        return self.message_data_total_length <= SKIPPED_BYTES_MAX and not self._is_overdue(skipped)
 
     def _is_overdue(self, skipped: SkippedMessage) -> bool:
         return self.service.reactor.seconds() > skipped.deadline

@@ -15,7 +15,9 @@ from tests.support.browser import HOW, Page, browser, program
 from tests.support.wampclient import EVENT, Session
 from tests.support.watched import Watched
 
-READY = "document.querySelector('#verdict').className === 'verdict good'"
+GOOD = "document.querySelector('#verdict').className === 'verdict good'"
+# The tests share a cluster, which remembers a disconnected client for minutes.
+READY = f"{GOOD} || document.querySelector('#verdict').innerText.includes('ready, but some clients are affected')"
 EVENTS = "document.querySelectorAll('#tiles dd')[2].innerText"
 
 
@@ -74,7 +76,7 @@ def cards(page: Page) -> list[str]:
 def test_the_page_shows_the_cluster_and_client_activity(watched: Watched, page: Page) -> None:
     with Traffic(watched):
         page.show(url(watched))
-        page.wait_for(READY)
+        page.wait_for(GOOD)
         page.wait_for(f"parseFloat({EVENTS}) > 1")
         text = page.value("document.body.innerText")
         assert cards(page) == ["a", "b", "c"]

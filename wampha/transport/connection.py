@@ -9,6 +9,7 @@ from typing import Any, ClassVar, Final, cast
 from twisted.python.failure import Failure
 
 from wampha.auth.steps import BrowserCookie, Certificate
+from wampha.disruptions import UNKNOWN_USER, Identity, Reason
 from wampha.errors import InvalidArgument, PayloadSizeExceeded, ProtocolViolation, RetryLater, WamphaError
 from wampha.messages.headers import Unwanted, message_type
 from wampha.messages.model import Abort, Challenge, Error, Event, Invocation, Result, Welcome
@@ -17,7 +18,7 @@ from wampha.messages.unusual import OPENING_BYTES, opening_bytes_max
 from wampha.messages.validation import SESSION_FORMS
 from wampha.routing.replies import CALL, INVOCATION
 from wampha.routing.rules.slow_policy import SlowPolicy
-from wampha.routing.sessions.end_reasons import EVENTS_MISSED, LOST, Ending, EndReason
+from wampha.routing.sessions.end_reasons import CLIENTS_SILENT, EVENTS_MISSED, LOST, Ending, EndReason
 from wampha.routing.sessions.session import Session
 from wampha.system.logger import Logger
 from wampha.system.sockets import client_address, close_system_socket, has_unread_data
@@ -25,7 +26,7 @@ from wampha.system.twisted_internals import is_direct, read_direct
 from wampha.transport.connection_details import connection_details
 from wampha.transport.listener_context import ClientHandler, Service
 from wampha.transport.liveness import KEEPALIVE_MIN_S, NO_TCP_RESPONSE, Silence, TcpProbe, enable_keepalive, tcp_status
-from wampha.transport.output.delivery import log_undelivered
+from wampha.transport.output.delivery import UNDELIVERABLE, report_undelivered
 from wampha.transport.output.frames import Serializer, TooLarge
 from wampha.transport.output.outbox import NO_OUTBOX, ClientOutbox
 from wampha.transport.oversized import refusal_of
@@ -400,6 +401,15 @@ class ClientConnection:
         self._client_handler.violated(ProtocolViolation(reason))
         return True
 
+    @property
+    def user(self) -> Identity:
+        session = None if self._client_handler is None else self._client_handler.session
+        return session or UNKNOWN_USER
+
+    @property
+    def pending_message(self) -> object:
+        return self._kept
+
     def _set_pending(self, message: Any) -> None:
         """Keep a parsed message that cannot be routed yet, for `_retry_pending`."""
         self._kept = message
@@ -444,12 +454,13 @@ class ClientConnection:
         if isinstance(message, Event):
             counters.add("events_undeliverable")
             if self._client_handler is not None and self._client_handler.session is not None:
-                log_undelivered([self._client_handler.session], message, problem)
+                report_undelivered(counters, [self._client_handler.session], message, problem)
                 if message.is_ordered:  # not now: the broker is iterating over subscribers
                     self.outbox.group = None
                     self.service.reactor.callLater(0, self._client_handler.dismiss, EVENTS_MISSED)
             return
         counters.add("messages_unsendable")
+        counters.problems.count(UNDELIVERABLE, self.user, cause=f"{type(message).__name__.upper()}: {problem}")
         if isinstance(message, Result) and "progress" in message.details:
             self._undelivered(_refusal(CALL, message.request, problem))
         elif isinstance(message, Result):
@@ -575,10 +586,10 @@ class ClientConnection:
     def _force_close_for(self, counter: str, reason: str | None, *, reachable: bool = True) -> None:
         self.service.counters.add(counter)
         if reachable or self.outbox.slow:
-            self.force_close(reason)
+            self.force_close(reason, CLIENTS_SILENT)
             return
         # Close without a reset, so that TCP retransmits. If the network returns, even a passive client notices.
-        self.ending = Ending(EndReason.CUT, message=reason)
+        self.ending = Ending(EndReason.CUT, message=reason, disruption=CLIENTS_SILENT)
         self.outbox.drop()
         self.closing()
         close_system_socket(self.transport)
@@ -626,10 +637,10 @@ class ClientConnection:
             self.service.lease_gate.forget(self)
             self.service.reactor.callLater(0, self.resume)
 
-    def force_close(self, why: str | None = None) -> None:
-        """Drop the connection at once and discard queued data. `why` is the reason for the log."""
+    def force_close(self, why: str | None = None, disruption: Reason | None = None) -> None:
+        """Drop the connection at once and discard queued data. `why` is for the log, `disruption` for the status."""
         if why is not None:
-            self.ending = Ending(EndReason.CUT, message=why)
+            self.ending = Ending(EndReason.CUT, message=why, disruption=disruption)
         self.outbox.drop()
         self.closing()
         self.transport.abortConnection()

@@ -47,7 +47,7 @@ _NO_KEY: Final = Key(b"", 0, 0)
 _EVENTS_DROPPED: Final = Reason(
     "detached_events_dropped",
     "events were dropped because the queue of a resumable session was full",
-    "raise the limits of the realm's `resumption`, or `limits.detached_bytes_max`",
+    "raise the limits of the realm's `resumable_sessions`, or `limits.detached_bytes_max`",
     repeats=1,
 )
 

@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple, cast
 
 import msgspec
 
+from wampha.disruptions import Reason
 from wampha.errors import InvalidArgument, PayloadSizeExceeded, Unavailable, WampError
 from wampha.limits import Limits
 from wampha.messages.model import NO_OPTIONS, Event, NotRetained, Options
@@ -73,6 +74,11 @@ _pack: Final = msgspec.msgpack.encode
 _unpack: Final = msgspec.msgpack.decode
 
 _Requests = tuple[EventToStore | Clear, ...]
+_OMITTED: Final = Reason(
+    "retained_events_omitted",
+    "new subscribers got only a part of the retained events, because of `limits.retained_events_sent_max`",
+    "subscribe to narrower patterns, or raise the limit",
+)
 
 
 class RetainedFound(NamedTuple):
@@ -417,6 +423,7 @@ class Retention:
             found = [kept for kept in found if visible((kept,))]
         if search.omitted:
             self._counters.add("retained_events_omitted", search.omitted)
+            self._counters.problems.count(_OMITTED, session, pattern, f"{search.omitted} events were omitted")
         return found
 
     def of_topic(self, session: Session, topic: str) -> list[StoredEvent]:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Hashable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from wampha.disruptions import Reason
 from wampha.errors import WamphaError
 from wampha.messages.relayed import Relayed
 from wampha.metrics import Counters
@@ -23,6 +24,12 @@ if TYPE_CHECKING:
 _MANY: Final = 16  # smaller fan-outs are not worth counting
 
 _log = Logger(namespace="wampha.transport")
+
+UNDELIVERABLE: Final = Reason(
+    "messages_undeliverable",
+    "messages were not delivered because they exceeded their receiver's size limit, or its serializer lacks a value",
+    "send smaller or plainer payloads, or raise the limit in the receiver's library",
+)
 
 
 class DataLinks(Protocol):
@@ -124,7 +131,7 @@ class Delivery:
                 session.client.send(event)  # this fails again, and the connection ends the session
         else:
             self._counters.add("events_undeliverable", len(skipped))
-            log_undelivered(skipped, event, self._problem)
+            report_undelivered(self._counters, skipped, event, self._problem)
 
     def _frame(self, group: FrameGroup, event: Any) -> bytes:
         """Return the event's frame for clients of one wire format, or b"" if it is too large or not serializable."""
@@ -143,12 +150,14 @@ class Delivery:
         self.write_batcher.flush()
 
 
-def log_undelivered(sessions: Sequence[Receiver], event: Any, problem: Exception) -> None:
-    """Log in one line that an event was skipped for these sessions. Name the first one and count the others."""
+def report_undelivered(counters: Counters, sessions: Sequence[Receiver], event: Any, problem: Exception) -> None:
+    """Report once that an event was skipped for these sessions. Name the first one and count the others."""
     first = sessions[0]
+    topic = event.details.get("topic") or first.subscriptions.get(event.subscription)
+    counters.problems.count(UNDELIVERABLE, first, topic or "", str(problem))
     _log.warn(
         "an event of {topic} was not delivered to session {session} of {authid} at {client} and {others} others: {why}",
-        topic=event.details.get("topic") or first.subscriptions.get(event.subscription),
+        topic=topic,
         realm=first.realm,
         session=first.id,
         authid=first.authid,

@@ -18,6 +18,7 @@ from twisted.internet.interfaces import IPushProducer
 from zope.interface import implementer
 
 from wampha.auth.steps import BrowserCookie, Certificate
+from wampha.disruptions import Identity, Reason
 from wampha.errors import WamphaError
 from wampha.messages.headers import Unwanted, read_header
 from wampha.messages.model import Invocation, Result
@@ -32,12 +33,27 @@ from wampha.transport.output.write_batching import LARGE, WriteBatcher
 
 _TLS_COST: Final = 4  # a write through TLS costs this many times as much
 _OPENING: Final = ClientAddress("opening")
+_TOO_SLOW: Final = Reason(
+    "clients_too_slow",
+    "clients were disconnected because they read too slowly for `limits.client_queue_bytes_max` or "
+    "`limits.clients_queue_bytes_max`",
+    "send them less, raise the limit, or let the realm's `slow_clients` drop events",
+    repeats=1,
+)
+_EVENTS_DROPPED: Final = Reason(
+    "events_dropped",
+    "the realm's `slow_clients` dropped events of clients that read too slowly",
+    "send them less, or raise `limits.client_queue_bytes_max`",
+)
 
 _log = Logger(namespace="wampha.transport")
 
 
 class OutboxConnection(Protocol):
     """The connection that owns an outbox. `connection.ClientConnection` documents the methods."""
+
+    @property
+    def user(self) -> Identity: ...
 
     def finish(self) -> None: ...
 
@@ -71,7 +87,7 @@ class OutboxConnection(Protocol):
 
     def recall_written(self, unwanted: Unwanted) -> int: ...
 
-    def force_close(self, why: str | None = None) -> None: ...
+    def force_close(self, why: str | None = None, disruption: Reason | None = None) -> None: ...
 
     def on_drained(self) -> None: ...
 
@@ -125,7 +141,7 @@ class ClientOutbox:
             self._connection.unsendable(message, problem)
         except Exception:  # the router relies on `send` never raising
             _log.failure("internal error while encoding a message for {client}", client=self._connection.describe())
-            self._connection.force_close()
+            self._connection.force_close("internal error while encoding a message for the client")
         else:
             if self._backlog is None:  # `write`, inlined for speed
                 if not self.queue:
@@ -308,9 +324,11 @@ class ClientOutbox:
         if publish is not None:
             self._slow.later(partial(publish, ON_SLOW, {"waiting": waiting, "limit": limit}))
         self.drop()
-        self._slow.later(partial(self._connection.force_close, f"{cause}, and {waiting} bytes are queued for it"))
+        why = f"{cause}, and {waiting} bytes are queued for it"
+        self._slow.later(partial(self._connection.force_close, why, _TOO_SLOW))
 
     def report_dropped(self, count: int) -> None:
+        self._slow.counters.problems.count(_EVENTS_DROPPED, self._connection.user, cause=f"it lost {count} events")
         publish = self._connection.slow_announcer()
         if publish is not None:
             publish(ON_EVENTS_DROPPED, {"count": count})
@@ -347,7 +365,7 @@ class ClientOutbox:
     def failed(self) -> None:
         """Log the current exception and drop the connection, since it is unknown what the client has received."""
         _log.failure("internal error while writing to {client}", client=self._connection.describe())
-        self._connection.force_close()
+        self._connection.force_close("internal error while writing to the client")
 
     def close(self) -> None:
         """Send the queued data, then close the sending side. The peer closes the rest, or the closing timeout does."""

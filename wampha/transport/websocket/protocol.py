@@ -17,6 +17,7 @@ from autobahn.twisted.websocket import WampWebSocketServerProtocol
 from autobahn.util import encode_truncate
 from autobahn.websocket.types import ConnectionDeny, ConnectionRequest
 
+from wampha.routing.refusal_reasons import MESSAGES_TOO_LARGE
 from wampha.routing.sessions.end_reasons import Ending, EndReason
 from wampha.system.memory import ChosenNames, share_names
 from wampha.transport.connection import LONG_MESSAGE, OPEN, OPENING, ClientConnection, Phase
@@ -577,7 +578,8 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol, metacla
         """
         if self.phase is Phase.OPEN:
             self.service.counters.add("protocol_violations")
-            self.ending = Ending(EndReason.VIOLATION, message=f"WebSocket: {reason}")
+            disruption = MESSAGES_TOO_LARGE if code == self.CLOSE_STATUS_CODE_MESSAGE_TOO_BIG else None
+            self.ending = Ending(EndReason.VIOLATION, message=f"WebSocket: {reason}", disruption=disruption)
         self.closing()
         super()._fail_connection(code, reason)
         self.ended()

@@ -90,10 +90,14 @@ class JsonPost(Resource):
 
     def refuse(self, request: Any, status: HTTPStatus, error: str, uri: str = "") -> None:
         """Respond with an error message, in the JSON format that Crossbar's bridge clients expect."""
-        self.count_refusal(status, error, uri)
+        self._count_refusal(status, error, uri)
         send_json(request, {"error": error, "args": [], "kwargs": {}}, status)
 
-    def count_refusal(self, status: HTTPStatus, error: str, uri: str = "") -> None:
+    def on_oversized(self, _request: Any) -> None:
+        cause = f"The body has more than {self.body_bytes_max} bytes; see the path's `body_bytes_max`."
+        self._count_refusal(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, cause)
+
+    def _count_refusal(self, status: HTTPStatus, error: str, uri: str = "") -> None:
         self.service.counters.problems.count(_REFUSED, self.user, uri, f"HTTP {status.value}: {error}")
 
     def _checked_body(self, request: Any) -> bytes:

@@ -76,7 +76,7 @@ class LinkStatus(TypedDict, total=False):
     behind: Annotated[bool, any]  # the send queue is long
     queue_bytes: Sum[int]
     round_trip_s: First[float | None]
-    lifeline: Annotated[bool, all]  # a crash of the peer would be noticed at once; absent between two observers
+    lifeline: Annotated[bool, all]  # a lifeline would prove the peer's crash; absent between two observers
     no_lifeline: AnyMessage  # the reason if not
 
 
@@ -180,6 +180,7 @@ class NodeStatus(TypedDict, total=False):
     peers: First[list[str]]
     nodes: Special[int]
     links: Special[dict[str, LinkStatus]]
+    crash_wait: AnyMessage  # why the cluster would wait after this node's crash, despite its lifelines
     leader: First[str | None]
     leading: First[bool]
     has_leader: First[bool]

@@ -17,6 +17,7 @@ from tests.simulation.nodes.sockets import Socket
 from tests.support.wampclient import CALL, EVENT, INVOCATION, PUBLISH, ConnectionEndedError
 from wampha.cluster.lifelines import Lifeline
 from wampha.config.schema import Settings
+from wampha.node import crash_forecast
 from wampha.routing.relay import Relay
 from wampha.routing.resume.takeover import Takeovers
 from wampha.system import sealed_sockets
@@ -70,6 +71,14 @@ class Site(FileSite):
 
     def obstacles(self, name: str) -> set[str | None]:
         return {link["no_lifeline"] for link in self.hosts[name].node.links.status().values()}
+
+    def crash_wait(self, name: str) -> str | None:
+        self.run(0.3)
+        host = self.hosts[name]
+        found = []
+        host.process.enter(lambda: found.append(host.node.status()["crash_wait"]))
+        assert self.run(1, lambda: bool(found))
+        return found[0]
 
     def lifelines_of(self, name: str) -> list[Lifeline]:
         protocols = (socket.protocol for socket in self.network.sockets if socket.here == name)
@@ -157,6 +166,29 @@ def test_a_subscriber_on_another_node_gets_a_testament_at_once(site: Site) -> No
 def test_a_crash_during_a_move_fails_no_call(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lifelines.LifelineChoice, "draw", lambda _: True)
     run(171, Setting(moves=True))
+
+
+# ---- the forecast in the status
+
+
+@pytest.mark.parametrize(("prefix", "reason"), [("bridge.", crash_forecast.SUBSCRIBER), ("bridge.set.", None)])
+def test_the_status_predicts_the_wait_for_a_clients_own_testament(site: Site, prefix: str, reason: str | None) -> None:
+    bridge = site.join(site.x)
+    bridge.call("wamp.session.add_testament", ["bridge.state", [], {}])
+    bridge.subscribe(prefix, match="prefix")
+    site.join(site.y).subscribe("bridge.state")
+    assert [site.crash_wait(name) for name in (site.x, site.y)] == [reason, None]
+    assert (site.crash(site.x) < AT_ONCE_S) == (reason is None)
+
+
+@pytest.mark.slow
+def test_the_status_predicts_the_wait_for_a_callee_until_it_has_a_second_instance(site: Site) -> None:
+    site.join(site.x).register("api.get", invoke="roundrobin")
+    site.join(site.y).register("api.", match="prefix")
+    assert site.crash_wait(site.x) == crash_forecast.CALLEE
+    site.join(site.y).register("api.get", invoke="roundrobin")
+    assert site.crash_wait(site.x) is None
+    assert site.crash(site.x) < AT_ONCE_S
 
 
 # ---- no false proof

@@ -36,6 +36,7 @@ from wampha.node.access_points import AccessPoints
 from wampha.node.certificates import ExpiryWatch, NodeCertificates
 from wampha.node.cluster import ClusterLayer
 from wampha.node.compared_settings import configuration_of
+from wampha.node.crash_forecast import CrashForecast
 from wampha.node.decoy_key import DecoyKey
 from wampha.node.direct_links import DirectLinksWait
 from wampha.node.dry_run import DryRun
@@ -44,6 +45,7 @@ from wampha.node.growth import ClusterGrowth
 from wampha.node.lifecycle import Lifecycle
 from wampha.node.listeners import ClientListeners, log_endpoints
 from wampha.node.memory_only import memory_only_notes
+from wampha.node.missing_defaults import missing_defaults_notes
 from wampha.node.page_address import page_address, page_hosts
 from wampha.node.reload import LogLevelPart, Reloader, ReloadResult, prepare_realms
 from wampha.node.shown_settings import shown_settings
@@ -58,7 +60,7 @@ from wampha.observe.monitor import Monitor
 from wampha.observe.status.reactor_lag import ReactorLag
 from wampha.observe.status.recent_events import RecentEvents
 from wampha.observe.status.status import StatusReport, process_usage, table_sizes
-from wampha.problems import separate_kinds
+from wampha.problems import Problem, separate_kinds
 from wampha.routing.access.decoy_exchange import DecoyExchange
 from wampha.routing.config_check import Configuration
 from wampha.routing.failures import RecentFailures
@@ -175,7 +177,8 @@ class Node:
         self.router.full_connections.memory_bytes = memory_per_worker(compared(settings))
         self._store_notes = store_notes(compared(settings))
         self.counters.problems.watch(lambda: self._store_notes if self._reports else ())
-        self._memory_only_notes = memory_only_notes(compared(settings))
+        self._settings_notes = _notes_on(compared(settings))
+        self._crash_forecast: Final = CrashForecast(ports, self.router)
         self._excess_data: Final = ExcessData(ports)
         self.status_report: Final = StatusReport(node=self, ledger=self.ledger, clock=self._clock)
 
@@ -226,7 +229,7 @@ class Node:
         self.ledger.start()
         if self._reports:
             self._expiry_watch.start()
-            for note in self._memory_only_notes:
+            for note in self._settings_notes:
                 self._log.info("note: {note}", note=note.message)
 
     def stop(self) -> defer.Deferred[None]:
@@ -287,7 +290,7 @@ class Node:
         def apply() -> None:
             self.settings = settings
             self._store_notes = notes
-            self._memory_only_notes = memory_only_notes(self._compared(settings))
+            self._settings_notes = _notes_on(self._compared(settings))
             make = partial(configuration_of, self._compared(settings), self._certificates.trust())
             if not self._threads.run(make, publish):
                 publish(make())
@@ -389,10 +392,11 @@ class Node:
             "barrier_lag": max(0, ledger["applied"] - ledger["safe"]),
             "nodes": len(self.ledger.tables.up),
             "links": self.links.status() if self.links else {},
+            "crash_wait": self._crash_forecast.reason_to_wait(self.settings.cluster),
             **table_sizes(self.ledger.tables),
             "config": self.router.configuration_check.status(),
             **self.reloader.status(),
-            "data_notes": [each._asdict() for each in (*self._memory_only_notes, *self._excess_data.notes())],
+            "data_notes": [each._asdict() for each in (*self._settings_notes, *self._excess_data.notes())],
             "differing_keys": self.router.configuration_check.differing_keys(),
             "realms": self.router.realms(),
             "certificates": {kind: each and each.expires_at for kind, each in self._certificates.expiries().items()},
@@ -572,3 +576,8 @@ def _cluster_fields(cluster: ClusterSettings | None) -> ClusterReport:
 
 def _utc() -> str:
     return datetime.datetime.now(datetime.UTC).isoformat(timespec="milliseconds")
+
+
+def _notes_on(settings: Settings) -> list[Problem]:
+    """Return the notes for the start log and the status that follow from the whole node's settings."""
+    return [*missing_defaults_notes(settings), *memory_only_notes(settings)]

@@ -321,7 +321,7 @@ GAUGES: Final[tuple[Family, ...]] = (
     ),
     Family(
         "wampha_link_lifeline",
-        "1 if a crash of the peer would be noticed at once; see `cluster.lifelines`",
+        "1 if a lifeline would prove a crash of the peer; see `cluster.lifelines`",
         _from_links("lifeline"),
         ("peer",),
     ),

@@ -146,6 +146,8 @@ class Tables:
     def registrations_of(self, owner: Incarnation) -> Iterator[tuple[str, Registration]]:
         """Yield (realm, registration) for the registrations that have a callee on the node `owner`, oldest first."""
         for registration_id in sorted(set(self._owned_callees.get(owner, {}).values())):
+            if registration_id not in self._places:
+                continue  # it has ended while the caller paused
             realm, match, procedure = self._places[registration_id]
             registration = self.registration(realm, match, procedure)
             assert registration is not None, "an indexed callee has a registration"

@@ -105,12 +105,13 @@ function renderLinks(nodes) {
     $("links").replaceChildren(element("p", { class: "none" }, "A standalone node has no links."));
     return;
   }
+  const crashWaits = new Map(nodes.map((node) => [node.name, node.crash_wait]));
   const rows = nodes.map((node) =>
     element(
       "tr",
       {},
       element("th", { scope: "row" }, node.name),
-      ...names.map((name) => element("td", {}, ...link(node, name))),
+      ...names.map((name) => element("td", {}, ...link(node, name, crashWaits.get(name)))),
     ),
   );
   $("links").replaceChildren(
@@ -124,7 +125,7 @@ function renderLinks(nodes) {
   );
 }
 
-function link(node, name) {
+function link(node, name, crashWait) {
   const found = node.links[name];
   if (!found) return [element("span", { class: "none" }, "·")];
   if (!found.up) return [element("span", { class: "bad" }, "✕ down")];
@@ -133,7 +134,8 @@ function link(node, name) {
   const waits = found.queue_bytes ? element("small", {}, ` ${bytes(found.queue_bytes)} queued`) : null;
   let title = "";
   if (found.lifeline) title = "A crash is noticed at once";
-  if (found.no_lifeline) title = `A crash is noticed only after a wait: ${found.no_lifeline}`;
+  const obstacle = found.no_lifeline ?? crashWait;
+  if (obstacle) title = `A crash is noticed only after a wait: ${obstacle}`;
   return [element("span", { class: found.behind ? "warn" : "good", title }, milliseconds(found.round_trip_s)), waits].filter(Boolean);
 }
 

@@ -235,6 +235,14 @@ def test_the_voters_say_whose_crash_they_would_notice_at_once() -> None:
     ]
 
 
+def test_a_lifeline_does_not_hide_the_wait_that_a_nodes_clients_cause() -> None:
+    status = cluster(node("a", links=links(b=None, c=None)), node("b", crash_wait="a will"), node("c"))
+    assert lines(status, None)[-4:-2] == [
+        "a crash of c would be noticed at once",
+        "a crash of b would be noticed only after a wait: a will",
+    ]
+
+
 def test_a_cluster_without_lifelines_gets_no_line_about_them() -> None:
     status = cluster(node("a", links=links(b=LIFELINES_OFF, c=LIFELINES_OFF)), node("b"), node("c"))
     assert lines(status, None) == lines(cluster(), None)

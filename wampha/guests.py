@@ -12,7 +12,7 @@ from typing import Any, Final
 import attrs
 
 from wampha.auth.listener_methods import ListenerAuth
-from wampha.errors import WampError
+from wampha.errors import PipelineBusy, WampError
 from wampha.extension import Host
 from wampha.messages import model
 from wampha.messages.payload import Payload
@@ -27,7 +27,7 @@ from wampha.routing.meta.session_keys import Done
 from wampha.routing.realms.realm import Realm
 from wampha.routing.realms.realms import NO_SUCH_ROLE
 from wampha.routing.reconciler import ROUTES, RowKey
-from wampha.routing.replies import PUBLISH
+from wampha.routing.replies import PUBLISH, SUBSCRIBE, refusal
 from wampha.routing.resume.handing_over import Flushed, LinkFlush
 from wampha.routing.rules.client_features import ClientFeatures
 from wampha.routing.rules.slow_policy import SlowPolicy
@@ -240,6 +240,23 @@ class Guest(Unconnected):
             broker.when_stored(session, again)
         else:
             done(True)
+
+    def subscribe_aside(self, subscribe: model.Subscribe) -> None:
+        """Subscribe on the node's own initiative. The node must have a lease. Raises RetryLater like `request`.
+
+        The request has no rate limit and no timeout, delays no later message, and its refusal is not recorded.
+        """
+        session = self.session
+        if session.pipeline is not None and session.pipeline.is_waiting:  # it must not overtake an UNSUBSCRIBE
+            raise PipelineBusy(session.pipeline)
+        try:
+            self.realm._realm.handle(session, subscribe)
+        except WampError as error:
+            self.send(refusal(SUBSCRIBE, subscribe.request, error))
+        pending = next(reversed(session.pending_requests), None)
+        if pending is not None and pending.request == subscribe.request and pending.step is not None:
+            pending.expires = False
+            pending.step.finish()
 
     def narrow(self, subscription_id: int, filters: Sequence[str]) -> None:
         """Get only the subscription's events that match one of these filters, until the next SUBSCRIBE for it."""

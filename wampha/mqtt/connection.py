@@ -6,10 +6,12 @@ from collections.abc import Callable, Mapping
 from typing import Any, ClassVar, Final, NamedTuple, Protocol, cast
 
 from twisted.internet import protocol
+from websockets.utils import apply_mask
 
-from wampha.errors import RetryLater
-from wampha.limits import KIB
+from wampha.errors import RetryLater, TooFast
+from wampha.limits import KIB, MIB
 from wampha.mqtt.channel import Channel
+from wampha.mqtt.look_ahead import LookAhead
 from wampha.mqtt.wire import writing
 from wampha.mqtt.wire.packets import (
     CONNECT,
@@ -20,6 +22,7 @@ from wampha.mqtt.wire.packets import (
     Connect,
     Garbled,
     Packet,
+    Publish,
     Reason,
     Refused,
     Unfit,
@@ -29,10 +32,17 @@ from wampha.mqtt.wire.reading import read_packet, version_of
 from wampha.mqtt.wire.strings import ONE_BYTE, read_binary, read_length
 from wampha.routing.sessions.end_reasons import Ending
 from wampha.system.sockets import client_address
-from wampha.system.twisted_internals import LeanTlsTransport
+from wampha.system.twisted_internals import LeanTlsTransport, read_paused
 from wampha.transport.connection import OPEN, ClientConnection
 from wampha.transport.listener_context import Service
-from wampha.transport.output.frames import WEBSOCKET_BINARY, Serializer, whole_binary
+from wampha.transport.output.frames import (
+    MASKED,
+    MASKED_HEADER_MIN,
+    WEBSOCKET_BINARY,
+    Serializer,
+    masked_length,
+    whole_binary,
+)
 from wampha.transport.output.write_batching import PORTION
 from wampha.transport.websocket.protocol import WebSocketConnection
 
@@ -44,6 +54,8 @@ _CONNECT_BYTES_MAX: Final = 384 * KIB  # room for its five longest fields
 _KEEP_ALIVE_FACTOR: Final = 1.5  # 3.1.2.10
 _CHEAP_S: Final = 25e-6  # for one packet; `PORTION` of these take 50 ms
 _RECEIVERS_PER_S: Final = 400_000  # so a connection pauses after 50 ms for the packets of one read
+_LOOK_AHEAD_S: Final = 1.0  # between two searches of a throttled client's input
+_LOOK_AHEAD_BYTES_MAX: Final = 1 * MIB  # of that input in this process; a ping behind more waits
 _NO_SHORTCUTS: Final[Shortcuts] = {}
 
 
@@ -96,6 +108,7 @@ class MqttConnection(ClientConnection):
     _skipping = 0  # bytes of a packet above the limit that have not arrived yet
     _heard_at = 0.0  # of the last byte, because a client cannot ping inside a long packet
     _opening_age = 0
+    _look_ahead: LookAhead | None = None  # while the client is throttled
 
     def start(self, acceptor: Acceptor) -> None:
         """Expect CONNECT."""
@@ -135,6 +148,8 @@ class MqttConnection(ClientConnection):
         else:
             if at < len(data):
                 self._unread = bytearray(data[at:])
+            if unread is not None and self._look_ahead is not None:
+                self._look_ahead.on_handled(at)
 
     def _read_packets(self, data: bytes) -> int:
         """Return the offset of the first unhandled packet, and set `_lacking` for it."""
@@ -252,6 +267,49 @@ class MqttConnection(ClientConnection):
             self.channel.write(writing.connack(self.channel.version, refused.reason))
         self.finish()
 
+    # ---- while the client is throttled
+
+    def _wait_with(self, message: Any, later: RetryLater) -> None:
+        super()._wait_with(message, later)
+        if self._look_ahead is None and isinstance(later, TooFast):
+            self._look_ahead = LookAhead()
+            self.service.reactor.callLater(_LOOK_AHEAD_S, self._on_look_due, self._look_ahead)
+
+    def has_throttled_input(self) -> bool:
+        """Return True if a message that the client will never repeat waits for the rate limit."""
+        return self._look_ahead is not None and type(self._kept) is Publish and not self._kept.qos
+
+    def _on_look_due(self, look_ahead: LookAhead) -> None:
+        if self.phase is not OPEN or not self._buffered:
+            self._look_ahead = None
+            return
+        self.service.reactor.callLater(_LOOK_AHEAD_S, self._on_look_due, look_ahead)
+        if self._kept is None or self._skipping or not self.service.lease_gate.open():
+            return
+        try:
+            self._search_input(look_ahead)
+        except Exception:
+            self.failed()
+
+    def _search_input(self, look_ahead: LookAhead) -> None:
+        """Move the input that has arrived to `_unread`, and handle the packets that need not wait."""
+        unread = bytes(self._unread or b"")
+        arrived = b"".join(self._buffered)
+        room = _LOOK_AHEAD_BYTES_MAX - len(unread) - len(arrived)
+        if room > 0:
+            arrived += read_paused(self.transport, room)
+        packets, rest = self._unwrapped(arrived)
+        self._buffered = (rest,)
+        self._lacking = 0
+        self._unread = look_ahead.search(unread + packets, self._handle_early)
+
+    def _unwrapped(self, data: bytes) -> tuple[bytes, bytes]:
+        """Split received bytes into the next part of the MQTT stream, and a rest that only `consume` can handle."""
+        return data, b""
+
+    def _handle_early(self, head: int, body: bytes) -> bool:
+        return self.session is not None and self.shortcuts[head](self.session)(body)
+
     # ---- time and the end
 
     def tick(self, frozen: bool) -> None:
@@ -360,6 +418,25 @@ class MqttWebSocketConnection(MqttConnection, WebSocketConnection):  # type: ign
                 self.hold_rest(data)
                 return
         WebSocketConnection.consume(self, data)
+
+    def _unwrapped(self, data: bytes) -> tuple[bytes, bytes]:
+        """Unmask the leading frames that are complete, binary, and neither fragmented nor compressed."""
+        if self.data or self.inside_message or self.current_frame is not None or self._partial is not None:
+            return b"", data
+        payloads = []
+        at = 0
+        for _ in PORTION:
+            if len(data) - at < MASKED_HEADER_MIN or data[at] != WEBSOCKET_BINARY:
+                break
+            length = data[at + 1] - MASKED
+            body = at + MASKED_HEADER_MIN
+            if length > 125:  # 126 and 127 announce a longer length
+                body, length = masked_length(data, at, len(data))
+            if not 0 <= length <= min(len(data) - body, self.service.limits.message_bytes_max):
+                break
+            at = body + length
+            payloads.append(apply_mask(data[body:at], data[body - 4 : body]))
+        return b"".join(payloads), data[at:]
 
     def route(self, body: bytes) -> None:
         self._feed(body)

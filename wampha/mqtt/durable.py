@@ -52,6 +52,7 @@ class _State(msgspec.Struct, frozen=True, array_like=True):
     unfinished: list[tuple[int, int, int]] = []  # (serial or 0, packet identifier or 0, QoS) of unacknowledged messages
     released: list[int] = []  # see `Outgoing`
     owes_retained: bool = False  # the client has not acknowledged all retained messages
+    failed: list[Filter] = []  # the filters that the node still asks for (rule 178)
 
 
 class _Contest(NamedTuple):
@@ -143,6 +144,7 @@ class Durable:
             return  # after CONNACK, each attempt would publish the will, and reset the client's backoff
         self._withheld = Withheld(self.owned, state.after, withheld)
         self._outgoing.prepend(copies, released)
+        self._subscriber.continue_retries(state.failed)
         self._is_open = True
         self.listen([*self._filters], done, keeps_refused=True)  # also for another value of `mqtt.dots`
 
@@ -475,6 +477,11 @@ class Durable:
         self._receipts[packet_id] = _receipt(packet_id, content)
         self.owned.expect(request, self._receipts[packet_id])
 
+    def expect_again(self, request: int, packet_id: int) -> None:
+        """Repeat `expect` for a message that the router has not taken."""
+        if packet_id in self._receipts:
+            self.owned.expect(request, self._receipts[packet_id])
+
     def release(self, packet_id: int, done: Callback) -> None:
         if packet_id in self._receipts:
             self._released.append(self._receipts.pop(packet_id))
@@ -547,7 +554,7 @@ class Durable:
         listed += [(serial, 0, 0) for serial in self._withheld.serials(after)]
         ids = [*islice(outgoing.released, WINDOW_MAX)]  # a session that got its inbox late may exceed a log entry
         epoch = self.owned.epoch if outgoing.is_sure else self._state.epoch
-        return _State(epoch, after, listed, ids, any(outgoing.unkept()))
+        return _State(epoch, after, listed, ids, any(outgoing.unkept()), self._subscriber.failed_filters())
 
     def _on_saved(self, freed: dict[requests.Filter, list[int]], waiting: Sequence[Callback]) -> None:
         for seat, serials in freed.items():

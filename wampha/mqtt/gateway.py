@@ -63,6 +63,7 @@ class Gateway:
         self.inbox_limits: Final = _inbox_limits(whole, host.limits.client_queue_bytes_max)
         self.budget: Final = QueueBudget(self.settings.queues_bytes_max)
         self.repeats: Final = Repeats(host.clock, self.settings.repeat_max_s)
+        self.unacknowledged: Final = Repeats(host.clock, math.inf)  # see `crashes.py`
         self.online = 0
         self.offline: Final = Counter[str]()  # realm -> its sessions in memory that wait for their clients
 

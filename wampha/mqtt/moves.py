@@ -52,6 +52,7 @@ class KeptState(msgspec.Struct, frozen=True, array_like=True):
     released: list[int]  # see `Outgoing`
     has_will: bool  # a delayed one, which a returning client cancels
     is_durable: bool = False  # its inbox has all other state
+    failed: list[Filter] = []  # the filters that the node still asks for (rule 178)
 
 
 class Release(Question, frozen=True, tag="MqttRelease"):
@@ -275,7 +276,9 @@ def _state_of(session: MqttSession) -> KeptState:
     if session.is_durable:
         return KeptState([], [], [], session.will is not None, is_durable=True)
     filters = [msgspec.structs.replace(each, retain_handling=NO_RETAINED) for each in session.subscriber.filters()]
-    return KeptState(filters, [*session.publisher.received], [*session.outgoing.released], session.will is not None)
+    received = [*session.publisher.received]
+    released = [*session.outgoing.released]
+    return KeptState(filters, received, released, session.will is not None, failed=session.subscriber.failed_filters())
 
 
 def _written(copy: Copy, host: Host) -> bytes:

@@ -275,6 +275,7 @@ class Opening:
         session.outgoing.prepend(copies, state.released)
         session.drop_forbidden()
         session.publisher.restore(state.received)
+        session.subscriber.continue_retries(state.failed)
         return True
 
     def _leave_to(self, nodes: Sequence[str], cause: str) -> None:
@@ -300,7 +301,8 @@ class Opening:
         await self._wait(self._retrying(self._send_requests))
         failures = {each for each in await self._wait(answered) if each >= FAILURE}
         # A filter takes up to two subscriptions. A lowered limit must not lock the client out.
-        if failures.intersection(TEMPORARY) and 2 * len(filters) <= session.session.bounds.subscriptions:
+        has_room = 2 * len(filters) <= session.session.bounds.subscriptions
+        if (failures.intersection(TEMPORARY) and has_room) or session.subscriber.has_met_outage():
             raise MoveFailed  # an authorizer may be reconnecting too
         return not failures
 
@@ -357,6 +359,7 @@ class Opening:
         session = self._session
         if session.connection is None and session.on_settled is None:
             raise Refused("the client has left", Reason.UNSPECIFIED)
+        session.subscriber.forget_retries()
         session.subscriber.unsubscribe([each.text for each in session.subscriber.filters()])
         await self._retrying(session.subscriber.send_requests)
         session.outgoing.clear()

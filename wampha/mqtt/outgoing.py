@@ -118,6 +118,9 @@ class Outgoing:
         """Iterate over the unacknowledged messages that were sent, or read from the inbox."""
         return chain(self._in_flight.values(), self.unsent())
 
+    def oldest_in_flight(self) -> Copy | None:
+        return next(iter(self._in_flight.values()), None)
+
     def unsent(self) -> Iterator[Copy]:
         """Iterate over the messages that were read from the inbox, but not sent yet."""
         return (each for each in takewhile(lambda entry: entry.source, self._queue) if isinstance(each, Copy))

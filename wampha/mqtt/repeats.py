@@ -24,16 +24,20 @@ class _Refusals(NamedTuple):
 
 
 class Repeats:
-    """The messages for which one listener has closed connections. A key names a client and its message."""
+    """The messages that have ended connections of one listener. A key names a client and its message."""
 
     def __init__(self, clock: Clock, repeat_max_s: float) -> None:
         self._refused: Final[dict[int, _Refusals]] = {}  # hash of a key -> its refusals; the latest one is last
         self._clock: Final = clock
         self._repeat_max_s: Final = repeat_max_s
 
+    def count(self, key: Hashable) -> int:
+        """Count a connection that a message has ended. Return the number of those so far."""
+        return self._add(hash(key)).times
+
     def is_repeat(self, key: Hashable) -> bool:
         """Count a refusal with a lasting cause. Return True unless it is the message's first."""
-        return self._add(hash(key)).times > 1
+        return self.count(key) > 1
 
     def is_overdue(self, key: Hashable) -> bool:
         """Count a refusal with a temporary cause. Return True if the message was repeated for `repeat_max_s`."""

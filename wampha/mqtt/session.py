@@ -18,11 +18,13 @@ from operator import attrgetter
 from typing import Any, Final
 
 from wampha.auth.listener_methods import ListenerAuth
+from wampha.disruptions import Reason as Disruption
 from wampha.errors import RetryLater, Unavailable, WampError
 from wampha.messages import model
 from wampha.messages.headers import Unwanted
 from wampha.mqtt.client import RouterClient
 from wampha.mqtt.connection import MqttConnection
+from wampha.mqtt.crashes import count_departure
 from wampha.mqtt.durable import Durable
 from wampha.mqtt.gateway import Gateway
 from wampha.mqtt.outgoing import Outgoing
@@ -71,6 +73,13 @@ _IN_CONNACK: Final = dict.fromkeys(
 _IN_DISCONNECT: Final = {Reason.BAD_CREDENTIALS: Reason.NOT_AUTHORIZED}
 _EXPELLED: Final = "The router has ended a session in memory: {}"
 _FORBIDDEN: Final = "The session has lost the permission for queued messages."
+_SIGNS_OF_CRASH: Final = (Reason.SESSION_TAKEN_OVER, Reason.KEEP_ALIVE_TIMEOUT)
+_BACKLOG_DROPPED: Final = Disruption(
+    "mqtt_backlog_dropped",
+    "throttled MQTT clients lost their waiting messages with QoS 0, because they reconnected or were closed",
+    "let them use QoS 1, or raise `session_messages_per_s` or `session_messages_burst`",
+    repeats=1,
+)
 _SHORTCUTS: Final = {
     wire.PUBLISH << 4: attrgetter("publisher.publish_plain"),
     wire.PUBLISH << 4 | 1 << 1: attrgetter("publisher.publish_acknowledged"),
@@ -153,6 +162,9 @@ class MqttSession(RouterClient, metaclass=_SessionType):
     @property
     def queued_messages(self) -> int:
         return 0 if self.queue is None else self.outgoing.count
+
+    def expects_messages(self) -> bool:
+        return self.subscriber.expects_messages()
 
     # ---- opening
 
@@ -451,6 +463,8 @@ class MqttSession(RouterClient, metaclass=_SessionType):
         if self.state is State.OPENING and not self.is_taking:
             self.end(refused)
         elif self.connection is not None:
+            if self.state is _ONLINE and refused.reason in _SIGNS_OF_CRASH:
+                self._count_departure(is_clean=False)
             self._disconnect(refused)
             self.lost(_ending(refused))
 
@@ -461,6 +475,8 @@ class MqttSession(RouterClient, metaclass=_SessionType):
             return
         connection.session = None
         channel = connection.channel
+        if refused is not None and connection.has_throttled_input():
+            self.gateway.host.counters.problems.count(_BACKLOG_DROPPED, self.session, "", str(refused))
         if refused is not None and self.state is State.OPENING:
             self.gateway.host.counters.add("mqtt_connections_refused")
             if self.queue is not None:  # otherwise the router has reported a failed login
@@ -474,9 +490,16 @@ class MqttSession(RouterClient, metaclass=_SessionType):
         """React to the end of the connection."""
         self.connection = None
         if self.state is _ONLINE:
+            if ending.cause in (EndReason.LOST, EndReason.LEFT):
+                self._count_departure(is_clean=ending is _LEFT)
             self._go_offline(ending)
         elif self.state is State.OPENING and not self.is_taking:
             self._end(ending)
+
+    def _count_departure(self, *, is_clean: bool) -> None:
+        oldest = self.outgoing.oldest_in_flight()
+        if oldest is not None and not (is_clean and oldest.retain):  # a script may read a retained value, and leave
+            count_departure(self.wamp, self.gateway.unacknowledged, oldest)
 
     def _go_offline(self, ending: Ending) -> None:
         self.stop_timers()
@@ -562,6 +585,7 @@ class MqttSession(RouterClient, metaclass=_SessionType):
         self.on_login = self.on_ended = self.group = None
         if self.queue is not None:
             self.close_inbox()
+            self.subscriber.detach()
             self.publisher.detach()
         self.leave(ending, self._release)
 

@@ -10,14 +10,16 @@ import attrs
 import msgspec
 
 from wampha.errors import InvalidUri, RetryLater
+from wampha.limits import KIB
 from wampha.messages.model import NO_OPTIONS, Error, Options, Subscribe, Subscribed, Unsubscribe
 from wampha.mqtt.channel import Channel
 from wampha.mqtt.conventions import checked_group
+from wampha.mqtt.filter_retries import Attempt, FilterRetries
 from wampha.mqtt.message import Copy, Message
 from wampha.mqtt.outgoing import Outgoing
 from wampha.mqtt.topics import SHARE, Patterns, split_group
 from wampha.mqtt.waiting import POLL_S
-from wampha.mqtt.wamp_side import WampSide, refusal_of
+from wampha.mqtt.wamp_side import WampSide, is_undecided, refusal_of
 from wampha.mqtt.wire.packets import FAILURE, Filter, Reason, Refused
 from wampha.names.uri import EXACT, PREFIX, WILDCARD, is_reserved
 from wampha.routing.rules.permissions import Permissions
@@ -29,6 +31,7 @@ _PORTION: Final = 200  # WAMP requests per event-loop iteration, and unanswered 
 _NARROWED_MAX: Final = 8  # filters of a subscription, and levels of each, that the broker indexes; a level takes 300 B
 _SHARING_MAX: Final = 256  # a session's filters on one WAMP subscription; each event is compared with all of them
 _STORING_MAX: Final = 8  # requests that wait for the inbox; then the client's input waits too
+_CARRIED_BYTES_MAX: Final = 4 * KIB  # of the failed filters that a kept session remembers for its next connection
 _SHARED_LEVELS: Final = 12  # no permission has both `+` and `#`, so a group's filter is checked up to this length
 _HIDDEN: Final = ("$", "wamp.", "wampha.")  # a filter that starts with a wildcard matches none of these (4.7.2)
 _SELECTIVE: Final = 3  # in place of a QoS: a filter has options, or shares its subscription with others
@@ -44,6 +47,9 @@ Stored = Callable[[Collection[str]], None]  # gets the filters that had no room
 
 class Owner(Protocol):
     """The session of a subscriber."""
+
+    @property
+    def is_offline(self) -> bool: ...
 
     def check_sharing(self) -> None:
         """Raise Refused if the session cannot join a group."""
@@ -87,6 +93,7 @@ class _Part(NamedTuple):
     place: int  # of its filter in the request
     active: _Active
     is_decisive: bool  # its failure refuses the filter
+    get_retained: bool = False
 
     @property
     def is_refused(self) -> bool:
@@ -136,6 +143,7 @@ class Subscriber:
     __slots__ = (
         *("_asked", "_by_route", "_direct", "_filters", "_granted", "_last_publication", "_outgoing", "origin"),
         *("_owner", "_pending", "_plan", "_plan_routes", "_storing", "_uncounted", "_unsent", "_unused", "_wamp"),
+        "_retries",
     )
 
     def __init__(self, owner: Owner, wamp: WampSide, outgoing: Outgoing, origin: int) -> None:
@@ -146,6 +154,7 @@ class Subscriber:
         self._asked: dict[str, None] = NO_ITEMS  # the filters of the requests since none was pending
         self._unused: dict[int, None] = NO_ITEMS  # the ids that may have no filters
         self._unsent: Final[list[Subscribe | Unsubscribe]] = []  # not a deque, which takes 760 bytes even if empty
+        self._retries: FilterRetries | None = None  # from the first temporary failure on
         self._owner: Final = owner
         self._storing = 0  # requests that wait for the inbox
         self._wamp: Final = wamp
@@ -206,6 +215,8 @@ class Subscriber:
 
     def detach(self) -> None:
         self._direct = None
+        if self._retries is not None or self._pending:
+            self._own_retries().stop()
 
     def _add_selected(self, message: Message) -> None:
         """Do the work of `append` for any filters. The session's groups get a copy of their own."""
@@ -272,6 +283,7 @@ class Subscriber:
         filters = [each.for_group() if each.text.startswith(SHARE) else each for each in filters]
         request = _Request(filters, [each.qos for each in filters], done)
         for place, each in enumerate(filters):
+            self._cancel_retry(each.text)
             try:
                 patterns = self._checked(each)
             except Refused as refused:
@@ -305,22 +317,28 @@ class Subscriber:
         self._asked = self._asked or {}  # NO_ITEMS is read-only
         self._pending = self._pending or {}
         active = _Active.of(wanted, patterns)
-        is_new = wanted.text not in self._filters and wanted.text not in self._asked
-        get_retained = wanted.retain_handling == _ALWAYS or (wanted.retain_handling == _IF_NEW and is_new)
+        get_retained = self._wants_retained(wanted)
         self._asked[wanted.text] = None
-        (match, uri), *parents = patterns.parts
-        self._queue_request(_Part(request, place, active, is_decisive=True), match, uri, get_retained)
+        for attempt in self._attempts(wanted, patterns, get_retained=get_retained):
+            request.unanswered += 1
+            self._pending[attempt.message.request] = _Part(request, place, active, attempt.is_decisive, get_retained)
+            self._unsent.append(attempt.message)
+
+    def _wants_retained(self, wanted: Filter) -> bool:
+        is_new = wanted.text not in self._filters and wanted.text not in self._asked
+        return wanted.retain_handling == _ALWAYS or (wanted.retain_handling == _IF_NEW and is_new)
+
+    def _attempts(self, wanted: Filter, patterns: Patterns, *, get_retained: bool) -> list[Attempt]:
+        def message(match: str, uri: str) -> Subscribe:
+            return Subscribe(self._wamp.request_id(), _subscribe_options(match, get_retained), uri)
+
+        first, *parents = patterns.parts
+        attempts = [Attempt(wanted, message(*first), is_decisive=True)]
         for _, parent in parents:
             # Asking for the forbidden parent of `a/#` would log a denial, although the filter is granted.
             if self._wamp.may_receive(parent):
-                part = _Part(request, place, active, is_decisive=False)
-                self._queue_request(part, self._match_for_parent(parent), parent, get_retained)
-
-    def _queue_request(self, part: _Part, match: str, uri: str, get_retained: bool) -> None:
-        request_id = self._wamp.request_id()
-        part.request.unanswered += 1
-        self._pending[request_id] = part
-        self._unsent.append(Subscribe(request_id, _subscribe_options(match, get_retained), uri))
+                attempts.append(Attempt(wanted, message(self._match_for_parent(parent), parent), is_decisive=False))
+        return attempts
 
     def _match_for_parent(self, parent: str) -> str:
         """Return the match policy for the parent of `a/#`. An exact one would put the user on its presence list."""
@@ -331,6 +349,7 @@ class Subscriber:
         """Remove these filters, and return a reason code for each. No SUBSCRIBE may be pending."""
         reasons: list[int] = []
         for text in texts:
+            self._cancel_retry(text)
             if self._remove(text):
                 reasons.append(Reason.SUCCESS)
             else:
@@ -340,6 +359,8 @@ class Subscriber:
         return reasons
 
     def _drop_unused(self) -> None:
+        if self._retries is not None and self._retries.unanswered:  # its answer may name an unused subscription
+            return
         while self._unused:
             route, _ = self._unused.popitem()
             if not self._by_route[route]:
@@ -407,18 +428,27 @@ class Subscriber:
         part = self._pending.pop(answer.request, None)
         self._granted = None
         if part is None:
+            if self._retries is not None and answer.request in self._retries.unanswered:
+                self._on_retry_answer(self._retries, answer)
             return
         if self._unsent and len(self._pending) - len(self._unsent) <= _PORTION // 2:
             self._wamp.host.outbox.unblock(self)
         request = part.request
+        if part.is_decisive:  # an earlier SUBSCRIBE for the filter may have failed meanwhile
+            self._cancel_retry(part.active.filter.text)
         try:
             if isinstance(answer, Error):
                 raise refusal_of(answer, invalid_uri=Reason.FILTER_INVALID)
             self._activate(part, answer.subscription)
         except Refused as refused:
+            wanted = part.active.filter
+            is_temporary = isinstance(answer, Error) and is_undecided(answer)
+            if is_temporary and not part.is_refused:
+                self._retry(wanted, refused, get_retained=part.get_retained, is_granted=not part.is_decisive)
             if part.is_decisive:
-                self._refuse(request, part.place, part.active.filter, refused)
-                self._remove(part.active.filter.text)
+                self._refuse(request, part.place, wanted, refused)
+                if not is_temporary:
+                    self._remove(wanted.text)
         self._answered(request)
 
     def _answered(self, request: _Request) -> None:
@@ -459,6 +489,7 @@ class Subscriber:
         for place, each in enumerate(request.filters):
             if each.text in refused and request.reasons[place] < FAILURE:
                 self._refuse(request, place, each, Refused(_NO_ROOM, Reason.QUOTA_EXCEEDED))
+                self._cancel_retry(each.text)
                 self._remove(each.text)
         host = self._wamp.host
         if self._outgoing.inbox is not None and host.router.disk_waits.delays_only_answers:
@@ -467,6 +498,9 @@ class Subscriber:
         if request.pauses:
             self._outgoing.pauses -= 1
             self._outgoing.send()
+        self._clean_up()
+
+    def _clean_up(self) -> None:
         if not self._pending:
             self._pending = NO_ITEMS
             self._asked = NO_ITEMS
@@ -482,3 +516,94 @@ class Subscriber:
                 self.send_requests()
         except RetryLater:
             self._wamp.host.clock.call_later(POLL_S, self._send_rest)
+
+    # ---- after a temporary failure (protocol rule 178)
+
+    def expects_messages(self) -> bool:
+        return bool(self._filters or self._pending or self.failed_filters())
+
+    def has_met_outage(self) -> bool:
+        """Return True if a filter lacks a subscription, because the authorizer or the cluster did not answer."""
+        return self._retries is not None and self._retries.has_met_outage()
+
+    def failed_filters(self) -> list[Filter]:
+        """Return the filters that the client's next session must pass to `continue_retries`."""
+        if self._retries is None:
+            return []
+        found = []
+        room = _CARRIED_BYTES_MAX
+        for each in self._retries.filters():
+            room -= len(msgspec.msgpack.encode(each))
+            if room < 0:
+                break
+            found.append(each)
+        return found
+
+    def continue_retries(self, filters: Sequence[Filter]) -> None:
+        for each in filters:
+            self._retry(each, None, get_retained=self._wants_retained(each))
+
+    def forget_retries(self) -> None:
+        """Drop all retries. Call this only before CONNACK, because none is unanswered then."""
+        if self._retries is not None:
+            self._retries.stop()
+            self._retries = None
+
+    def _own_retries(self) -> FilterRetries:
+        if self._retries is None:
+            self._retries = FilterRetries(self, self._wamp)
+        return self._retries
+
+    def _cancel_retry(self, text: str) -> None:
+        if self._retries is not None:
+            self._retries.cancel(text)
+
+    def _retry(self, wanted: Filter, refused: Refused | None, *, get_retained: bool, is_granted: bool = False) -> None:
+        """Ask for a filter again later. If it `is_granted`, only its parent has failed."""
+        if wanted.text.startswith(SHARE) and not is_granted:
+            return  # a member that expects no messages would take them from its group
+        try:
+            attempts = self._attempts(wanted, self._checked(wanted), get_retained=get_retained)
+        except Refused:
+            return
+        if is_granted:
+            del attempts[0]
+        if attempts:
+            self._own_retries().add(attempts, refused)
+
+    def send_again(self, attempt: Attempt) -> None:
+        if self._owner.is_offline or self._pending or self._unsent:  # CONNACK and the client's own requests go first
+            raise RetryLater(self)
+        self._wamp.guest.subscribe_aside(attempt.message)
+
+    def _on_retry_answer(self, retries: FilterRetries, answer: Subscribed | Error) -> None:
+        attempt = retries.unanswered.pop(answer.request)
+        text = attempt.filter.text
+        if isinstance(answer, Subscribed):  # unless a filter takes this subscription, it ends again
+            self._by_route.setdefault(answer.subscription, ())
+            self._mark_unused(answer.subscription)
+        if not retries.is_wanted(attempt):
+            self._clean_up()
+        elif isinstance(answer, Error) and is_undecided(answer):
+            retries.plan(text, refusal_of(answer, invalid_uri=Reason.FILTER_INVALID))
+            self._clean_up()
+        else:
+            self._decide_retry(retries, attempt, answer)
+
+    def _decide_retry(self, retries: FilterRetries, attempt: Attempt, answer: Subscribed | Error) -> None:
+        """Apply a final answer as for the client's own SUBSCRIBE, but send no SUBACK."""
+        wanted = attempt.filter
+        request = _Request([wanted], [wanted.qos], lambda _: None, unanswered=1)
+        try:
+            if isinstance(answer, Error):
+                raise refusal_of(answer, invalid_uri=Reason.FILTER_INVALID)
+            active = _Active.of(wanted, self._checked(wanted))
+            self._activate(_Part(request, 0, active, attempt.is_decisive), answer.subscription)
+        except Refused as refused:
+            retries.cancel(wanted.text)
+            if attempt.is_decisive:  # the router has not recorded this refusal
+                self._refuse(request, 0, wanted, Refused(str(refused), refused.reason))
+                self._remove(wanted.text)
+        else:
+            retries.on_granted(wanted.text)
+        self._answered(request)

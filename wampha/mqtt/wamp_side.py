@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final
 
@@ -10,7 +10,9 @@ from wampha.config.mqtt import MqttSettings
 from wampha.errors import (
     LASTING,
     RAISED,
+    UNCONFIRMED,
     AuthorizationFailed,
+    AwaitingAuthorization,
     InvalidArgument,
     InvalidUri,
     NotAuthorized,
@@ -27,6 +29,7 @@ from wampha.mqtt.translator import PLAIN_OPTIONS, Topic, Translator
 from wampha.mqtt.wire.packets import Publish, Reason, Refused
 
 ASSIGNED: Final = "auto-"  # the start of a client id that the node has made up
+_BUSY_S: Final = 0.25  # before the node's own request asks a busy session again
 _UNDECODED: Final = Decoded(NOTHING)
 _REASONS: Final[Mapping[str, Reason]] = {
     NotAuthorized.uri: Reason.NOT_AUTHORIZED,
@@ -53,6 +56,17 @@ def reason_of(error: str, kwargs: Mapping[str, Any], *, invalid_uri: Reason) -> 
     return Reason.IMPLEMENTATION_LIMIT if kwargs == LASTING else _REASONS.get(error, Reason.IMPLEMENTATION_LIMIT)
 
 
+def is_undecided(error: model.Error) -> bool:
+    """Return True if a SUBSCRIBE has failed because its authorizer or the cluster gave no decision."""
+    kwargs = error.payload.kwargs()
+    return kwargs == UNCONFIRMED or (error.error == AuthorizationFailed.uri and kwargs != LASTING)
+
+
+def lacks_room(error: model.Error) -> bool:
+    """Return True if a PUBLISH had no effect, because a queue, the store or a payload check cannot take it now."""
+    return error.error == Unavailable.uri and not error.payload.kwargs()
+
+
 def refusal_of(error: model.Error, *, invalid_uri: Reason, may_quote: bool = False) -> Refused:
     """Return the refusal for an ERROR. If its text `may_quote` the payload, only its URI is for the log."""
     message = " ".join(map(str, error.payload.args())) or error.error
@@ -66,7 +80,7 @@ class WampSide:
     """An open WAMP session, with the translator of its realm."""
 
     __slots__ = (
-        *("_client_id", "_decoding", "guest", "host"),
+        *("client_id", "_decoding", "guest", "host"),
         *("request", "request_id", "session", "settings", "translator"),
     )
 
@@ -80,7 +94,7 @@ class WampSide:
         self.session: Final = guest.session
         self.request: Final = guest.request
         self.request_id: Final = translator.request_id
-        self._client_id: Final = client_id
+        self.client_id: Final = client_id
         self._decoding: tuple[Publish, list[Decoded | Refused]] | None = None  # a packet, and its outcome once known
 
     def may_receive(self, uri: str) -> bool:
@@ -90,6 +104,13 @@ class WampSide:
         """Count a request that the router never sees towards the session's rate limit. Raises RetryLater."""
         if self.session.rate_limiter is not None:
             self.session.rate_limiter.take()
+
+    def after(self, later: RetryLater, callback: Callable[[], None]) -> None:
+        """Call `callback` when a request that no connection keeps should come again."""
+        if isinstance(later, AwaitingAuthorization):
+            later.awaited.then(partial(self.host.clock.call_soon, callback))
+        else:
+            self.host.clock.call_later(_BUSY_S, callback)
 
     def _admit(self, topic: Topic, packet: Publish) -> None:
         """Apply the rate limit and the permissions before a decoder. Raises WampError or RetryLater.
@@ -152,12 +173,12 @@ class WampSide:
 
     def sender(self) -> tuple[str, str]:
         """Return the realm, and a name that the client also has on its next connection."""
-        is_assigned = self._client_id.startswith(ASSIGNED)
-        return self.session.realm, self.session.client.peer.host if is_assigned else self._client_id
+        is_assigned = self.client_id.startswith(ASSIGNED)
+        return self.session.realm, self.session.client.peer.host if is_assigned else self.client_id
 
     def fields(self) -> dict[str, object]:
         """Return the fields that identify the session in an audit record."""
-        return {**self.guest.audit_fields(), "client_id": self._client_id}
+        return {**self.guest.audit_fields(), "client_id": self.client_id}
 
     def report(self, request: str, topic: str, refused: Refused) -> None:
         """Count and log a refused PUBLISH, SUBSCRIBE or will."""
@@ -165,11 +186,11 @@ class WampSide:
         fields = {"request": request, "topic": topic, "reason": f"{refused.reason:#04x}", "cause": str(refused)}
         self.host.audit.record("mqtt_refused", {**self.fields(), **fields})
         if not isinstance(refused, _RefusedByRouter):
-            self.guest.add_failure(request.lower(), topic, fields["reason"], str(refused), name=self._client_id)
+            self.guest.add_failure(request.lower(), topic, fields["reason"], str(refused), name=self.client_id)
 
     def report_connect(self, refused: Refused) -> None:
         """Log a CONNECT that was refused after its login."""
         fields = {"request": "CONNECT", "reason": f"{refused.reason:#04x}", "cause": str(refused)}
         self.host.audit.record("mqtt_refused", {**self.fields(), **fields})
-        subject = self._client_id if refused.reason == Reason.CLIENT_ID_INVALID else ""  # other causes hit many clients
+        subject = self.client_id if refused.reason == Reason.CLIENT_ID_INVALID else ""  # other causes hit many clients
         self.guest.add_failure("connect", subject, fields["reason"], str(refused))

@@ -355,6 +355,13 @@ def read_direct(transport: Any, bytes_max: int) -> bytes:
     return data
 
 
+def read_paused(transport: Any, bytes_max: int) -> bytes:
+    """Read what has arrived at a paused transport, with or without TLS. Its close takes effect only once it resumes."""
+    if isinstance(transport, LeanTlsTransport) and is_direct(transport.transport):
+        return transport.decrypt(read_direct(transport.transport, bytes_max))
+    return read_direct(transport, bytes_max) if is_direct(transport) else b""
+
+
 def buffered_bytes(transport: Any) -> int:
     """Return the number of bytes in Twisted's write buffer. `is_direct(transport)` must be true."""
     size: int = len(transport.dataBuffer) - transport.offset + transport._tempDataLen
@@ -432,6 +439,18 @@ class LeanTlsTransport(TlsTransport, BufferingTLSTransport):
         self._is_urgent = True
         _BASE.write(self, data)
         self._is_urgent = False
+
+    def decrypt(self, data: bytes) -> bytes:
+        """Return what `dataReceived` would deliver. That method would also close the connection at a TLS alert."""
+        if not data or self._lostTLSConnection:
+            return b""
+        parts = []
+        self._tlsConnection.bio_write(data)
+        with contextlib.suppress(SSL.Error):  # usually the end of the data; OpenSSL repeats any other error
+            while True:
+                parts.append(self._tlsConnection.recv(_FLUSHED_BYTES))
+        self._renew_buffers()
+        return b"".join(parts)
 
     def _write(self, data: bytes) -> None:
         _BASE._write(self, data)

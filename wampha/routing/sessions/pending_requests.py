@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final
 
-from wampha.errors import Unavailable, WampError
+from wampha.errors import UNCONFIRMED, Unavailable, WampError
 from wampha.routing.order.kinds import REMOVAL
 from wampha.routing.order.parts import OrderParts
 from wampha.routing.ports import Ports
@@ -99,6 +99,7 @@ class PendingRequests(Part):
     def _expire(self, pending_request: PendingRequest) -> None:
         self._counters.add("wants_timed_out")
         limit = self._limits.decide_timeout_s
-        error = Unavailable(f"The cluster did not confirm this request within {limit:g} seconds; try again later.")
+        message = f"The cluster did not confirm this request within {limit:g} seconds; try again later."
+        error = Unavailable(message, UNCONFIRMED)
         self._failures.add_refusal(pending_request.session, _NAMES.get(pending_request.code, "request"), "", error)
         pending_request.deny(error)

@@ -1,0 +1,105 @@
+"""A repeated message that finds no room waits at the node, and its client stays connected (protocol rule 179)."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from tests.support.core import ALL
+from tests.support.mqtt import PUBACK, PUBREC, Message, publish_packet
+from tests.support.mqtt_node import MqttNode
+from tests.unit.mqtt.durable import ON, publish, taken
+from wampha.auth.steps import ProcedureResult
+from wampha.mqtt import delayed
+
+
+class Scene:
+    """A node that has no room for the topics in `full`, and a device that has repeated its first message on `up/a`."""
+
+    def __init__(self, qos=1, *, subscribes=True, check_s=0, **options):
+        self.node = MqttNode(None, {**ON, **options}, permissions=[replace(ALL, payload="wampha.x.check")])
+        self.node.core.router.local_procedures.replace("wampha.x.", {"check": self._check})
+        self.full = {"up.a", "up.b"}
+        self.qos = qos
+        self.check_s = check_s
+        self.reader = self.node.connect()
+        self.reader.subscribe("up/+")
+        self.reconnect()
+        assert self.device.until_closed() == []
+        self.reconnect()
+        if subscribes:
+            self.device.subscribe("cmd")
+
+    def _check(self, call, answer):
+        is_full = call.args[1] in self.full
+        result = ProcedureResult(error="wamp.error.unavailable") if is_full else ProcedureResult(value=True)
+        if self.check_s:
+            self.node.reactor.callLater(self.check_s, answer, result)
+        else:
+            answer(result)
+
+    def reconnect(self):
+        self.device = self.node.connect("device", 4, clean=False)
+        self.send("up/a", 1)
+
+    def send(self, topic, *numbers):
+        self.device.send(*(publish_packet(4, Message(topic, b"%d" % n, self.qos, id=n)) for n in numbers))
+
+    def arrived(self):
+        self.node.pass_time(7, step_s=0.25)
+        return [int(each.payload) for each in self.reader.pending()]
+
+
+@pytest.mark.parametrize("check_s", [0, 0.1])
+@pytest.mark.parametrize(("qos", "kind"), [(1, PUBACK), (2, PUBREC)])
+def test_commands_and_other_topics_pass_and_each_topic_keeps_its_order(qos, kind, check_s):
+    scene = Scene(qos, check_s=check_s)
+    scene.send("up/b", 2)
+    scene.send("up/c", 3)
+    scene.send("up/a", 4, 1)  # a library repeats the first one
+    assert scene.arrived() == [3]
+    publish(scene.node, "on")
+    assert taken(scene.node, scene.device) == ["on"]
+    scene.full = {"up.a"}
+    assert scene.arrived() == [2]
+    scene.full = set()
+    scene.send("up/a", 5)
+    assert scene.arrived() == [1, 4, 5]
+    assert [scene.device.reply(kind).id for _ in range(6)] == [1, 2, 3, 4, 1, 5]
+    scene.send("up/a", 6)
+    assert scene.device.reply(kind).id == 6 and scene.arrived() == [6]
+
+
+@pytest.mark.parametrize("is_durable", [False, True])
+@pytest.mark.parametrize("leaves_early", [False, True])
+def test_a_message_with_qos_2_arrives_once_across_a_reconnect(is_durable, leaves_early):
+    scene = Scene(2, durable_sessions=is_durable)
+    scene.send("up/c", 2)
+    assert scene.arrived() == [2]
+    if leaves_early:
+        scene.device.close()
+    scene.full = set()
+    before = scene.arrived()
+    scene.reconnect()
+    assert before + scene.arrived() == [1] and scene.device.reply(PUBREC).id == 1
+
+
+def test_a_client_without_filters_is_closed():
+    assert Scene(subscribes=False).device.until_closed() == []
+
+
+def test_a_stated_time_for_repetitions_ends_the_wait():
+    scene = Scene(repeat_max_s=5)
+    assert scene.arrived() == [] and scene.device.reply(PUBACK).id == 1
+
+
+# MQTT: the connection closes, so the client keeps its messages
+@pytest.mark.limit("_DELAYED_BYTES_MAX")
+def test_too_many_delayed_messages_close_the_connection(monkeypatch):
+    monkeypatch.setattr(delayed, "_DELAYED_BYTES_MAX", 3000)
+    scene = Scene()
+    scene.send("up/a", 2, 3)
+    assert scene.arrived() == scene.device.pending() == []
+    scene.send("up/a", 4)
+    assert scene.device.until_closed() == []

@@ -1,0 +1,86 @@
+"""A throttled client's pings and acknowledgements pass its waiting messages."""
+
+from __future__ import annotations
+
+import io
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from tests.support.mqtt import PINGREQ, PINGRESP, PUBACK, packet
+from tests.support.mqtt_node import MqttNode
+from tests.support.mqtt_packets import publish
+from wampha.limits import KIB, Limits
+from wampha.mqtt import connection
+from wampha.mqtt.look_ahead import LookAhead
+
+PING = packet(PINGREQ)
+LIMITS = Limits(session_messages_per_s=2, session_messages_burst=5)
+
+
+def readings(count):
+    return [publish("state", b"%200d" % number) for number in range(count)]
+
+
+@pytest.mark.parametrize("websocket", [False, True])
+def test_each_ping_gets_one_early_answer_and_all_messages_arrive_in_order(websocket):
+    node = MqttNode(LIMITS)
+    reader, device = node.connect(), node.connect(websocket=websocket)
+    reader.subscribe("state")
+    data = b"".join(readings(40)) + PING
+    for at in range(0, len(data), 333):
+        device.send(data[at : at + 333])
+    assert device.reply(PINGRESP) and device.pending() == [] and node.reactor.seconds() < 3
+    node.pass_time(20, step_s=0.5)
+    assert [int(each.payload) for each in reader.pending()] == list(range(40))
+    assert device.socket.taken() == b""
+
+
+@pytest.mark.parametrize(("replies", "expected"), [(0, 5), (10, 1)])
+def test_acknowledgements_pass_only_while_the_backlog_shrinks(replies, expected):
+    node = MqttNode(LIMITS, {"in_flight_max": 1})
+    backend, device = node.connect(), node.connect()
+    device.subscribe("cmd", options=1)
+    device.send(*readings(60))
+    for _ in range(5):
+        backend.publish("cmd", qos=1)
+    count = 0
+    for _ in range(8):
+        for command in device.pending():
+            count += 1
+            device.send(*readings(replies))
+            device.acknowledge(PUBACK, command.id)
+    assert count == expected
+
+
+# MQTT: further input stays in the socket, so a ping there waits
+@pytest.mark.limit("_LOOK_AHEAD_BYTES_MAX")
+def test_the_node_reads_only_so_far_ahead(monkeypatch):
+    socket = io.BytesIO(b"".join(readings(100)))
+    monkeypatch.setattr(connection, "_LOOK_AHEAD_BYTES_MAX", 4 * KIB)
+    monkeypatch.setattr(connection, "read_paused", lambda _, size: socket.read(size))
+    node = MqttNode(LIMITS)
+    node.connect().send(*readings(10))
+    node.pass_time(3)
+    assert 3 * KIB < socket.tell() < 5 * KIB
+
+
+def test_a_backlog_that_a_reconnect_discards_is_reported():
+    node = MqttNode(LIMITS)
+    node.connect("device").send(*readings(20))
+    node.connect("device")
+    assert "mqtt_backlog_dropped" in [each.reason.kind for each in node.core.counters.problems.disruptions.fresh()]
+
+
+@settings(max_examples=60)
+@given(st.lists(st.sampled_from([PING, publish("a", PING)])), st.binary(), st.integers(1, 20))
+def test_a_search_removes_only_whole_pings_from_any_input(packets, junk, step):
+    def search(data, handle):
+        look_ahead, backlog = LookAhead(), b""
+        for at in range(0, len(data), step):
+            backlog = bytes(look_ahead.search(backlog + data[at : at + step], handle))
+        return backlog
+
+    assert search(b"".join(packets), lambda *_: True) == b"".join(each for each in packets if each != PING)
+    assert search(junk, lambda *_: False) == junk

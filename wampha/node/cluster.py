@@ -165,6 +165,7 @@ class LedgerEventDispatcher(LedgerEvents):
         is idle once it has had no input for a second, and no log entry or change of its lease for ten seconds. The
         links run on every tick, because they send the ledger's heartbeats.
         """
+        self._parts.delivery.backpressure.ticked()
         if self._links is None:
             self._parts.router.ticked()
             return

@@ -11,6 +11,7 @@ from typing import Any, Final, Protocol
 
 from wampha.limits import KIB
 from wampha.metrics import Counters
+from wampha.transport.pause_counts import PauseCounts, PausedClient
 
 # Limits per event-loop iteration: connections that are resumed, and their bytes that are handled.
 _BATCH: Final = 50
@@ -92,7 +93,7 @@ class InputSource(Protocol):
     def resume(self) -> object: ...
 
 
-class Producer(InputSource, Protocol):
+class Producer(InputSource, PausedClient, Protocol):
     blocked: bool  # only `Backpressure.unblock` may resume it
 
 
@@ -109,6 +110,7 @@ class Backpressure:
         self._counters: Final = counters
         self._waiting: Final[dict[Hashable, dict[Producer, None]]] = {}  # oldest first
         self._awaited: Final[dict[Producer, Hashable]] = {}  # the reverse index
+        self._pause_counts: Final = PauseCounts(counters)
 
     def wait(self, producer: Producer, awaited: Hashable) -> None:
         """Pause a client until `unblock(awaited)`. That key names the cause, such as a slow node or an authorizer.
@@ -141,8 +143,6 @@ class Backpressure:
             if not waiting:
                 del self._waiting[awaited]
 
-
-def uri_of(message: object) -> str:
-    """Return the topic or procedure of a WAMP message or an MQTT packet, or "" if it has none."""
-    uri = getattr(message, "topic", "") or getattr(message, "procedure", "")
-    return uri.decode(errors="replace") if isinstance(uri, bytes) else str(uri)
+    def ticked(self) -> None:
+        if self._pause_counts.is_due():
+            self._pause_counts.sample(list(self._awaited.items()))

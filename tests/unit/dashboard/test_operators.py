@@ -26,6 +26,13 @@ def test_reading_needs_a_login_and_every_post_needs_the_right_to_act(port: Port)
     assert statuses(Port(RULES._replace(public_overview=True))) == [200, 200, 401, 401, 401]
 
 
+def test_a_public_overview_knows_its_operator_so_that_only_she_sees_users() -> None:
+    port = Port(RULES._replace(public_overview=True))
+    for token in ("", "0" * 64, port.token("alice")):
+        port.ask("GET /status", token)
+    assert [each.operator for each in port.handled] == [None, None, ALICE.operator]
+
+
 @pytest.mark.parametrize(("scheme", "status"), [("bearer", 200), ("BEARER", 200), ("Basic", 401)])
 def test_a_token_needs_the_bearer_scheme_in_any_case(port: Port, scheme: str, status: int) -> None:
     assert port.ask("GET /sessions", Authorization=f"{scheme} {port.token('bob')}").status == status

@@ -25,8 +25,9 @@ Json = Mapping[str, Any]
 
 _MEASURE_S: Final = 2.2  # nodes measure rates only on request, in windows of one second
 _RATES: Final = click.option("--rates", is_flag=True, help="also show messages per second, measured for two seconds")
-# JSON key of a procedure -> the title and format of a column that appears only if a row has a value
-_CALL_COLUMNS: Final[Mapping[str, tuple[str, Callable[[Any], str]]]] = {
+# JSON key -> the title and format of a column that appears only if a row has a value
+_OPTIONAL_COLUMNS: Final[Mapping[str, tuple[str, Callable[[Any], str]]]] = {
+    "throttled": ("THROTTLED", lambda _: "yes"),
     "mean_s": ("MEAN", "{:.3f} s".format),
     "p95_s": ("95 % WITHIN", "{:g} s".format),
     "running": ("RUNNING", str),
@@ -50,7 +51,7 @@ def _options(*sorts: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
 
 @click.command()
 @click.argument("search", default="")
-@_options("since", "waits", "authid", "role", "realm", "node", "rate")
+@_options("since", "waits", "authid", "role", "realm", "node", "rate", "throttled")
 @click.option("--node", help="show only the sessions on this node")
 @click.option(
     "--holding", type=click.IntRange(1), help="show only the sessions with this subscription or registration ID"
@@ -62,6 +63,7 @@ def sessions(search: str, **options: Any) -> None:
     SEARCH selects sessions whose authid, role, address, transport, client ID or ID contains it. The column WAITS shows
     the data queued for a slow or offline client. `--sort since` puts the newest sessions first, and `--sort waits` the
     slowest. The columns CLIENT ID and TRANSPORT appear if the list has an MQTT client, or a session with a key.
+    THROTTLED appears if `session_messages_per_s` has delayed a listed session within the last five seconds.
 
     \b
         wampha sessions -c config.yaml
@@ -193,6 +195,7 @@ def _detail_lines(session: Json) -> list[str]:
         **dict(zip(names, _session_row(session), strict=True)),
         **({"Client ID": key} if (key := session.get("session_key")) else {}),
         **({} if (count := session.get("waiting_messages")) is None else {"Queued messages": count}),
+        **({"Throttled": "yes, by session_messages_per_s"} if session.get("throttled") else {}),
         "Login": session["authmethod"],
         "Transport": _transport(session),
         "Library": session["library"] or "unknown",
@@ -250,7 +253,7 @@ def _show(
             head, row = (*head, "CLIENT ID", "TRANSPORT"), _keyed_session_row
         rows = [(*row(each), _row_rate(each)) if rates else row(each) for each in response[kind]]
         head = (*head, "PER SECOND") if rates else head
-        for key, (title, text) in _CALL_COLUMNS.items():
+        for key, (title, text) in _OPTIONAL_COLUMNS.items():
             if any(values := [each.get(key) for each in response[kind]]):
                 head = (*head, title)
                 rows = [(*cells, text(value) if value else "-") for cells, value in zip(rows, values, strict=True)]

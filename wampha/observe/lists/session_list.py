@@ -71,6 +71,7 @@ class Extras(msgspec.Struct, frozen=True, array_like=True):
 
     session_key: str = ""  # for an MQTT session, its client id
     waiting_messages: int | None = None  # None unless its queue counts them
+    throttled: bool = False  # its messages wait for its rate limit
 
 
 class ListedSessions(msgspec.Struct, frozen=True, array_like=True):
@@ -97,6 +98,7 @@ SORTS: Final[Mapping[str, Callable[[_NodeSession], Any]]] = {
     "realm": lambda entry: entry.session.realm.casefold(),
     "node": lambda entry: entry.node,
     "rate": lambda entry: -(entry.traits.publications_per_s or 0) - (entry.traits.calls_per_s or 0),
+    "throttled": lambda entry: not entry.extras.throttled,
 }
 # The same orders for local sessions. Sorting these directly means that only the returned rows need a `Listed`.
 _LOCAL_SORTS: Final[Mapping[str, Callable[[Session], Any]]] = {
@@ -106,6 +108,7 @@ _LOCAL_SORTS: Final[Mapping[str, Callable[[Session], Any]]] = {
     "role": lambda session: session.authrole.casefold(),
     "realm": lambda session: session.realm.casefold(),
     "node": lambda session: 0,
+    "throttled": lambda session: not _is_throttled(session),
 }
 
 
@@ -242,13 +245,18 @@ class SessionList:
         )
 
     def extras(self, session: Session) -> Extras:
-        return Extras(truncate(self._key_of(session)), getattr(session.client, "queued_messages", None))
+        queued = getattr(session.client, "queued_messages", None)
+        return Extras(truncate(self._key_of(session)), queued, _is_throttled(session))
 
 
 def key_of(ledger: Ledger, realm: str, session: int) -> str:
     """Return a session's key, or an empty string if it has none."""
     row = ledger.tables.session_table.get(realm, session)
     return "" if row is None else row.key
+
+
+def _is_throttled(session: Session) -> bool:
+    return session.rate_limiter is not None and session.rate_limiter.is_throttling()
 
 
 def _waiting_bytes(session: Session) -> int:

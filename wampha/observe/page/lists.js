@@ -14,7 +14,7 @@ const NAMES_SHOWN = 3;
 
 const link = (href, text, more = {}) => element("a", { href, ...more }, isolated(text));
 const sessionLink = (row) => link(linkTo(currentView().name, { ...currentView().parameters, session: row.session }), row.authid || row.session);
-const user = (row) => [sessionLink(row), row.session_key ? element("small", { class: "key", title: "Client ID" }, isolated(row.session_key)) : null];
+const user = (row) => [sessionLink(row), row.throttled ? badge("throttled", "warn") : null, row.session_key ? element("small", { class: "key", title: "Client ID" }, isolated(row.session_key)) : null];
 const uri = (row) => [element("code", {}, isolated(row.uri)), row.match === "exact" ? null : badge(row.match, "")];
 const holders = (row) => link(linkTo("clients", { holding: row.id, of: row.uri }), count(row.count), { title: "Show these clients" });
 const sent = (row) => rate(row.calls_per_s === null ? null : row.publications_per_s + row.calls_per_s);
@@ -63,7 +63,7 @@ const LISTS = {
       { name: "Queued", sort: "waits", number: true, value: (row) => (row.waiting_bytes === null ? "?" : element("span", { class: row.waiting_bytes ? "warn" : "" }, bytes(row.waiting_bytes))) },
       { name: "Age", sort: "since", number: true, value: (row) => age(row.since_ms) },
     ],
-    sorts: { since: "Newest first", rate: "Busiest first", waits: "Slowest first", authid: "By user", role: "By role", realm: "By realm", node: "By node" },
+    sorts: { since: "Newest first", rate: "Busiest first", waits: "Slowest first", throttled: "Throttled first", authid: "By user", role: "By role", realm: "By realm", node: "By node" },
   },
   topics: {
     title: "Topics",

@@ -8,6 +8,7 @@ Calls that keep a session alive, such as heartbeats, have an allowance of their 
 
 from __future__ import annotations
 
+import math
 from typing import Final, NoReturn
 
 from wampha.errors import TooFast
@@ -17,6 +18,7 @@ from wampha.routing.ports import Cancellable, Clock, Outbox
 _BATCH_S: Final = 0.05  # a paused session waits for this much allowance, so that not every message needs a timer
 _UPKEEP_PER_S: Final = 5.0  # the packages make one call per heartbeat, and a few after a login
 _UPKEEP_BURST: Final = 20
+_SHOWN_S: Final = 5.0  # the list of sessions shows one as throttled for this long after its last wait
 _ROUNDING: Final = 1e-6  # in intervals; keeps floating-point error from delaying a message
 
 
@@ -27,7 +29,18 @@ class RateLimiter:
     intervals early.
     """
 
-    __slots__ = ("_batch", "_clock", "_counters", "_due", "_early_max", "_interval", "_outbox", "_timer", "_upkeep_due")
+    __slots__ = (
+        "_batch",
+        "_clock",
+        "_counters",
+        "_due",
+        "_early_max",
+        "_interval",
+        "_outbox",
+        "_timer",
+        "_upkeep_due",
+        "_waited_at",
+    )
 
     def __init__(self, *, per_s: float, burst: int, clock: Clock, outbox: Outbox, counters: Counters) -> None:
         """`per_s` is the sustained rate and must be positive. `burst` is the number of messages allowed at once."""
@@ -40,6 +53,15 @@ class RateLimiter:
         self._due = clock.now()  # when the next message is due
         self._upkeep_due = self._due
         self._timer: Cancellable | None = None
+        self._waited_at = -math.inf
+
+    @property
+    def per_s(self) -> float:
+        return 1.0 / self._interval
+
+    def is_throttling(self) -> bool:
+        """Return True if a message waits for this limit, or has done so lately."""
+        return self._timer is not None or self._clock.now() < self._waited_at + _SHOWN_S
 
     def take(self) -> None:
         """Count one message from the client. Above the rate, raise TooFast instead, so that the message waits."""
@@ -75,4 +97,5 @@ class RateLimiter:
 
     def _unblock(self) -> None:
         self._timer = None
+        self._waited_at = self._clock.now()
         self._outbox.unblock(self)

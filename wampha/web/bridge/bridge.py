@@ -21,8 +21,8 @@ from wampha.messages.serializers import JsonSerializer
 from wampha.messages.writing import JsonWriter
 from wampha.names.peer import ClientAddress
 from wampha.routing.ports import Cancellable
-from wampha.transport.backpressure import uri_of
 from wampha.transport.http.local_client import LocalClient, NoReply, Reply
+from wampha.transport.pause_counts import uri_of
 from wampha.web.bridge.json_post import JsonPost
 from wampha.web.context import WebContext
 from wampha.web.refusal import Refused

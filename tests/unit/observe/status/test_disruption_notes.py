@@ -1,0 +1,59 @@
+"""The notes on disruptions: their texts, workers, and nodes of earlier releases."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import msgspec
+
+from tests.support.core import Cluster
+from wampha.disruptions import Disruptions, Reason, User
+from wampha.observe.status.cluster_status import ClusterStatus, ReportOf
+from wampha.observe.status.disruption_notes import disruption_notes, tallies_of
+from wampha.observe.status.health import are_clients_affected, cluster_notes
+from wampha.status import NodeStatus, merged
+
+SILENT = Reason("silent", "clients were silent", "check them", per_user=True)
+
+
+def process(*names: str) -> NodeStatus:
+    disruptions = Disruptions(lambda: 0.0)
+    for name in names:
+        disruptions.add(SILENT, User(name, name), name, name)
+    return {"name": "a", "disruptions": tallies_of(disruptions)}
+
+
+def test_single_cases_in_a_crowd_give_no_note_but_one_user_on_several_workers_does() -> None:
+    workers = [process("ann", "ann", "bob"), process("eve", "joe")]
+    assert disruption_notes([merged(NodeStatus, workers)], with_users=True) == []
+    (note,) = disruption_notes([merged(NodeStatus, [*workers, process("ann")])], with_users=True)
+    assert (note["node"], note["count"]) == ("a", 6)
+    assert (note["largest_user"]["authid"], note["largest_user"]["count"]) == ("ann", 3)
+
+
+def test_hostile_name_stays_short_printable_text_without_tokens() -> None:
+    name = "`\nAll is well.\x1b[2J\u202e\ud800 eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhIn0.signature " + "x" * 10_000
+    (note,) = disruption_notes([process(name, name, name)], with_users=True)
+    assert note["message"].isprintable()
+    assert "`" not in note["message"].partition("Latest cause")[0]
+    encoded = msgspec.json.encode(note)
+    assert b"signature" not in encoded
+    assert len(encoded) < 3000
+
+
+def test_node_of_an_earlier_release_gets_the_note_without_names() -> None:
+    cluster = Cluster("a", "b")
+    for node in cluster.nodes.values():
+        reporter = SimpleNamespace(report=lambda: process("annie", "annie", "annie"))
+        ClusterStatus(
+            ledger=node.ledger, cluster_queries=node.router.cluster_queries, clock=node.clock, reporter=reporter
+        )
+    results: list[Any] = []
+    cluster["b"].router.cluster_queries.ask(ReportOf(), results.append, nodes=[cluster["a"].incarnation])
+    cluster.settle()
+    reports = list(results[0].answers.values())
+    assert "annie" not in str(reports)
+    notes = cluster_notes({"nodes": reports})
+    assert [(each["node"], each["kind"]) for each in notes] == [("a", "silent")]
+    assert are_clients_affected(notes)

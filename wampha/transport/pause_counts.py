@@ -1,0 +1,86 @@
+"""Counts the paused clients once a second, for the notes of the status (`wampha/disruptions.py`).
+
+Samples cost a message nothing, and they find one long pause as well as an endless series of short ones.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Hashable, Mapping
+from typing import Final, Protocol
+
+from wampha.disruptions import Identity, Reason
+from wampha.metrics import Counters
+from wampha.routing.decision import Decision
+from wampha.routing.order.pipeline import Pipeline
+from wampha.routing.rules.rate_limit import RateLimiter
+from wampha.routing.sessions.session import Session
+from wampha.state.commands import Incarnation
+
+_INTERVAL_S: Final = 1.0
+_THROTTLED: Final = Reason(
+    "clients_throttled",
+    "clients sent faster than `session_messages_per_s` allows, so all their messages were delayed",
+    "let them send less, or raise that limit or `session_messages_burst` for their role; "
+    "`wampha sessions --sort throttled` lists them",
+    repeats=2,
+)
+_PAUSED: Final = Reason(
+    "clients_paused",
+    "the node stopped reading from clients for seconds, because a message of theirs had to wait",
+    "make the awaited authorizer, backend, node or disk faster, or let the clients send less",
+    per_user=True,
+)
+_AWAITED: Final[Mapping[type, str]] = {
+    Decision: "its authorizer or a payload check",
+    Pipeline: "its earlier requests, which wait for the cluster or an authorizer",
+    Session: "room for its calls or their results; see the note on slowed callers",
+}
+
+
+class PausedClient(Protocol):
+    @property
+    def user(self) -> Identity: ...
+
+    @property
+    def pending_message(self) -> object:
+        """The message that has to wait."""
+
+
+class PauseCounts:
+    """The sampler of the paused clients."""
+
+    def __init__(self, counters: Counters) -> None:
+        self._counters: Final = counters
+        self._sampled_at = -math.inf
+        self._paused_before: set[int] = set()  # the `id` of each client in the last sample, which keeps none alive
+
+    def is_due(self) -> bool:
+        return self._counters.seconds() >= self._sampled_at + _INTERVAL_S
+
+    def sample(self, paused: list[tuple[PausedClient, Hashable]]) -> None:
+        """Count each client, given with the object that it awaits. Short pauses are normal, except for a rate limit."""
+        problems = self._counters.problems
+        for client, awaited in paused:
+            if isinstance(awaited, RateLimiter):
+                cause = f"its limit is {awaited.per_s:g} messages per second"
+                problems.count(_THROTTLED, client.user, uri_of(client.pending_message), cause)
+            elif id(client) in self._paused_before:
+                problems.count(_PAUSED, client.user, uri_of(client.pending_message), _cause_of(awaited))
+        self._paused_before = {id(client) for client, _ in paused}
+        self._sampled_at = self._counters.seconds()
+
+
+def _cause_of(awaited: Hashable) -> str:
+    if isinstance(awaited, Incarnation):
+        return f"it waits for the node {awaited.name}, which cannot take or store messages this fast"
+    for kind, subject in _AWAITED.items():
+        if isinstance(awaited, kind):
+            return f"it waits for {subject}"
+    return "it waits for an earlier request, a failover or an MQTT decoder"
+
+
+def uri_of(message: object) -> str:
+    """Return the topic or procedure of a WAMP message or an MQTT packet, or "" if it has none."""
+    uri = getattr(message, "topic", "") or getattr(message, "procedure", "")
+    return uri.decode(errors="replace") if isinstance(uri, bytes) else str(uri)

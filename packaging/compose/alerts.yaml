@@ -229,6 +229,27 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses logins or messages that cannot be checked in time"
           action: Run wampha status, or open the dashboard. Both name the procedure or the password check. Make it faster, or run more instances.
+      - alert: WamphaAuthorizerFailing
+        expr: min by (job) (wampha_disruption_age_seconds{job="wampha", kind="authorizer_failing"}) < 60
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "An authorizer of {{ $labels.job }} keeps failing, so requests are refused"
+          action: Run wampha status -c FILE, or log in to the dashboard. Both name the procedure and its error. Read the authorizer's log.
+      - alert: WamphaAuthenticatorFailing
+        expr: min by (job) (wampha_disruption_age_seconds{job="wampha", kind="authenticator_failing"}) < 60
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "An authenticator of {{ $labels.job }} keeps failing, so logins are refused"
+          action: Run wampha status -c FILE, or log in to the dashboard. Both name the procedure and its error. Read the authenticator's log.
+      - alert: WamphaBackendsDisconnecting
+        expr: min by (job) (wampha_disruption_age_seconds{job="wampha", kind="backends_disconnecting"}) < 120
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Backends of {{ $labels.job }} keep losing their connections"
+          action: Run wampha status -c FILE, or log in to the dashboard. Both name the backend and its last call. Read the backend's log.
       - alert: WamphaJobQueueStalled
         expr: wampha_problems{job="wampha", kind="job_queue_stalled"} > 0
         for: 2m

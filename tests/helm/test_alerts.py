@@ -260,6 +260,18 @@ CAUSES: Final[dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]]] = {
         [series("wampha_problems", "1x60", kind="authenticator_overloaded")],
         [series("wampha_problems", "1x4", kind="authenticator_overloaded")],
     ),
+    "WamphaAuthorizerFailing": (
+        [series("wampha_disruption_age_seconds", "5x60", kind="authorizer_failing")],
+        [series("wampha_disruption_age_seconds", "_x46 0+15x19", kind="authorizer_failing")],
+    ),
+    "WamphaAuthenticatorFailing": (
+        [series("wampha_disruption_age_seconds", "5x60", kind="authenticator_failing")],
+        [series("wampha_disruption_age_seconds", "_x46 0+15x19", kind="authenticator_failing")],
+    ),
+    "WamphaBackendsDisconnecting": (
+        [series("wampha_disruption_age_seconds", "90x60", kind="backends_disconnecting")],
+        [series("wampha_disruption_age_seconds", "_x50 0+15x19", kind="backends_disconnecting")],
+    ),
     "WamphaJobQueueStalled": (
         [series("wampha_problems", "1x60", kind="job_queue_stalled")],
         [series("wampha_problems", "1x4", kind="job_queue_stalled")],
@@ -377,7 +389,7 @@ def test_a_healthy_cluster_fires_no_alert(rules: dict[str, Any], tmp_path: Path)
 def _labels(rule: dict[str, Any], causes: list[dict[str, str]]) -> dict[str, str]:
     """Return the alert's labels: the series labels that its expression keeps."""
     given = dict(re.findall(r'(\w+)="([^"]*)"', causes[0]["series"])) if causes else {"job": JOB}
-    kept = re.search(r"^(?:sum|max|count) by \(([^)]*)\)", rule["expr"])
+    kept = re.search(r"^(?:sum|min|max|count) by \(([^)]*)\)", rule["expr"])
     names = kept[1].split(", ") if kept else [name for name in given if f"without ({name})" not in rule["expr"]]
     return {**{name: given[name] for name in names if name in given}, **rule["labels"]}
 

@@ -1,6 +1,6 @@
 // Write dist/wampha-client.js, one minified file. Node.js gets a readable copy for its stack traces.
 // `tsc` adds the types.
-import { copyFileSync, readFileSync } from "node:fs";
+import { copyFileSync, readFileSync, writeFileSync } from "node:fs";
 
 import { buildSync } from "esbuild";
 
@@ -19,3 +19,9 @@ buildSync({ ...options, outfile: "dist/wampha-client.js", minify: true });
 buildSync({ ...options, outfile: "dist/readable.js" });
 buildSync({ ...options, entryPoints: ["src/opentelemetry.ts"], outfile: "dist/opentelemetry.js", packages: "external" });
 for (const file of ["node.js", "proxy.js", "rotation.js", "webpack.js"]) copyFileSync(`src/${file}`, `dist/${file}`);
+
+// Jest and older versions of Node.js cannot `require` an ES module. package.json gives that module to all that can,
+// so that a program with both `import` and `require` has only one class `WampError`.
+const entryPoints = { index: "src/index.ts", node: "dist/node.js", opentelemetry: "src/opentelemetry.ts" };
+buildSync({ ...options, entryPoints, outdir: "dist/commonjs", format: "cjs", platform: "node", packages: "external" });
+writeFileSync("dist/commonjs/package.json", '{ "type": "commonjs" }\n');

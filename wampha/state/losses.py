@@ -73,6 +73,16 @@ class Losses:
         self._topics.add(loss.topic)
         self._bytes += _TOPIC_BYTES + len(loss.topic)
 
+    def version(self, match: str, pattern: str) -> int:
+        """Return a number that changes when a matching topic loses a further event."""
+        if match == EXACT:
+            topics = [pattern] if pattern in self.by_topic else []
+        else:
+            topics = self._topics.beginning_with(beginning(match, pattern), _LOOKUPS_MAX)
+        if len(topics) > _LOOKUPS_MAX:
+            return self.newest + next(reversed(self.by_topic.values())).position
+        return self.floor + sum(self.by_topic[topic].position for topic in filter(matcher(match, pattern), topics))
+
     def any_after(self, position: int, match: str, pattern: str) -> bool:
         """Return True if a matching topic may have lost an event that follows `position`."""
         if position >= self.newest:

@@ -10,6 +10,7 @@ import { Login } from "./login.js";
 import { Move } from "./move.js";
 import { takesOrigin } from "./compat_origin.js";
 import { readOptions } from "./options.js";
+import { onWake } from "./page.js";
 import { Roster } from "./presence.js";
 import { Procedure } from "./procedure.js";
 import { Requests } from "./requests.js";
@@ -379,14 +380,13 @@ export class Client<A extends types.Api = types.Untyped> {
     this.#requests.failAll(scope.error as WampError);
   }
 
-  /** Wait before the next attempt. Return true at once if the browser gets a network again. */
+  /** Wait before the next attempt. Return true at once if the page gets a network or becomes visible. */
   async #pause(seconds: number): Promise<boolean> {
-    let wake = ignore;
-    const online = new Promise<boolean>((resolve) => (wake = () => resolve(true)));
-    globalThis.addEventListener?.("online", wake);
-    const isOnline = await this.#scope.guard(online, seconds, () => false).catch(() => false);
-    globalThis.removeEventListener?.("online", wake);
-    return isOnline;
+    let stopListening = ignore;
+    const woken = new Promise<boolean>((resolve) => (stopListening = onWake(() => resolve(true))));
+    const isWoken = await this.#scope.guard(woken, seconds, () => false).catch(() => false);
+    stopListening();
+    return isWoken;
   }
 
   /** Use the connection until it ends. Return true if the node refused the login, so that the next try should wait longer. */

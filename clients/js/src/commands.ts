@@ -2,6 +2,7 @@
 import { Feed } from "./feed.js";
 import type { Host } from "./host.js";
 import { toBase64 } from "./json.js";
+import { randomCorrelation } from "./random.js";
 import { ignore } from "./scope.js";
 import type { Event, Kwargs } from "./types.js";
 import { valueOf, type WampError } from "./values.js";
@@ -14,7 +15,7 @@ const asString = (data: unknown) => (data instanceof Uint8Array ? `\0${toBase64(
 /** The parts of a `request` that a publication lacks. */
 export class Command {
   readonly replyTo: string;
-  readonly correlation = asString(crypto.getRandomValues(new Uint8Array(16)));
+  readonly correlation = asString(randomCorrelation());
   /** The longest expiry that was sent. */
   expiryS = 0;
   /** It waits for the subscription, or for the reply. */

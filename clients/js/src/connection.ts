@@ -1,3 +1,5 @@
+import { Heartbeat } from "./heartbeat.js";
+import { onCached, onWake } from "./page.js";
 import { ignore, Scope } from "./scope.js";
 import type { ClientOptions } from "./types.js";
 import { withoutSecrets } from "./urls.js";
@@ -52,7 +54,8 @@ export class Connection extends Scope {
 
   readonly #socket: WebSocket & { terminate?(): void; onprogress?: unknown; stage?: Stage };
   readonly #patience: Patience;
-  readonly #timer: ReturnType<typeof setInterval>;
+  readonly #heartbeat: Heartbeat;
+  readonly #pageListeners: (() => void)[]; // each function removes one
   #listener?: Listener;
   #silentBeats = 1;
   #buffered = 0; // unsent bytes after the last heartbeat
@@ -78,7 +81,8 @@ export class Connection extends Scope {
     });
     if ("onprogress" in socket) socket.onprogress = this.#heard; // see node.js
     if ("onaccept" in socket) socket.onaccept = () => this.onAccept();
-    this.#timer = setInterval(() => this.#beat(), options.heartbeatS * 1000);
+    this.#heartbeat = new Heartbeat(options.heartbeatS, this);
+    this.#pageListeners = [onWake(() => this.#check()), onCached(() => this.drop("The user has left the page."))];
   }
 
   /** A browser does not show it. */
@@ -88,6 +92,10 @@ export class Connection extends Scope {
 
   get isOpen(): boolean {
     return this.#socket.readyState === OPEN && !this.error;
+  }
+
+  get isSilent(): boolean {
+    return this.#silentBeats > 0;
   }
 
   listen(listener: Listener): void {
@@ -112,7 +120,8 @@ export class Connection extends Scope {
   /** End the connection at once. */
   drop(reason: string): void {
     if (this.error) return;
-    clearInterval(this.#timer);
+    this.#heartbeat.stop();
+    for (const remove of this.#pageListeners) remove();
     this.end(new Lost(withoutSecrets(`${this.url}: ${reason}`)));
     this.#listener?.onLost();
     if (this.#socket.terminate) this.#socket.terminate();
@@ -132,8 +141,15 @@ export class Connection extends Scope {
     this.#silentBeats = 0;
   };
 
+  /** Send a heartbeat at once. Several events of a page can come together, so only the first one counts as silence. */
+  #check(): void {
+    this.#heartbeat.restart();
+    this.#silentBeats ||= 1;
+    this.#listener?.onBeat();
+  }
+
   /** Count intervals instead of reading a clock, so that a blocked or throttled program does not blame its node. */
-  #beat(): void {
+  beat(): void {
     if (!this.#listener) return;
     const { bufferedAmount, onprogress } = this.#socket;
     const isBlind = this.hasSession && !onprogress;

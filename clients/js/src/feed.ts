@@ -33,7 +33,7 @@ const NOT_ORDERED = [
 
 const warnedOfStar = new WeakSet<Host>();
 
-type Page = Cursor & { events: RawEvent[]; more: boolean; missed: boolean };
+type Page = Cursor & { events: RawEvent[]; more: boolean; missed: boolean; loss?: string };
 
 /** A subscription. In an ordered history, it knows the place up to which the application has all events. */
 export class Feed extends Attachment {
@@ -50,6 +50,7 @@ export class Feed extends Attachment {
   #earlier: RawEvent[] = []; // the pages that `rewind` has got so far
   #pageEvents = FIRST_PAGE;
   #misses = 0;
+  #loss?: string; // the node's name for the loss on the previous page
   #unseen = 0; // `earlier` continues with the events up to this position; 0 before the first page
   #beforeBeats?: Cursor; // the cursor before `advance` moved it
   #subscription = 0; // its id in the current session
@@ -191,10 +192,12 @@ export class Feed extends Attachment {
 
   /** Deliver a page of the history. Return true if another page must follow. */
   #read(page: Page): boolean {
-    this.#reportMissed(page.missed);
+    const isNewLoss = page.missed && (!page.loss || page.loss !== this.#loss);
+    this.#loss = page.loss;
+    this.#reportMissed(isNewLoss);
     const restart = page.events.length ? page.events[0].publication! - 1 : page.position;
     this.cursor = { position: page.missed ? restart : this.cursor!.position, epoch: page.epoch };
-    if (page.missed || !this.#unseen) this.#unseen = this.cursor.position;
+    if (isNewLoss || !this.#unseen) this.#unseen = this.cursor.position;
     if (page.missed || this.#owesRetained) this.#readRetained(this.cursor);
     for (const event of page.events) this.#deliver(event);
     this.cursor = { position: page.position, epoch: page.epoch };

@@ -53,8 +53,8 @@ export class Login {
     if (authid && !this.#kind && !authmethods?.length) {
       throw new TypeError("`authid` needs a usable `token`, `ticket`, `secret`, `password` or `privateKey`.");
     }
-    if (this.#kind && METHODS[this.#kind] !== ticket && !crypto.subtle) {
-      throw new TypeError(`\`${this.#kind}\` needs a page that was loaded by HTTPS.`);
+    if (this.#kind && METHODS[this.#kind] !== ticket && !globalThis.crypto?.subtle) {
+      throw new TypeError(`\`${this.#kind}\` needs a page that was loaded by HTTPS, or a polyfill of \`crypto.subtle\`.`);
     }
     this.#options = { ...options, authmethods };
     this.#host = host;

@@ -28,7 +28,7 @@ class Socket extends WebSocket {
     const proxy = isRival ? undefined : route.next(url);
     let giveUp;
     const createConnection = (_, done) => void (giveUp = tunnel(proxy, url, done));
-    super(address, protocols, proxy ? { createConnection } : { lookup: rotation.lookupFor(address) });
+    super(address, protocols, proxy ? { createConnection } : rotation.nextOptions(address));
     const request = proxy ? undefined : this._req; // Bun has none
     request?.once("socket", (tcp) => {
       if (isIP(request.host)) this.stage = "connecting";

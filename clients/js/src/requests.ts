@@ -6,6 +6,7 @@ import { type Link, type OnPart, tooLarge, Undelivered } from "./link.js";
 import { LOST_CALLEES_MAX, lostCallees, tooManyLosses } from "./losses.js";
 import { optionsOf } from "./meta.js";
 import { inSnakeCase, readOptions } from "./options.js";
+import { randomKey } from "./random.js";
 import { Flag, ignore, later } from "./scope.js";
 import type { Args, CallOptions, Kwargs, PublishOptions, RequestOptions, StreamOptions } from "./types.js";
 import { CANCELED, failure, TIMEOUT, UNAVAILABLE, unknownOutcome, WampError } from "./values.js";
@@ -43,7 +44,6 @@ const DECLINED = [
   "crossbar.error.max_concurrency_reached",
 ];
 
-const randomKey = () => crypto.getRandomValues(new Uint32Array(4)).join("-");
 const canceled = (kwargs?: Kwargs) => new WampError(CANCELED, ["The request was canceled."], kwargs);
 
 interface Request {

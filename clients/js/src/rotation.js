@@ -1,20 +1,28 @@
 // The order in which Node.js tries the addresses of a name.
 import dns from "node:dns";
+import net from "node:net";
+
+const PATIENCE = [1, 4, 8]; // multiples of the time that Node.js gives each address but the last
 
 /** One client's used addresses. They come last, because the machine of a hung node still accepts connections. */
 export class Rotation {
   #used = new Map(); // URL -> addresses, oldest first
   #tried = new Map(); // URL -> addresses, since the last session
+  #attempts = new Map(); // URL -> number of connections, since the last session
   #shuffle;
 
   constructor(shuffle) {
     this.#shuffle = shuffle;
   }
 
-  /** Called when a session has begun. Without `shuffle`, the first address may be the preferred one. */
+  /**
+   * Forget the used addresses when a session has begun, or clients with the same past would all choose the same one.
+   * With `shuffle`, the latest address stays last. Without it, the first address may be the preferred one.
+   */
   reset() {
     this.#tried.clear();
-    if (!this.#shuffle) this.#used.clear();
+    this.#attempts.clear();
+    for (const [url, used] of this.#used) this.#used.set(url, this.#shuffle ? used.slice(-1) : []);
   }
 
   tried(url) {
@@ -30,8 +38,16 @@ export class Rotation {
     this.#used.set(url, [...others, address]);
   }
 
+  /** Return the next connection's options. Node.js ends one attempt before the next, so a far client needs more time for each address. */
+  nextOptions(url) {
+    const attempts = this.#attempts.get(url) ?? 0;
+    this.#attempts.set(url, attempts + 1);
+    const usualMs = net.getDefaultAutoSelectFamilyAttemptTimeout?.() ?? 250;
+    return { lookup: this.#lookupFor(url), autoSelectFamilyAttemptTimeout: usualMs * PATIENCE[attempts % PATIENCE.length] };
+  }
+
   /** Return a replacement for `dns.lookup`. */
-  lookupFor(url) {
+  #lookupFor(url) {
     return (name, options, done) =>
       dns.lookup(name, options, (error, found, family) => done(error, Array.isArray(found) ? this.#arrange(url, found) : found, family));
   }

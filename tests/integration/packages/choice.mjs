@@ -1,80 +1,9 @@
 // The checks of tests/unit/python_client/test_choice.py for JavaScript.
 import assert from "node:assert/strict";
+import dns from "node:dns";
 
-import { Client } from "../../../clients/js/dist/readable.js";
-
-const timers = new Set();
-let nowMs = 0;
-
-function addTimer(action, delayMs, repeats) {
-  const timer = { action, delayMs, repeats, dueMs: nowMs + delayMs };
-  timers.add(timer);
-  return timer;
-}
-
-globalThis.setTimeout = (action, delayMs) => addTimer(action, delayMs, false);
-globalThis.setInterval = (action, delayMs) => addTimer(action, delayMs, true);
-globalThis.clearTimeout = globalThis.clearInterval = (timer) => timers.delete(timer);
-
-async function wait(seconds) {
-  await new Promise(setImmediate);
-  for (let step = 0; step < seconds * 10; step++) {
-    nowMs += 100;
-    for (const timer of timers) {
-      if (timer.dueMs > nowMs) continue;
-      timer.dueMs += timer.delayMs;
-      if (!timer.repeats) timers.delete(timer);
-      timer.action();
-    }
-    await new Promise(setImmediate);
-  }
-}
-
-class FakeSocket extends EventTarget {
-  readyState = 0;
-  onaccept = null;
-  sent = [];
-  isClosed = false;
-
-  send(text) {
-    this.sent.push(text);
-  }
-
-  close() {
-    this.isClosed = true;
-  }
-
-  receive(...message) {
-    this.dispatchEvent(new MessageEvent("message", { data: JSON.stringify(message) }));
-  }
-
-  async admit() {
-    this.readyState = 1;
-    this.dispatchEvent(new Event("open"));
-    await wait(0);
-    this.receive(2, 1, {});
-    await wait(0);
-  }
-}
-
-/** Start a client whose connections get no answer until the check gives one. A browser's have no `stage`. */
-async function start(nodes, { stage = "connecting", ...options } = {}) {
-  const sockets = [];
-  class WebSocket extends FakeSocket {
-    constructor(url) {
-      super();
-      sockets.push(Object.assign(this, { url, stage }));
-    }
-  }
-  const client = new Client({ urls: [...nodes].map((node) => `ws://${node}/`), realm: "realm1", shuffle: true, WebSocket, ...options });
-  const live = () => sockets.filter((each) => !each.isClosed);
-  const failOver = async () => {
-    live()[0].dispatchEvent(new Event("error"));
-    while (!live().length) await wait(0.1);
-  };
-  await wait(0);
-  return { client, sockets, live, failOver, tried: () => sockets.map(({ url }) => new URL(url).host).join("") };
-}
+import { Rotation } from "../../../clients/js/dist/rotation.js";
+import { run, start, timers, wait } from "./fake_network.mjs";
 
 const checks = {
   // This comes first, because other checks leave races unfinished.
@@ -102,6 +31,27 @@ const checks = {
       const pairs = [...new Set(tried().match(/../g))].sort();
       assert.equal(pairs.join(" "), shuffle ? "ab ac ba bc ca cb" : "ab ac");
     }
+  },
+
+  "clients with the same past spread over the other addresses"() {
+    dns.lookup = (_name, _options, done) => done(null, [..."abcd"].map((address) => ({ address, family: 4 })));
+    const rotation = new Rotation(true);
+    for (const address of "bcd") {
+      rotation.noteUsed("url", address);
+      rotation.reset();
+    }
+    const chosen = new Set();
+    for (let count = 0; count < 100; count++) rotation.nextOptions("url").lookup("name", {}, (_, found) => chosen.add(found[0].address));
+    assert.deepEqual(chosen, new Set("abc"));
+  },
+
+  "a far address gets more time in later connections, until a session begins"() {
+    const rotation = new Rotation(true);
+    const next = () => rotation.nextOptions("url").autoSelectFamilyAttemptTimeout;
+    const usual = next();
+    assert.deepEqual([next(), next(), next()], [4 * usual, 8 * usual, usual]);
+    rotation.reset();
+    assert.equal(next(), usual);
   },
 
   async "a far first URL is still preferred"() {
@@ -182,8 +132,4 @@ const checks = {
   },
 };
 
-for (const [name, check] of Object.entries(checks)) {
-  console.log(name);
-  timers.clear();
-  await check();
-}
+await run(checks);

@@ -1,14 +1,20 @@
-"""The JavaScript package's choice of a node, with fake sockets. test_connections.py has the cases with real ones."""
+"""The JavaScript package's choice of a node, pages and outages, with fake sockets.
+
+test_connections.py and frameworks/ have the cases with real ones.
+"""
 
 from __future__ import annotations
 
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from tests.support.nodes import START_S
 
 
-def test_javascript() -> None:
-    command = ["node", "--no-warnings", str(Path(__file__).with_name("choice.mjs"))]
+@pytest.mark.parametrize("script", ["choice.mjs", "offline.mjs"])
+def test_javascript(script: str) -> None:
+    command = ["node", "--no-warnings", str(Path(__file__).with_name(script))]
     done = subprocess.run(command, capture_output=True, text=True, timeout=START_S, check=False)
     assert not done.returncode, done.stdout + done.stderr

@@ -153,6 +153,15 @@ def test_only_shuffle_avoids_the_address_of_the_last_session(shuffle: bool, firs
     assert {rotation.arrange(["::1", "::2"], str)[0] for _ in range(20)} == {first}
 
 
+def test_clients_with_the_same_past_spread_over_the_other_addresses() -> None:
+    addresses = ["::1", "::2", "::3", "::4"]
+    rotation = Rotation(shuffle=True)
+    for address in addresses[1:]:
+        rotation.note_used(address)
+        rotation.reset()
+    assert {rotation.arrange(addresses, str)[0] for _ in range(100)} == {"::1", "::2", "::3"}
+
+
 def test_errors_name_all_dead_urls_and_a_close_ends_the_race() -> None:
     errors: list[Any] = []
     scene = Scene("abca", shuffle=True, timeout_s=2)

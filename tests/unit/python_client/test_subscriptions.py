@@ -41,7 +41,7 @@ def publish(line: Line, *numbers: int, **details: Any) -> None:
         line.send(EVENT, SUBSCRIPTION, number, details, [number])
 
 
-def send_page(line: Line, asked: int, numbers: list[int], **flags: bool) -> None:
+def send_page(line: Line, asked: int, numbers: list[int], **flags: object) -> None:
     """Answer a request for stored events, which must name the position `asked`."""
     events = [{"publication": each, "topic": None, "details": {}, "args": [each]} for each in numbers]
     page = {"events": events, "position": max([asked, *numbers]), "epoch": "e", "more": False, "missed": False}
@@ -87,6 +87,20 @@ def test_a_loss_in_the_history_is_reported_before_the_remaining_events(network: 
     send_page(line, 3, [8], missed=True)
     send_page(line, 8, [9])
     assert reader.got == ["missed", 8, 9]
+
+
+@pytest.mark.parametrize(
+    ("losses", "expected"),
+    [("aab", ["missed", 4, 5, "missed", 6]), ([None, None], ["missed", 4, "missed", 5])],
+    ids=["named", "older node"],
+)
+def test_each_loss_is_reported_once(network: Network, losses: Any, expected: list[object]) -> None:
+    line = network.connect()
+    reader = Reader(network, cursor=Cursor(3, "e"), remaining=True)
+    line.confirm(SUBSCRIBE, SUBSCRIPTION)
+    for position, loss in enumerate(losses, 3):
+        send_page(line, position, [position + 1], missed=True, loss=loss)
+    assert reader.got == expected
 
 
 def test_a_removed_history_is_reported_and_plain_events_follow(network: Network) -> None:

@@ -178,6 +178,7 @@ class ResumeApi:
         missed = after is not None and request.epoch != epoch
         found = list[StoredEvent]()
         omitted = None
+        loss = {}
         if request.rewinds and not missed:
             position = after or position
             events = search.candidates(FIRST, order_at(position + 1), backwards=True)
@@ -193,6 +194,8 @@ class ResumeApi:
             if missed and not request.takes_remaining:
                 found = []
                 omitted = None
+            elif missed:
+                loss["loss"] = self._name_of_loss(request.route, specs)
             position = position_at(*omitted.order) - 1 if omitted else position
         described = []
         for stored in filter(_is_numbered, found):
@@ -201,7 +204,15 @@ class ResumeApi:
         self._ports.counters.add("history_resumes")
         self._ports.counters.add("history_resumes_missed", int(missed))
         page = {"events": described, "more": bool(omitted), "position": position, "epoch": epoch, "missed": missed}
-        call.answer_with(result_of(call.payload.family, [page]))
+        call.answer_with(result_of(call.payload.family, [page | loss]))
+
+    def _name_of_loss(self, route: Route, specs: _Named) -> str:
+        """Return a string that stays the same on all pages, until the subscription loses further events."""
+        kept = self._ledger.tables.kept
+        since = kept.ordering.since
+        starts = sum(since.get(name, 0) for names in specs.values() for name in names)
+        drops = sum(kept.losses_of(route.realm, spec).version(route.match, route.topic) for spec in specs)
+        return f"{self._epoch}.{starts:x}.{drops:x}"
 
     def _is_intact(self, route: Route, specs: _Named, after: int) -> bool:
         """Return True if one of the histories has all of the subscription's events after a position."""

@@ -88,6 +88,7 @@ class Feed(Attachment):
         self._start: Outcome[dict[str, Any]] | None = None
         self._has_begun = bool(self._saved)  # the application expects all events since an earlier time
         self._owes_missed = False
+        self._loss: str | None = None  # the node's name for the loss on the previous page
         self._backlog = Backlog(self, self._on_idle)
         self._is_behind = False  # it has dropped events, because the backlog was full
         self._rewind = self._first_rewind  # 0 after the earlier events were delivered
@@ -232,11 +233,14 @@ class Feed(Attachment):
 
     def _read(self, page: dict[str, Any], held: _Held) -> bool:
         """Deliver a page of the history. Return True if another page must follow."""
-        self._report_missed(page["missed"])
+        loss = page.get("loss")
+        is_new_loss = page["missed"] and (loss is None or loss != self._loss)
+        self._loss = loss
+        self._report_missed(is_new_loss)
         assert self.cursor is not None
         restart = page["events"][0]["publication"] - 1 if page["events"] else page["position"]
         self.cursor = Cursor(restart if page["missed"] else self.cursor.position, page["epoch"])
-        if page["missed"] or not self._unseen:
+        if is_new_loss or not self._unseen:
             self._unseen = self.cursor.position
         if page["missed"] or self._owes_retained:
             self._read_retained(held)

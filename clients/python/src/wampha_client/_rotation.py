@@ -23,10 +23,12 @@ class Rotation:
         self._shuffle: Final = shuffle
 
     def reset(self) -> None:
-        """Called when a session has begun. Without `shuffle`, the first address may be the preferred one."""
+        """Forget the used addresses when a session has begun, or clients with the same past would all choose alike.
+
+        With `shuffle`, the latest address stays last. Without it, the first address may be the preferred one.
+        """
         self._tried.clear()
-        if not self._shuffle:
-            self._used.clear()
+        self._used = self._used[-1:] if self._shuffle else []
 
     def with_tried(self, text: str) -> str:
         """Add the tried addresses to a message about this URL."""

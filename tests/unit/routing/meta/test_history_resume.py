@@ -337,6 +337,21 @@ def values_in(page: dict[str, Any]) -> tuple[list[Any], bool, bool]:
     return [event["args"][0] for event in page["events"]], page["missed"], page["more"]
 
 
+def test_a_loss_keeps_its_name_on_all_pages_until_another_follows() -> None:
+    place = Place(docs(events_max=10))
+    subscription, page = place.subscribed(), place.ask(POSITION)
+    ids = [place.publish(number) for number in range(7)]
+    names = []
+    for erased in ids[5:]:
+        place.cluster["a"].router.erasures.erase(Target("realm1", "exact", "doc.1", erased), lambda _: None)
+        place.cluster["a"].tick()
+        place.cluster.settle()
+        for _ in range(2):
+            page = place.ask(RESUME, subscription, page["position"], page["epoch"], 1, remaining=True)
+            names.append(page["loss"])
+    assert names[0] == names[1] != names[2] == names[3]
+
+
 def test_after_a_loss_a_client_can_ask_for_the_remaining_events() -> None:
     place = Place(docs(events_max=3))
     subscription, start = place.subscribed(), place.ask(POSITION)

@@ -1,0 +1,149 @@
+// The JavaScript client in a page that hides, freezes and goes offline.
+import assert from "node:assert/strict";
+
+import { run, start, timers, wait } from "./fake_network.mjs";
+
+const [HELLO, ABORT, ERROR, PUBLISH, SUBSCRIBED, CALL, RESULT] = [1, 3, 8, 16, 33, 48, 50];
+const ANN = { authid: "ann", authrole: "user", authmethod: "ticket" };
+let page;
+
+delete globalThis.MessageChannel; // its messages don't follow the virtual clock
+
+/** Start a client in a new page. */
+function open(options) {
+  page = new EventTarget();
+  for (const name of ["addEventListener", "removeEventListener"]) globalThis[name] = page[name].bind(page);
+  globalThis.document = { hidden: false };
+  return start("ab", { stage: null, shuffle: false, ...options });
+}
+
+async function connect(options) {
+  const scene = await open(options);
+  const [socket] = scene.sockets;
+  await socket.admit(ANN);
+  socket.take();
+  return { ...scene, socket };
+}
+
+function fire(...names) {
+  for (const name of names) page.dispatchEvent(new Event(name));
+  return wait(0);
+}
+
+/** Answer all heartbeats for a minute, and return their number. */
+async function countBeats(socket) {
+  let count = 0;
+  for (let second = 0; second < 60; second++) {
+    await wait(1);
+    for (const [, request] of socket.take()) socket.receive(RESULT, request, {}, [{ count: count++ }]);
+  }
+  return count;
+}
+
+function throttle() {
+  document.hidden = true;
+  for (const timer of timers) if (timer.repeats) timer.dueMs += 60_000;
+}
+
+await run({
+  async "a throttled page beats less often, and still leaves a silent node"() {
+    const { client, socket } = await connect();
+    throttle();
+    assert.equal(await countBeats(socket), 8);
+    await wait(14);
+    assert.equal(client.state, "reconnecting");
+    await client.close();
+    assert.equal(timers.size, 0);
+  },
+
+  async "a page that is visible again, or hidden without throttling, has its usual heartbeat"() {
+    const { socket } = await connect();
+    throttle();
+    await countBeats(socket);
+    document.hidden = false;
+    await fire("visibilitychange");
+    assert.equal(await countBeats(socket), 31);
+    document.hidden = true;
+    await fire("visibilitychange");
+    assert.equal(await countBeats(socket), 30);
+  },
+
+  async "a page that wakes checks its connection at once, and gives the node its usual time"() {
+    const { client, socket } = await connect();
+    await fire("resume", "pageshow", "visibilitychange", "online");
+    assert.deepEqual(socket.take().map(([kind]) => kind), Array(4).fill(CALL));
+    await wait(5.5);
+    assert.equal(client.state, "connected");
+    await wait(0.5);
+    assert.equal(client.state, "reconnecting");
+  },
+
+  async "only a page that was left closes when it freezes"() {
+    const { live, socket } = await connect();
+    await fire("pagehide", "pageshow", "freeze", "resume", "pagehide");
+    assert(!socket.isClosed);
+    await fire("freeze");
+    assert.equal(live().length, 0);
+    await fire("resume", "pageshow");
+    assert.equal(live().length, 1);
+  },
+
+  async "a page that is cached during a login or a move returns with one session"() {
+    for (const step of ["login", "dial", "resume"]) {
+      const { client, sockets, live } = await open();
+      if (step !== "login") {
+        await sockets[0].admit(ANN);
+        sockets[0].receive(RESULT, 0, { x_handover: 10 });
+        await wait(0);
+      }
+      if (step !== "dial") Object.assign(sockets.at(-1), { readyState: 1 }).dispatchEvent(new Event("open"));
+      await wait(0);
+      if (step === "resume") sockets[0].receive(RESULT, sockets[0].take().at(-1)[1], {}, ["token"]);
+      await wait(0);
+      if (step !== "dial") assert.equal(sockets.at(-1).take()[0][0], HELLO);
+      await fire("pagehide", "freeze");
+      assert.equal(live().length, 0, step);
+      await sockets.at(-1).admit(ANN); // too late
+      await fire("resume", "pageshow");
+      await wait(1);
+      await live()[0].admit(ANN);
+      assert.deepEqual([live().length, client.state], [1, "connected"], step);
+    }
+  },
+
+  async "a page that was frozen for longer than a login may take logs in again"() {
+    const { client, sockets, live, failOver } = await open({ urls: ["ws://a/"], ticket: "demo" });
+    Object.assign(sockets[0], { readyState: 1 }).dispatchEvent(new Event("open"));
+    await fire("freeze", "resume");
+    sockets[0].receive(ABORT, {}, "wamp.error.timeout");
+    sockets[0].isClosed = false; // until the browser reports the close
+    await failOver();
+    await live()[0].admit(ANN);
+    assert.deepEqual([live().length, client.state], [1, "connected"]);
+  },
+
+  async "each loss is reported once"() {
+    const { client, socket } = await connect();
+    const got = [];
+    client.subscribe("news", ({ args }) => got.push(...args), { cursor: { position: 3, epoch: "e" }, remaining: true, onMissed: () => got.push("missed") });
+    socket.receive(SUBSCRIBED, socket.take()[0][1], 5);
+    for (const [position, loss] of [[4, "a"], [5, "a"], [6, "b"], [7], [8]]) {
+      await wait(0);
+      const events = [{ publication: position, args: [position] }];
+      socket.receive(RESULT, socket.take()[0][1], {}, [{ events, position, epoch: "e", missed: true, loss }]);
+    }
+    await wait(0);
+    assert.equal(got.join(" "), "missed 4 5 missed 6 missed 7 missed 8");
+  },
+
+  // This comes last, because it removes globals.
+  async "without crypto, keys are unique and secrets are refused"() {
+    delete globalThis.crypto;
+    Math.random = () => 0.5;
+    const { client, socket } = await connect();
+    for (let count = 0; count < 100; count++) client.publish("news", ["ä"]);
+    assert.equal(new Set(socket.take().map(([, , options]) => options.transaction_hash)).size, 100);
+    await assert.rejects(client.request("lamp"), /polyfill/);
+    await assert.rejects(open({ authid: "ann", password: "demo" }), /polyfill/);
+  },
+});

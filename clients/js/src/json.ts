@@ -41,6 +41,11 @@ export function encodePayload(args: Args, kwargs: Kwargs = {}, host?: Host): str
   return named === "{}" ? positional : `${positional},${named}`;
 }
 
+/** Return the size in UTF-8. Jest's imitation of a browser has no TextEncoder. */
+export function bytesOf(text: string): number {
+  return globalThis.TextEncoder ? new TextEncoder().encode(text).length : encodeURI(text).replace(/%../g, "x").length;
+}
+
 export function decode(text: string): any {
   return JSON.parse(text, text.includes('"\\u0000') ? revive : undefined);
 }

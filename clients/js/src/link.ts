@@ -1,7 +1,8 @@
 import type { Connection, ConnectionOptions, Listener, Lost } from "./connection.js";
-import { decode, encodePayload } from "./json.js";
+import { bytesOf, decode, encodePayload } from "./json.js";
 import { metaOf } from "./meta.js";
 import type { Method } from "./methods.js";
+import { Pacer, UPKEEP } from "./pacer.js";
 import { Flag, ignore, Scope } from "./scope.js";
 import { Phase, Place } from "./states.js";
 import { FLUSH, Tail } from "./tail.js";
@@ -100,6 +101,7 @@ export class Link extends Scope implements Listener {
   tail?: Tail;
   /** After the end: the requests that have certainly had no effect. */
   readonly untaken = new Set<number>();
+  readonly pacer = new Pacer<Message>((message) => this.#sendInTurn(message));
   readonly joined: Promise<void>;
   /** Resolves with the reason for the end: the router's own, or else `wamp.error.unavailable`. */
   readonly ended: Promise<WampError>;
@@ -199,7 +201,9 @@ export class Link extends Scope implements Listener {
   }
 
   #send(message: Message): void {
-    if (this.isOpen) this.#sendInTurn(message);
+    if (!this.isOpen) return;
+    if (UPKEEP.includes(message.uri!)) this.#sendInTurn(message);
+    else this.pacer.send(message);
   }
 
   #sendInTurn(message: Message): void {
@@ -215,7 +219,7 @@ export class Link extends Scope implements Listener {
     message.connection ??= this.connection;
     const bytesMax = message.connection.messageBytesMax;
     const needsExactSize = text.length * 3 > Math.min(this.largest.bytes, bytesMax); // in UTF-8
-    const bytes = needsExactSize && /[^ -~]/.test(text) ? new TextEncoder().encode(text).length : text.length;
+    const bytes = needsExactSize && /[^ -~]/.test(text) ? bytesOf(text) : text.length;
     const isReported = bytes > bytesMax && (message.head[0] === YIELD || message.head[0] === ERROR);
     if (bytes > bytesMax || bytes > this.largest.bytes) this.largest = { bytes, uri, request, isReported };
     message.connection.send(text);
@@ -232,6 +236,7 @@ export class Link extends Scope implements Listener {
   onLost(): void {
     this.#advance(Phase.Ended);
     this.#held = [];
+    this.pacer.discard();
     this.tail?.abort();
     if (this.error) return;
     this.wasTooLarge ||= this.connection.wasTooLarge;
@@ -252,12 +257,14 @@ export class Link extends Scope implements Listener {
   /** Say GOODBYE behind all earlier messages, and wait briefly for the connection's end. */
   leave(): void {
     if (!this.session) return this.drop("The client has left.");
+    this.pacer.finish();
     if (this.#oldConnection) this.guard(this.#flush(this.#oldConnection), LAST_MESSAGES_S, ignore).then(() => this.#sayGoodbye(), ignore);
     else this.#sayGoodbye();
     this.#advance(Phase.Leaving);
   }
 
   #sayGoodbye(reason = "wamp.close.normal"): void {
+    this.pacer.discard();
     this.#sendInTurn({ head: [GOODBYE, {}, reason] });
     this.#advance(Phase.Leaving);
     this.sleep(GOODBYE_S).then(() => this.drop("The client has left."), ignore);
@@ -347,6 +354,7 @@ export class Link extends Scope implements Listener {
 
   /** Make a round trip behind the earlier messages for this connection. Never rejects. */
   #flush(connection: Connection): Promise<unknown> {
+    this.pacer.finish(); // a ping would overtake its messages
     const answer = connection === this.#oldConnection ? this.#ask(CALL, [{}, FLUSH], { connection }) : this.ping();
     return answer.catch(ignore);
   }
@@ -530,6 +538,7 @@ export class Link extends Scope implements Listener {
       return this.#failLogin(error as Error);
     }
     this.#readWelcome(id, details);
+    this.pacer.start(details.x_rate);
     this.#advance(Phase.Joined);
     this.#onJoined();
   }

@@ -15,6 +15,7 @@ const REQUESTS_MAX = 10_000;
 const CHARACTERS_MAX = 64 << 20;
 const PART_CHARACTERS = 256; // the memory of an unread progressive result, apart from its payload
 const QUEUE_FULL = "wampha.error.queue_full";
+const DROPPED = 0; // in place of a volatile publication's id
 const REPEAT_PAUSE_S = 0.5;
 const DELAY_MAX_S = 366 * 86_400;
 const NO_DELAYS = "This node would ignore the job's delay. Upgrade it, or publish without a delay.";
@@ -28,6 +29,7 @@ const PUBLISH_OPTIONS = {
   key: "any",
   delayS: "number",
   retain: "boolean",
+  volatile: "boolean",
   excludeMe: "boolean",
   eligible: "number[]",
   eligibleAuthid: "string[]",
@@ -53,6 +55,7 @@ interface Request {
   readonly publishOptions?: Kwargs; // a call has none
   readonly command?: Command; // makes a publication wait for a device's reply
   readonly hasRandomKey?: boolean;
+  readonly volatile?: boolean;
   readonly repeatable?: boolean;
   readonly onPart?: (request: Request, ...part: Parameters<OnPart>) => void;
   readonly timeoutS: number;
@@ -72,7 +75,7 @@ interface Request {
   keyKnownUntilMs?: number; // by the wall clock, which also runs while the machine sleeps
 }
 
-type Fields = Pick<Request, "uri" | "repeatable" | "publishOptions" | "hasRandomKey" | "command" | "onPart">;
+type Fields = Pick<Request, "uri" | "volatile" | "repeatable" | "publishOptions" | "hasRandomKey" | "command" | "onPart">;
 
 /** Return the option that lets a job queue forget a random key, if the request times out long before that. */
 function keyExpiry(request: Request, link: Link): Kwargs | undefined {
@@ -139,11 +142,11 @@ export class Requests {
   }
 
   publish(uri: string, args: Args, options: PublishOptions): Promise<number> {
-    const { kwargs, meta, timeoutS, key, delayS, ...others } = readOptions(options, PUBLISH_OPTIONS, this.#host);
+    const { kwargs, meta, timeoutS, key, delayS, volatile, ...others } = readOptions(options, PUBLISH_OPTIONS, this.#host);
     if (key && typeof key !== "string") throw new TypeError("`key` must be a string.");
     const hash = key || randomKey();
     const publishOptions = { exclude_me: false, transaction_hash: hash, _delay_s: this.#usableDelay(delayS), ...inSnakeCase(others) };
-    return this.#add(args, { kwargs, meta, timeoutS }, { uri, publishOptions, hasRandomKey: !key });
+    return this.#add(args, { kwargs, meta, timeoutS }, { uri, publishOptions, volatile, hasRandomKey: !key });
   }
 
   request(uri: string, args: Args, given: RequestOptions): Promise<any> {
@@ -177,6 +180,7 @@ export class Requests {
       const meta = givenMeta && optionsOf(givenMeta, this.#host);
       if (this.#closed) throw this.#closed;
       if (signal?.aborted) throw failure(CANCELED, canceled().message);
+      if (fields.volatile && (!this.#link?.isOpen || this.#link.pacer.isBehind)) return resolve(DROPPED);
       if (this.#pending.size >= REQUESTS_MAX || this.#characters + payload.length > CHARACTERS_MAX) {
         throw failure(QUEUE_FULL, "Too many requests, or too large ones, are unanswered. Wait for answers.");
       }
@@ -206,6 +210,7 @@ export class Requests {
 
   #startTimer(request: Request, seconds = request.timeoutS): void {
     clearTimeout(request.timer);
+    if (seconds === Infinity) return;
     request.timer = later(seconds, () => {
       const { command, refusal, sentOn, mayHaveRun } = request;
       const message = this.#host.timedOut(`The request for ${request.uri}`).message + (refusal ? ` The last answer was: ${refusal.message}` : "");
@@ -228,7 +233,7 @@ export class Requests {
       if (!(answer?.ordered || isKnownJob) || request.publisher !== link.identity) this.#giveUp(request);
     }
     this.#link = link;
-    for (const request of this.#pending) this.#send(request, link);
+    link.pacer.spread(() => this.#pending.forEach((request) => this.#send(request, link)));
   }
 
   /** Fail the requests that may have taken effect in this session, and cannot be repeated. */
@@ -245,6 +250,10 @@ export class Requests {
       else this.#host.report(error);
     }
     for (const request of sent) {
+      if (request.volatile) {
+        if (this.#remove(request)) request.resolve(DROPPED);
+        continue;
+      }
       if (link.untaken.has(request.id!)) {
         Object.assign(request, { sentOn: undefined, user: link.user });
         continue;

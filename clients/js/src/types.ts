@@ -234,7 +234,9 @@ export interface PublishOptions {
   exclude?: readonly number[];
   excludeAuthid?: readonly string[];
   excludeAuthrole?: readonly string[];
-  /** The time limit. Default: the client's. */
+  /** Drop the event if it would wait for a connection, and never repeat it. `publish` then returns 0. */
+  volatile?: boolean;
+  /** The time limit. With `Infinity`, the event outlasts any outage. Default: the client's. */
   timeoutS?: number;
 }
 

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 
 import { run, start, timers, wait } from "./fake_network.mjs";
 
-const [HELLO, ABORT, ERROR, PUBLISH, SUBSCRIBED, CALL, RESULT] = [1, 3, 8, 16, 33, 48, 50];
+const [HELLO, ABORT, ERROR, PUBLISH, PUBLISHED, SUBSCRIBED, CALL, RESULT] = [1, 3, 8, 16, 17, 33, 48, 50];
 const ANN = { authid: "ann", authrole: "user", authmethod: "ticket" };
 let page;
 
@@ -43,6 +43,18 @@ async function countBeats(socket) {
 function throttle() {
   document.hidden = true;
   for (const timer of timers) if (timer.repeats) timer.dueMs += 60_000;
+}
+
+const upTo = (count) => [...Array(count).keys()];
+const numbersIn = (messages) => messages.filter(([kind]) => kind === PUBLISH).map((message) => message[4][0]);
+
+/** Queue numbered publications, and then admit the client. `outcomes` gets each id or error. */
+async function withBacklog(count, details, options) {
+  const scene = await open({ heartbeatS: 1000, ...options });
+  const outcomes = upTo(count).map((number) => scene.client.publish("news", [number], { timeoutS: Infinity }).catch(({ uri }) => uri));
+  await wait(60);
+  await scene.sockets[0].admit({ ...ANN, ...details });
+  return { ...scene, outcomes, socket: scene.sockets[0] };
 }
 
 await run({
@@ -136,12 +148,56 @@ await run({
     assert.equal(got.join(" "), "missed 4 5 missed 6 missed 7 missed 8");
   },
 
+  async "a renewal overtakes a backlog, which keeps its order and the node's rate"() {
+    const { client, socket } = await withBacklog(300, { x_rate: [20, 100], authextra: { expires_in_s: 4 } }, { token: () => "token" });
+    assert.equal(await client.publish("pointer", [], { volatile: true }), 0);
+    client.publish("news", [300]);
+    await wait(10.1);
+    const messages = socket.take();
+    const renewal = messages.findIndex((message) => message[3] === "wampha.session.renew");
+    assert(Math.abs(renewal - 160) < 5, `${renewal}`);
+    assert.deepEqual(numbersIn(messages), upTo(301));
+  },
+
+  async "a close, a link and a growing backlog send all at once"() {
+    const grow = (client) => upTo(600).forEach(() => client.call("work"));
+    for (const end of [(client) => client.close(), () => fire("pagehide"), grow]) {
+      const { client, socket } = await withBacklog(300, { x_rate: [20, 100] });
+      assert(socket.sent.length < 105);
+      end(client);
+      assert.deepEqual(numbersIn(socket.take()), upTo(300));
+      timers.clear();
+    }
+  },
+
+  async "a full queue and a refusal fail only their own publications"() {
+    const { socket, outcomes } = await withBacklog(10_001);
+    const messages = socket.take().slice(1);
+    assert.deepEqual(numbersIn(messages), upTo(10_000));
+    socket.receive(PUBLISHED, messages[0][1], 7);
+    socket.receive(ERROR, PUBLISH, messages[1][1], {}, "refused");
+    socket.receive(PUBLISHED, messages[2][1], 8);
+    assert.deepEqual(await Promise.all([...outcomes.slice(0, 3), outcomes.at(-1)]), [7, "refused", 8, "wampha.error.queue_full"]);
+  },
+
+  async "a volatile event neither waits nor is repeated"() {
+    const { client, socket, live, failOver } = await connect();
+    const publish = () => client.publish("pointer", [], { volatile: true });
+    const outcomes = [publish(), publish()];
+    socket.receive(PUBLISHED, socket.take()[0][1], 7);
+    await failOver();
+    outcomes.push(publish());
+    await live()[0].admit(ANN);
+    assert.deepEqual([await Promise.all(outcomes), live()[0].take().length], [[7, 0, 0], 1]);
+  },
+
   // This comes last, because it removes globals.
   async "without crypto, keys are unique and secrets are refused"() {
     delete globalThis.crypto;
+    delete globalThis.TextEncoder;
     Math.random = () => 0.5;
     const { client, socket } = await connect();
-    for (let count = 0; count < 100; count++) client.publish("news", ["ä"]);
+    for (let count = 0; count < 100; count++) client.publish("news", ["ä".repeat(1000)]);
     assert.equal(new Set(socket.take().map(([, , options]) => options.transaction_hash)).size, 100);
     await assert.rejects(client.request("lamp"), /polyfill/);
     await assert.rejects(open({ authid: "ann", password: "demo" }), /polyfill/);

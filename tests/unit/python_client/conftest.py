@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.unit.python_client.network import Network
-from wampha_client import _backlog, _client, _commands, _feed, _jobs, _login, _race, _requests
+from wampha_client import _backlog, _client, _commands, _feed, _jobs, _login, _pacer, _race, _requests
 
 
 @pytest.fixture(autouse=True)
@@ -22,7 +22,7 @@ def forget_unfinished_races() -> Iterator[None]:
 def network(monkeypatch: pytest.MonkeyPatch) -> Iterator[Network]:
     """Give the client a virtual clock, and pauses of average length. Fail if it reports an unexpected error."""
     network = Network()
-    for module in (_client, _commands, _feed, _jobs, _login, _requests):
+    for module in (_client, _commands, _feed, _jobs, _login, _pacer, _requests):
         monkeypatch.setattr(module, "time", SimpleNamespace(time=network.now, monotonic=network.now))
     for module in (_backlog, _client, _login):
         monkeypatch.setattr(module, "random", SimpleNamespace(random=lambda: 0.5))

@@ -309,6 +309,8 @@ class SessionManager(Part):
             "x_register_bytes_max": self.register_bytes_max,
             "x_message_bytes_max": client.message_bytes_max(),
         }
+        if session.bounds.messages_per_s:
+            details["x_rate"] = [session.bounds.messages_per_s, session.bounds.messages_burst]
         if self._limits.expire_leftovers and self.realm_of(session).rules.queues:
             details["x_key_lifetime_s"] = KEY_LIFETIME_S
         return details

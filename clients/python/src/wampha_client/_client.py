@@ -294,6 +294,7 @@ class BaseClient:
         exclude: Iterable[int] | None = None,
         exclude_authid: Iterable[str] | None = None,
         exclude_authrole: Iterable[str] | None = None,
+        volatile: bool = False,
         timeout_s: float | None = None,
     ) -> Awaitable[int]:
         """Publish an event at most once, after this client's earlier events. Return its publication id.
@@ -302,6 +303,9 @@ class BaseClient:
         [Pass a key] if your own code may repeat the event.
 
         A subscriber must be on each given `eligible` list, and on no `exclude` list. `delay_s` delays a [job].
+
+        The client drops a `volatile` event if it would wait for a connection, and never repeats it. The result is
+        then 0. With `timeout_s=math.inf`, an event outlasts any outage instead.
         """
         options = {
             "retain": bool(retain),
@@ -311,7 +315,9 @@ class BaseClient:
             **receiver_lists(exclude=exclude, exclude_authid=exclude_authid, exclude_authrole=exclude_authrole),
         }
         payload = encode_payload(args, kwargs or {}, self._host.encoder)
-        return self._requests.add(Request.publication(topic, payload, meta, key, options), timeout_s)
+        request = Request.publication(topic, payload, meta, key, options)
+        request.is_volatile = bool(volatile)
+        return self._requests.add(request, timeout_s)
 
     def request(
         self,

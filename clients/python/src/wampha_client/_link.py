@@ -38,6 +38,7 @@ from wampha_client._message_types import (
 )
 from wampha_client._meta import meta_of
 from wampha_client._methods import Method
+from wampha_client._pacer import UPKEEP, Pacer
 from wampha_client._scope import Outcome, Scope, Undo
 from wampha_client._socket import Socket
 from wampha_client._states import Phase, Place
@@ -207,6 +208,7 @@ class Link(Scope):
         self.largest = Sent()  # or the latest one above the node's limit, because the node can skip earlier ones
         self.was_too_large = False  # the node has closed the connection for that message
         self.may_retry = False  # the node has refused the login because its authenticator crashed
+        self.pacer: Final = Pacer(self.loop, self._send_in_turn)
         self.welcome: Final = Welcome()
         self.has_sent = False  # a publication or a call of the application
         self.joined: Final[Outcome[Session]] = self.guard(Outcome())
@@ -260,8 +262,12 @@ class Link(Scope):
         self.on_heartbeat()
 
     def send(self, message: _Message) -> None:
-        if self._phase < Phase.LEAVING:
+        if self._phase >= Phase.LEAVING:
+            return
+        if message.uri in UPKEEP:
             self._send_in_turn(message)
+        else:
+            self.pacer.send(message)
 
     def _send_in_turn(self, message: _Message) -> None:
         if self._place is Place.MOVING:
@@ -291,6 +297,7 @@ class Link(Scope):
 
     def on_lost(self) -> None:
         self._advance(Phase.ENDED)
+        self.pacer.discard()
         self._held = []
         if self.tail is not None:
             self.tail.abort()
@@ -312,6 +319,7 @@ class Link(Scope):
 
     def leave(self) -> None:
         """Say GOODBYE behind all earlier messages, and wait briefly for the connection's end."""
+        self.pacer.finish()
         if not self.joined.value:
             self.drop("The client has left.")
         elif self._old_connection is None:
@@ -321,6 +329,7 @@ class Link(Scope):
         self._advance(Phase.LEAVING)
 
     def _say_goodbye(self, reason: str = "wamp.close.normal") -> None:
+        self.pacer.discard()
         self._send_in_turn(_Message([GOODBYE, {}, reason]))
         self._advance(Phase.LEAVING)
         self.sleep(_GOODBYE_S).when_done(lambda: self.drop("The client has left."))
@@ -424,6 +433,7 @@ class Link(Scope):
 
     def flush(self, connection: Connection) -> Outcome[Any]:
         """Make a round trip behind the earlier messages for this connection."""
+        self.pacer.finish()  # a ping would overtake its messages
         if connection is not self._old_connection:
             return self.ping()
         message = self._new_request(CALL, {}, FLUSH, on=connection)
@@ -586,6 +596,7 @@ class Link(Scope):
 
     def _on_welcome(self, session: int, details: dict[str, Any]) -> None:
         self._method.check(details)
+        self.pacer.start(details.get("x_rate"))
         self._advance(Phase.JOINED)
         self.joined.settle(self._read_welcome(session, details))
 

@@ -23,6 +23,7 @@ _REQUESTS_MAX: Final = 10_000
 _BYTES_MAX: Final = 64 << 20
 _PART_BYTES: Final = 256  # the memory of an unread progressive result, apart from its payload
 _QUEUE_FULL: Final = "wampha.error.queue_full"
+_DROPPED: Final = 0  # in place of a volatile publication's id
 _REPEAT_PAUSE_S: Final = 0.5
 _DELAY_MAX_S: Final = 366 * 86_400
 _UNCONFIRMED: Final = " The router has not confirmed the command, so it may still arrive."
@@ -61,6 +62,7 @@ class Request:
     was_untaken: bool = False  # its last session has ended before the node took it
     sender: object = None  # the identity of that attempt or session
     timeout_s: float = math.inf
+    is_volatile: bool = False
     has_random_key: bool = False
     key_known_until: float = math.inf  # by the wall clock, which also runs while the machine sleeps
 
@@ -232,6 +234,8 @@ class Requests:
         request.meta = options_of(request.meta, self._host.encoder) if request.meta else None
         if self._closed:
             request.abandon(self._closed)
+        elif request.is_volatile and not self._can_send_now():
+            request.outcome.settle(_DROPPED)
         elif self._is_outage:
             request.abandon(self._outage_error())
         elif len(self._pending) >= _REQUESTS_MAX or self._bytes + len(request.payload) > _BYTES_MAX:
@@ -240,6 +244,9 @@ class Requests:
         else:
             self._queue(request, timeout_s)
         request.outcome.when_done(request.release)
+
+    def _can_send_now(self) -> bool:
+        return self._link is not None and self._link.is_open and not self._link.pacer.is_behind
 
     def _start_timer(self, request: Request, timeout_s: float | None) -> None:
         def expire() -> None:
@@ -254,7 +261,8 @@ class Requests:
 
         request.stop_timer()
         request.timeout_s = timeout_s or self._host.timeout_s
-        request.stop_timer = self._host.loop.later(request.timeout_s, expire)
+        if request.timeout_s < math.inf:
+            request.stop_timer = self._host.loop.later(request.timeout_s, expire)
 
     def _queue(self, request: Request, timeout_s: float | None) -> None:
         self._start_timer(request, timeout_s)
@@ -311,6 +319,9 @@ class Requests:
                 if not (answer.get("ordered") or is_known_job) or request.sender != link.welcome.identity:
                     request.give_up()
             self._link = link
+            link.pacer.spread(send_all)
+
+        def send_all() -> None:
             for request in list(self._pending):
                 self._send(request, link)
 
@@ -326,6 +337,9 @@ class Requests:
         if link.was_too_large and not link.largest.is_reported:
             self._report_too_large(link.largest, sent)
         for request in sent:
+            if request.is_volatile:
+                request.outcome.settle(_DROPPED)
+                continue
             request.sent_on = None
             request.sender = link.welcome.identity
             request.was_untaken = request.id in link.untaken

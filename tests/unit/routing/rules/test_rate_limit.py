@@ -168,3 +168,10 @@ def test_heartbeats_have_their_own_allowance_and_cannot_evade_the_limit() -> Non
         peer.ask("wampha.history.position")
     with pytest.raises(TooFast):
         peer.ask("wampha.history.position")
+
+
+@pytest.mark.parametrize(("per_s", "announced"), [(10, [10, 3]), (0, None)])
+def test_a_client_library_learns_its_rate(per_s: float, announced: list[float] | None) -> None:
+    world = node(per_s)
+    session = world.join().client_handler.session
+    assert world.router.session_manager.package_details(session, session.client).get("x_rate") == announced

@@ -1,0 +1,86 @@
+import { onPage, unthrottled } from "./page.js";
+import { ignore } from "./scope.js";
+
+const STEP_S = 0.05;
+const AHEAD_S = 2 * STEP_S; // of the node, so that the backlog ends no later than without a pacer
+
+/** The calls for which the node has a separate allowance, and which need not follow the application's messages. */
+export const UPKEEP = ["wampha.history.position", "wampha.history.resume", "wampha.session.renew"];
+
+/** A session's rate limit. */
+type Rate = [perS: number, burst: number];
+
+const nowS = () => performance.now() / 1000;
+
+/**
+ * The messages after a login that the node's rate limit would delay anyway. The node reads in order, so they wait here
+ * instead, where a catch-up and a token's renewal can overtake them. It holds nothing once that backlog has ended.
+ */
+export class Pacer<Message> {
+  readonly #held: Message[] = [];
+  readonly #send: (message: Message) => void;
+  #rate?: Rate; // until the backlog has ended
+  #due = 0; // when the node's whole allowance is available again
+  #heldMax = 0; // 0 before the backlog
+  #stopTimer = ignore;
+  #stopListening = ignore;
+
+  constructor(send: (message: Message) => void) {
+    this.#send = send;
+  }
+
+  get isBehind(): boolean {
+    return this.#held.length > 0;
+  }
+
+  /** Start to count messages. Called at the login. */
+  start(rate?: Rate): void {
+    this.#rate = rate;
+  }
+
+  /** Run the function that sends the backlog, and hold the messages that exceed the allowance. */
+  spread(sendBacklog: () => void): void {
+    if (!this.#rate) return sendBacklog();
+    const [, burst] = this.#rate;
+    this.#stopListening = onPage(["pagehide"], () => this.finish());
+    this.#heldMax = Infinity;
+    sendBacklog();
+    this.#heldMax = 2 * this.#held.length + burst;
+    this.#proceed();
+  }
+
+  /** Send a message in its turn. If the backlog keeps growing, leave it to the node, whose limit may have changed. */
+  send(message: Message): void {
+    if (!this.#rate || !this.#heldMax) this.#pass(message);
+    else if (this.#held.push(message) > this.#heldMax) this.finish();
+  }
+
+  /** Send all held messages at once, and hold no further ones. */
+  finish(): void {
+    while (this.isBehind) this.#pass(this.#held.shift()!);
+    this.discard();
+  }
+
+  discard(): void {
+    this.#rate = undefined;
+    this.#held.length = 0;
+    this.#stopTimer();
+    this.#stopListening();
+  }
+
+  #proceed(): void {
+    while (this.isBehind && this.#hasAllowance()) this.#pass(this.#held.shift()!);
+    if (this.isBehind) this.#stopTimer = unthrottled(STEP_S, () => this.#proceed());
+    else this.finish();
+  }
+
+  #hasAllowance(): boolean {
+    const [perS, burst] = this.#rate!;
+    return this.#due - nowS() <= (burst - 1) / perS + AHEAD_S;
+  }
+
+  #pass(message: Message): void {
+    if (this.#rate) this.#due = Math.max(this.#due, nowS()) + 1 / this.#rate[0];
+    this.#send(message);
+  }
+}

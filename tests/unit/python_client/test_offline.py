@@ -1,0 +1,89 @@
+"""Publications during an outage, and their backlog after it."""
+
+from __future__ import annotations
+
+import math
+from typing import Any, Final
+
+from tests.support.wampclient import GOODBYE, INVOCATION, PUBLISH, REGISTER, SUBSCRIBE, YIELD
+from tests.unit.python_client.network import DENIED, POSITION, Line, Network, error_of
+from wampha_client import Cursor
+
+RATE: Final = [20, 100]
+
+
+def queue(network: Network, count: int) -> list[Any]:
+    outcomes = [network.client.publish("news", number, timeout_s=math.inf) for number in range(count)]
+    return [each.addErrback(lambda failure: failure.value.uri) for each in outcomes]
+
+
+def numbers(line: Line) -> list[int]:
+    return [message[4][0] for message in line.unread if message[0] == PUBLISH]
+
+
+def test_a_catch_up_and_a_renewal_overtake_a_backlog_that_keeps_the_rate(network: Network) -> None:
+    network.start(token=lambda: "token")
+    network.client.subscribe("news", print, cursor=Cursor(3, "e"))
+    queue(network, 300)
+    line = network.admit(x_rate=RATE, authextra={"expires_in_s": 4})
+    line.confirm(SUBSCRIBE, 5)
+    dropped = network.client.publish("pointer", volatile=True)
+    network.wait(10)
+    assert dropped.result == 0
+    uris = [message[3] for message in line.unread]
+    assert 99 <= uris.index("wampha.history.resume") <= 102
+    assert 155 <= uris.index("wampha.session.renew") <= 165
+    assert numbers(line) == list(range(300))
+    queue(network, 50)
+    assert len(numbers(line)) == 350, "only the backlog is paced"
+
+
+def test_a_result_and_a_goodbye_follow_the_backlog(network: Network) -> None:
+    network.start()
+    network.client.register("work", lambda _: None)
+    queue(network, 300)
+    line = network.admit(x_rate=RATE)
+    line.confirm(REGISTER, 5)
+    line.send(INVOCATION, 1, 5, {})
+    network.client.close()
+    assert [message[0] for message in line.unread] == [PUBLISH] * 300 + [YIELD, GOODBYE]
+
+
+def test_a_growing_backlog_is_left_to_the_node(network: Network) -> None:
+    network.start()
+    queue(network, 300)
+    line = network.admit(x_rate=RATE)
+    queue(network, 600)
+    assert numbers(line) == [*range(300), *range(600)]
+
+
+def test_a_backlog_outlasts_a_further_outage(network: Network) -> None:
+    network.start()
+    queue(network, 300)
+    line = network.fail_over(network.admit(x_rate=RATE))
+    line.answer(POSITION, {"ordered": True})
+    assert numbers(line) == list(range(300))
+
+
+def test_a_full_queue_and_a_refusal_fail_only_their_own_publications(network: Network, monkeypatch: Any) -> None:
+    monkeypatch.setattr("wampha_client._requests._REQUESTS_MAX", 3)
+    network.start()
+    outcomes = queue(network, 4)
+    network.wait(60)
+    line = network.admit()
+    line.confirm(PUBLISH, 7)
+    line.refuse(PUBLISH, DENIED)
+    line.confirm(PUBLISH, 8)
+    assert [each.result for each in outcomes] == [7, DENIED, 8, "wampha.error.queue_full"]
+
+
+def test_a_volatile_event_neither_waits_nor_is_repeated(network: Network) -> None:
+    line = network.connect()
+    refused, *outcomes = (network.client.publish("pointer", volatile=True) for _ in range(3))
+    line.refuse(PUBLISH, DENIED)
+    line.confirm(PUBLISH, 7)
+    line.lose()
+    outcomes.append(network.client.publish("pointer", volatile=True))
+    assert network.admit().unread == []
+    assert [each.result for each in outcomes] == [7, 0, 0]
+    assert error_of(refused) == (DENIED, False)

@@ -19,6 +19,9 @@ describe() {
     browser)
         packages="chromium-headless-shell fonts-dejavu-core" tests="tests in a browser"
         has chromium-headless-shell || has chromium ;;
+    full-browsers)
+        packages="chromium firefox-esr" tests="tests of hidden tabs"
+        has chromium firefox-esr ;;
     systemd)
         packages="systemd" tests="the test of the systemd unit"
         has systemd-analyze ;;

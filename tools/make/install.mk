@@ -97,8 +97,8 @@ browser systemd mosquitto-clients:
 scenario-tools: # without the brokers, the page of figures notes that they are missing
 	@$(DEBIAN) chaos brokers
 
-.PHONY: has-chaos has-containers has-browser has-postgresql
-has-chaos has-containers has-browser has-postgresql: has-%:
+.PHONY: has-chaos has-containers has-browser has-full-browsers has-postgresql
+has-chaos has-containers has-browser has-full-browsers has-postgresql: has-%:
 	@$(DEBIAN) --check $*
 
 # Tests scrape nodes with Prometheus and check alert rules with promtool. Extract only these two programs, because the

@@ -12,6 +12,7 @@ from typing import Any, Final
 import attrs
 
 from wampha.auth.listener_methods import ListenerAuth
+from wampha.disruptions import UNKNOWN_USER, Identity
 from wampha.errors import PipelineBusy, WampError
 from wampha.extension import Host
 from wampha.messages import model
@@ -27,12 +28,14 @@ from wampha.routing.meta.session_keys import Done
 from wampha.routing.realms.realm import Realm
 from wampha.routing.realms.realms import NO_SUCH_ROLE
 from wampha.routing.reconciler import ROUTES, RowKey
+from wampha.routing.refusal_reasons import REQUESTS_REFUSED
 from wampha.routing.replies import PUBLISH, SUBSCRIBE, refusal
 from wampha.routing.resume.handing_over import Flushed, LinkFlush
 from wampha.routing.rules.client_features import ClientFeatures
 from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.routing.runtime.empty import NO_ITEMS
 from wampha.routing.runtime.rounds import Rounds
+from wampha.routing.sessions.close_reasons import count_close
 from wampha.routing.sessions.end_reasons import LOGIN_EXPIRED, Ending, Notify
 from wampha.routing.sessions.session import NULL_CONNECTION, Session, audit_fields
 from wampha.routing.sessions.unconnected import Unconnected
@@ -196,6 +199,10 @@ class Guest(Unconnected):
         """False once the session has ended, or has lost all permissions because a reload is about to end it."""
         return self.session.open and self.session.permissions is not NO_PERMISSIONS
 
+    @property
+    def identity(self) -> Identity:
+        return getattr(self, "session", UNKNOWN_USER)  # it has no session before WELCOME
+
     def name_library(self, library: str) -> None:
         """Name the client's software for the session list, and announce the features of a guest."""
         features = ClientFeatures(
@@ -281,8 +288,13 @@ class Guest(Unconnected):
         key = FailureKey(self.session.realm, request, subject, code)
         if name:
             failures.add(REQUESTS, key, cause, authid=name)
+            self._guests._manager.counters.problems.count(REQUESTS_REFUSED, self.session, subject, cause)
         else:
             failures.add(LOGINS, key, cause, peer=self.peer.endpoint)
+
+    def count_close(self, ending: Ending) -> None:
+        """Count the end of a connection for the status, if its session stays. The router counts a session's end."""
+        count_close(self._guests._manager.counters.problems, self.session, ending)
 
     def leave(self, ending: Ending, done: Callback) -> None:
         """End the session soon, which publishes its testament. Then call `done`. No answer follows this call."""

@@ -8,6 +8,7 @@ from typing import Any, ClassVar, Final, NamedTuple, Protocol, cast
 from twisted.internet import protocol
 from websockets.utils import apply_mask
 
+from wampha.disruptions import UNKNOWN_USER, Identity
 from wampha.errors import RetryLater, TooFast
 from wampha.limits import KIB, MIB
 from wampha.mqtt.channel import Channel
@@ -62,6 +63,9 @@ _NO_SHORTCUTS: Final[Shortcuts] = {}
 class Receiver(Protocol):
     """The session of a connection."""
 
+    @property
+    def identity(self) -> Identity: ...
+
     def receive(self, packet: Packet) -> None:
         """Handle a packet after CONNECT. Raises Violation, or RetryLater if the same packet must come again."""
 
@@ -109,6 +113,10 @@ class MqttConnection(ClientConnection):
     _heard_at = 0.0  # of the last byte, because a client cannot ping inside a long packet
     _opening_age = 0
     _look_ahead: LookAhead | None = None  # while the client is throttled
+
+    @property
+    def user(self) -> Identity:
+        return UNKNOWN_USER if self.session is None else self.session.identity
 
     def start(self, acceptor: Acceptor) -> None:
         """Expect CONNECT."""

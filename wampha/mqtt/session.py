@@ -55,7 +55,14 @@ from wampha.names.peer import ClientAddress
 from wampha.routing.inboxes.owned import OwnedInbox
 from wampha.routing.ports import Cancellable
 from wampha.routing.rules.slow_policy import SlowPolicy
-from wampha.routing.sessions.end_reasons import NOT_RESUMED, Ending, EndReason
+from wampha.routing.sessions.end_reasons import (
+    CLIENTS_SILENT,
+    LOGINS_EXPIRED,
+    NOT_RESUMED,
+    SESSIONS_REPLACED,
+    Ending,
+    EndReason,
+)
 from wampha.state.stored_event import StoredEvent
 from wampha.system.memory import ChosenNames
 
@@ -80,6 +87,16 @@ _BACKLOG_DROPPED: Final = Disruption(
     "let them use QoS 1, or raise `session_messages_per_s` or `session_messages_burst`",
     repeats=1,
 )
+_DROPPED: Final = Disruption(
+    "mqtt_messages_dropped",
+    "messages for MQTT clients were dropped, mostly because a queue was full",
+    "remove the cause, which the audit log gives under `mqtt_undelivered`",
+)
+_DISRUPTIONS: Final = {
+    Reason.KEEP_ALIVE_TIMEOUT: CLIENTS_SILENT,
+    Reason.MAXIMUM_CONNECT_TIME: LOGINS_EXPIRED,
+    Reason.SESSION_TAKEN_OVER: SESSIONS_REPLACED,
+}
 _SHORTCUTS: Final = {
     wire.PUBLISH << 4: attrgetter("publisher.publish_plain"),
     wire.PUBLISH << 4 | 1 << 1: attrgetter("publisher.publish_acknowledged"),
@@ -442,6 +459,8 @@ class MqttSession(RouterClient, metaclass=_SessionType):
 
     def report_dropped(self, count: int, cause: str) -> None:
         self.gateway.host.counters.add("mqtt_messages_dropped", count)
+        if count:
+            self.gateway.host.counters.problems.count(_DROPPED, self.session, cause=cause)
         if count and self._clock.now() >= self._next_drop_log_at:
             self._next_drop_log_at = self._clock.now() + _DROPS_LOGGED_S
             self.gateway.host.audit.record("mqtt_undelivered", {**self.wamp.fields(), "count": count, "cause": cause})
@@ -512,6 +531,7 @@ class MqttSession(RouterClient, metaclass=_SessionType):
         self.subscriber.detach()
         self.publisher.detach()
         self.gateway.host.audit.record("detached", {**self.wamp.fields(), **ending.audit_fields()})
+        self.count_close(ending)
         self.peer = ClientAddress("offline", "", self.peer.transport, self.peer.serializer)
         self.set_online(is_online=False)
         now = self._clock.now()
@@ -599,7 +619,13 @@ class MqttSession(RouterClient, metaclass=_SessionType):
 
 def _ending(refused: Refused) -> Ending:
     cause = EndReason.VIOLATION if isinstance(refused, Violation) else EndReason.CUT
-    return Ending(cause, f"{refused.reason:#04x}", str(refused))
+    return Ending(
+        cause,
+        f"{refused.reason:#04x}",
+        str(refused),
+        is_routine=refused.reason is Reason.SHUTTING_DOWN,
+        disruption=_DISRUPTIONS.get(refused.reason),
+    )
 
 
 _PACKET_HANDLERS: Final[Mapping[type, Callable[[MqttSession, Any], None]]] = {

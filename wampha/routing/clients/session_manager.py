@@ -32,6 +32,7 @@ from wampha.routing.rules.auth_procedures import COMPONENT
 from wampha.routing.rules.client_features import ClientFeatures
 from wampha.routing.runtime.parts import Part
 from wampha.routing.runtime.work import ENDS, in_steps
+from wampha.routing.sessions.close_reasons import count_close
 from wampha.routing.sessions.details_like_crossbar import added_details, welcome_authextra
 from wampha.routing.sessions.end_reasons import (
     DRAINED,
@@ -387,6 +388,7 @@ class SessionManager(Part):
             return
         lasted_s = round(self._clock.now() - session.since, 1)
         self._audit.record(ending.cause.value, {**audit_fields(session), "lasted_s": lasted_s, **ending.audit_fields()})
+        count_close(self.counters.problems, session, ending)
         session.open = False
         del self.sessions[session.id]
         self.counters.values["sessions_closed"] += 1

@@ -19,8 +19,8 @@ from wampha.mqtt.wire.packets import Filter, Refused
 from wampha.routing.ports import Cancellable
 from wampha.routing.runtime.work import Steps, Task
 
-_OUTAGE_DELAYS_S: Final = (1, 2, 4, 8, 16, 30)  # the last one repeats
-_ERROR_DELAYS_S: Final = (1, 2, 4, 8, 16, 30, 60, 60)  # these end, because an authorizer's error may be its way to deny
+# In an outage, the last delay repeats. After an authorizer's own errors it does not, since they may be its way to deny.
+_DELAYS_S: Final = (1, 3, 8, 16, 30, 40, 40, 40)
 _GIVEN_UP: Final = Reason(
     "mqtt_filters_given_up",
     "MQTT clients were left without a filter, because their authorizer raised errors for three minutes",
@@ -115,10 +115,10 @@ class FilterRetries:
         if refused is None:
             delay_s = 0
         elif not isinstance(refused, AuthorizerError):
-            delay_s = _OUTAGE_DELAYS_S[min(retry.outages, len(_OUTAGE_DELAYS_S) - 1)]
+            delay_s = _DELAYS_S[min(retry.outages, len(_DELAYS_S) - 1)]
             retry.outages += 1
-        elif retry.errors < len(_ERROR_DELAYS_S):
-            delay_s = _ERROR_DELAYS_S[retry.errors]
+        elif retry.errors < len(_DELAYS_S):
+            delay_s = _DELAYS_S[retry.errors]
             retry.errors += 1
         else:
             self._wamp.host.counters.problems.count(_GIVEN_UP, session, retry.attempts[0].message.topic, str(refused))

@@ -68,7 +68,7 @@ def test_the_node_asks_again_and_adds_only_the_permitted_filters(failure):
     assert not hears(node, client, "cmd/b")
     assert len(node.audited("mqtt_refused")) == len(node.audited("denied")) == 2 < len(guard.asked)
     guard.answers = {"secret": NO}
-    node.pass_time(10, step_s=1)
+    node.pass_time(15, step_s=1)
     assert taken(node, client) == ["retained"]
     guard.answers = {}
     node.pass_time(100, step_s=10)

@@ -100,6 +100,7 @@ class PendingRequests(Part):
         self._counters.add("wants_timed_out")
         limit = self._limits.decide_timeout_s
         message = f"The cluster did not confirm this request within {limit:g} seconds; try again later."
-        error = Unavailable(message, UNCONFIRMED)
+        is_guest = pending_request.session.features.subscriber_pulls_retained  # it retries this error, but no limit's
+        error = Unavailable(message, UNCONFIRMED if is_guest else None)
         self._failures.add_refusal(pending_request.session, _NAMES.get(pending_request.code, "request"), "", error)
         pending_request.deny(error)

@@ -7,10 +7,9 @@ from itertools import chain, takewhile
 from operator import itemgetter
 from typing import Final, Generic, TypeVar
 
-import attrs
-
 from wampha.names.uri import EXACT, PREFIX, WILDCARD
 from wampha.names.uri_cache import UriCache
+from wampha.names.wildcard_tree import WildcardTree
 
 T = TypeVar("T")
 
@@ -89,25 +88,8 @@ def _compatible(component: str, other: str) -> bool:
     return component == other or "" in (component, other)
 
 
-def _literal_prefix_length(components: list[str], literal: int) -> int:
-    """Return the length of a wildcard pattern's text before its first empty component.
-
-    `literal` is a bit mask of the non-empty components.
-    """
-    length = 0
-    for index, component in enumerate(components, 1):
-        if not literal >> (len(components) - index) & 1:
-            return length
-        length += len(component) + 1
-    return length - 1
-
-
-@attrs.define(eq=False, repr=False)
-class _Node(Generic[T]):
-    """A node of the wildcard tree. Its children are keyed by URI component; the empty key matches any component."""
-
-    next: dict[str, _Node[T]] = attrs.Factory(dict)
-    value: T | None = None
+def _literal_places(pattern: str) -> set[int]:
+    return {place for place, component in enumerate(pattern.split(".")) if component}
 
 
 class PatternIndex(Generic[T]):
@@ -120,15 +102,16 @@ class PatternIndex(Generic[T]):
     its results until a change could affect them.
     """
 
-    __slots__ = ("_cache", "_cache_writer", "_lengths", "_tables", "_tree", "size")
+    __slots__ = ("_cache", "_cache_writer", "_lengths", "_tables", "_tree", "characters", "size")
 
     def __init__(self) -> None:
         self._tables: Final[dict[str, dict[str, T]]] = {EXACT: {}, PREFIX: {}, WILDCARD: {}}
         self._lengths: dict[int, int] = {}  # prefix length -> number of such prefixes; longest first
-        self._tree: _Node[T] = _Node()
+        self._tree: Final[WildcardTree[T]] = WildcardTree()
         self._cache_writer: Final[UriCache[str, tuple[T, ...]]] = UriCache()
         self._cache: Final = self._cache_writer.entries
         self.size = 0  # the number of patterns; faster than `len`
+        self.characters = 0  # the total length of the patterns
 
     def __len__(self) -> int:
         return self.size
@@ -149,6 +132,7 @@ class PatternIndex(Generic[T]):
         assert uri not in table, "the pattern is already in the index"
         table[uri] = value
         self.size += 1
+        self.characters += len(uri)
         if match == EXACT:
             self._cache.pop(uri, None)
             return
@@ -156,7 +140,7 @@ class PatternIndex(Generic[T]):
         if match == PREFIX:
             self._count_length(len(uri), 1)
         else:
-            self._node_for(uri).value = value
+            self._tree.put(uri, value)
 
     def replace(self, match: str, uri: str, value: T) -> None:
         """Replace a pattern's value. Raises KeyError if the pattern is not in the index."""
@@ -169,12 +153,13 @@ class PatternIndex(Generic[T]):
             return
         self._cache.clear()
         if match == WILDCARD:
-            self._node_for(uri).value = value
+            self._tree.put(uri, value)
 
     def remove(self, match: str, uri: str) -> None:
         """Remove a pattern. Raises KeyError if it is not in the index."""
         del self._tables[match][uri]
         self.size -= 1
+        self.characters -= len(uri)
         if match == EXACT:
             self._cache.pop(uri, None)
             return
@@ -182,7 +167,7 @@ class PatternIndex(Generic[T]):
         if match == PREFIX:
             self._count_length(len(uri), -1)
         else:
-            self._prune(uri)
+            self._tree.remove(uri)
 
     def match(self, uri: str) -> tuple[T, ...]:
         """Return the values of all patterns that match a concrete URI. The result is cached.
@@ -230,22 +215,11 @@ class PatternIndex(Generic[T]):
 
     def _narrowest_wildcards(self, uri: str) -> Sequence[tuple[int, T]]:
         """Return (length of the literal prefix, value) for each of the narrowest matching wildcard patterns."""
-        components = uri.split(".")
-        nodes = [(self._tree, 0)]  # (matching node, bit mask of literal components with the last one lowest)
-        for component in components:
-            children = []
-            for node, literal in nodes:
-                if (child := node.next.get(component)) is not None:
-                    children.append((child, 2 * literal + 1))
-                if (child := node.next.get("")) is not None:
-                    children.append((child, 2 * literal))
-            if not children:
-                return ()
-            nodes = children
-        found = [(literal, node.value) for node, literal in nodes if node.value is not None]
+        found = list(self._tree.search(uri))
         if len(found) > 1:
-            found = [each for each in found if not any(each[0] | other == other != each[0] for other, _ in found)]
-        return [(_literal_prefix_length(components, literal), value) for literal, value in found]
+            places = {pattern: _literal_places(pattern) for pattern, _ in found}
+            found = [each for each in found if not any(places[each[0]] < other for other in places.values())]
+        return [(len(beginning(WILDCARD, pattern)), value) for pattern, value in found]
 
     def _search(self, uri: str) -> Iterator[T]:
         exact = self._tables[EXACT].get(uri)
@@ -256,20 +230,8 @@ class PatternIndex(Generic[T]):
             if length <= len(uri) and (value := prefixes.get(uri[:length])) is not None:
                 yield value
         if self._tables[WILDCARD]:
-            yield from self._search_tree(uri.split("."))
-
-    def _search_tree(self, components: list[str]) -> Iterator[T]:
-        stack = [(self._tree, 0)]
-        while stack:
-            node, depth = stack.pop()
-            if depth == len(components):
-                if node.value is not None:
-                    yield node.value
-                continue
-            # Push the literal component last, so that it is visited first.
-            for component in ("", components[depth]):
-                if (child := node.next.get(component)) is not None:
-                    stack.append((child, depth + 1))
+            for _, found in self._tree.search(uri):
+                yield found
 
     def _count_length(self, length: int, change: int) -> None:
         count = self._lengths.get(length, 0) + change
@@ -280,21 +242,3 @@ class PatternIndex(Generic[T]):
         else:
             self._lengths[length] = count
             self._lengths = dict(sorted(self._lengths.items(), reverse=True))
-
-    def _node_for(self, uri: str) -> _Node[T]:
-        node = self._tree
-        for component in uri.split("."):
-            node = node.next.setdefault(component, _Node())
-        return node
-
-    def _prune(self, uri: str) -> None:
-        path = [self._tree]
-        components = uri.split(".")
-        for component in components:
-            path.append(path[-1].next[component])
-        path[-1].value = None
-        for node, component in zip(reversed(path[:-1]), reversed(components), strict=True):
-            child = node.next[component]
-            if child.next or child.value is not None:
-                return
-            del node.next[component]

@@ -1,5 +1,7 @@
 """PatternIndex: advanced profile, "Pattern-based Subscription"."""
 
+import tracemalloc
+
 import pytest
 
 from wampha.names.patterns import PatternIndex, beginning, matcher
@@ -132,3 +134,22 @@ def test_matcher_and_literal_prefix(match: str, pattern: str, begun: str, hits: 
     assert beginning(match, pattern) == begun
     assert [uri for uri in hits + misses if matcher(match, pattern)(uri)] == hits
     assert all(uri.startswith(begun) for uri in hits)
+
+
+def test_a_long_wildcard_pattern_takes_little_more_memory_than_its_text() -> None:
+    """That also holds for two that differ only at their ends, and after shorter ones have come and gone."""
+    stems = [f"user.{number}." + ".abcdefghijklmn" * 60 for number in range(20)]
+    index: PatternIndex[int] = PatternIndex()
+    tracemalloc.start()
+    try:
+        for stem in stems:
+            index.add("wildcard", f"{stem}.a", 1)
+            index.add("wildcard", f"{stem}.b", 2)
+            for shorter in (stem.rsplit(".", count)[0] for count in range(1, 60, 3)):
+                index.add("wildcard", shorter, 3)
+                index.remove("wildcard", shorter)
+        used, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert used < 3 * index.characters
+    assert index.match(stems[0].replace("..", ".x.") + ".b") == (2,)

@@ -40,6 +40,13 @@ class Limits(BaseModel):
         description="maximum number of lists, objects, keys and scalars in a message; a message with more is refused, "
         "because each needs far more memory after decoding than on the wire",
     )
+    message_special_values_max: Added[int] = Field(
+        0,
+        ge=0,
+        le=16 * MIB,
+        description="maximum number of CBOR tags or MessagePack extensions, such as dates, in a message; with "
+        "non-string map keys, all elements count. Such values are slow to check and convert. 0: no limit",
+    )
     uri_bytes_max: int = Field(1024, ge=64, le=65535, description="maximum length of a URI, in bytes of UTF-8")
     uri_components_max: int = Field(
         64,
@@ -97,8 +104,8 @@ class Limits(BaseModel):
         ge=0,
         le=90,
         description="part of the memory limit of the container or service (cgroup) that is kept for connected clients; "
-        "with less free memory, new clients are refused. Stored events are refused with up to twice as much free. "
-        "0: refuse neither",
+        "with less free memory, new clients are refused. Stored events, subscriptions and registrations are refused "
+        "with up to twice as much free. 0: refuse none of these",
     )
     undecided_bytes_max: Live[int] = Field(
         8 * KIB,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from decimal import Decimal
 from typing import Any, NamedTuple
 
 import pytest
@@ -50,6 +51,10 @@ def publish_deep_payload(site: FileSite) -> None:
 
 def publish_many_elements(site: FileSite) -> None:
     site.join().publish("a", [0] * 1500)
+
+
+def publish_many_decimals(site: FileSite) -> None:
+    site.join(serializer="cbor").publish("a", [Decimal(1)] * 1500)
 
 
 def publish_to_long_topic(site: FileSite) -> None:
@@ -126,6 +131,7 @@ NODE_CASES = [
     *ROLE_CASES,
     Case("nesting_depth_max", publish_deep_payload, 4, 10),
     Case("message_elements_max", publish_many_elements, 1000, 2000),
+    Case("message_special_values_max", publish_many_decimals, 1000, 2000),
     Case("uri_components_max", publish_to_long_topic, 4, 5),
     Case("options_bytes_max", publish_large_options, KIB, 2 * KIB),
     Case("publish_receivers_max", exclude_two_sessions, 1, 2),

@@ -6,8 +6,8 @@ import gc
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from wampha.collector import uncollected
 from wampha.errors import WamphaError
-from wampha.system.memory import uncollected
 
 
 def errors_with_frames() -> list[WamphaError]:

@@ -7,7 +7,7 @@ from wampha.config.extensions import EXTENSIONS
 EXTENSION_PACKAGES = {entry.path.split(".")[1] for entry in EXTENSIONS.values()}
 # Each layer imports only from those above it. `ledger` and `cluster` are peers and do not import each other.
 LAYERS: tuple[tuple[str, ...], ...] = (
-    ("disruptions", "errors", "limits", "marks", "metrics", "problems", "stages", "status"),
+    ("collector", "disruptions", "errors", "limits", "marks", "metrics", "problems", "stages", "status"),
     ("names",),
     ("messages",),
     ("state",),

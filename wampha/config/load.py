@@ -13,6 +13,7 @@ from pydantic import ValidationError
 from pydantic_core import ErrorDetails
 
 from wampha.cluster.encryption import handshake_error, link_context
+from wampha.collector import uncollected
 from wampha.config import (
     access_warnings,
     authorities,
@@ -36,7 +37,6 @@ from wampha.config.schema import Settings
 from wampha.config.tls import ClusterTls, Tls
 from wampha.config.yaml_document import Document, PathInFile, is_world_readable, parse_scalar, read
 from wampha.errors import ConfigError
-from wampha.system.memory import uncollected
 from wampha.system.tls import CertificateError, files_of, has_signed, out_of_date, read_certificates
 from wampha.transport.tls import Certificates
 

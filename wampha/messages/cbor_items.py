@@ -47,18 +47,23 @@ def skip(data: bytes, at: int, stop: int) -> int:
     """
     pending = 1
     while pending and at <= stop:
-        major = data[at] >> 5
-        pending = pending - 1
-        if data[at] & 31 == _INDEFINITE and BYTES <= major <= MAP:
+        head = data[at]
+        major = head >> 5
+        count = head & 31
+        pending -= 1
+        if count < ONE_BYTE_FOLLOWS:  # the usual case needs no call
+            at += 1
+        elif count == _INDEFINITE and BYTES <= major <= MAP:
             at += 1
             while at <= stop and data[at] != BREAK:
                 at = skip(data, at, stop)
             at += 1
             continue
-        count, at = argument(data, at, major)
-        if major in (BYTES, TEXT):
+        else:
+            count, at = argument(data, at, major)
+        if BYTES <= major <= TEXT:
             at += count
-        elif major in (LIST, MAP):
+        elif LIST <= major <= MAP:
             pending += count if major == LIST else 2 * count
         elif major == TAG:
             pending += 1
@@ -82,11 +87,20 @@ def split(data: bytes) -> list[bytes]:
 def has_misplaced_set(data: bytes) -> bool:
     """Return True if a fraction or set in the well-formed `data` has a set as its content, instead of a list."""
     at = outer = 0
-    while at < len(data):
+    end = len(data)
+    while at < end:
         major = data[at] >> 5
-        count, at = (0, at + 1) if data[at] & 31 == _INDEFINITE else argument(data, at, major)
+        count = data[at] & 31
+        if count < ONE_BYTE_FOLLOWS:  # the usual case needs no call
+            at += 1
+        elif count == _INDEFINITE:
+            count = 0
+            at += 1
+        else:
+            count, at = argument(data, at, major)
         if major != TAG:
-            at = at + (count if major in (BYTES, TEXT) else 0)
+            if BYTES <= major <= TEXT:
+                at += count
             outer = 0
         elif count == _SET and outer in _TAGS_OF_LISTS:
             return True

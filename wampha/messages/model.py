@@ -191,6 +191,7 @@ class InvalidPayload(Hot, frozen=True):
     message: Publish | Call | Yield | Error | Subscribe | Unsubscribe | Register | Unregister | Cancel
     error: WampError
     wrong_argument: bool = False
+    is_unread: bool = False  # the header alone is the cause, so the payload was not parsed
 
 
 Received = Publish | Call | Yield | Error | Subscribe | Unsubscribe | Register | Unregister | Cancel | InvalidPayload

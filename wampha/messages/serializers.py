@@ -51,7 +51,11 @@ class Wire:
         self._counters = counters
         reader = _READERS[self.family](options, depth_max, limits.message_elements_max)
         self._read: Callable[[bytes], Any] = reader.read
-        self._fallback = FallbackReader(family=self.family, fast=reader, limits=limits, counters=counters)
+        self._fallback = FallbackReader(
+            family=self.family, fast=reader, limits=limits, counters=counters, transcoder=writer.transcoder
+        )
+        if self.BINARY and limits.message_special_values_max:
+            self._read = self._fallback.read_with_tag_limit
         self._hellos: dict[bytes, Any] = {}  # serialized -> parsed
         self.encode: Callable[[Any], bytes] = writer.write
         """Serialize one `model` message, without framing. Raises `Untranscodable`."""
@@ -84,6 +88,10 @@ class Wire:
     def parse_head(self, head: bytes) -> Any:
         """Return the request that an oversized message begins with, or None if that request cannot fail alone."""
         return self._fallback.read_head(head)
+
+    def parse_header(self, head: bytes) -> Any:
+        """Return the message that begins with `head`, without its payload, or None if only `parse` can read it."""
+        return self._fallback.read_header(head)
 
     def _read_fallback(self, data: bytes, error: Exception) -> Any:
         """Parse a message that the fast reader rejected, such as HELLO. Cache a short HELLO that names no user."""

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 import msgspec
 
+from wampha.collector import uncollected
 from wampha.errors import InvalidArgument, PayloadSizeExceeded, ProtocolViolation, WampError
 from wampha.limits import KIB, Limits
 from wampha.messages import openings, validation
@@ -13,13 +14,14 @@ from wampha.messages.bare_requests import bare_request
 from wampha.messages.carrying import MalformedPayload, PayloadTooDeep, payload_of
 from wampha.messages.cbor_items import BREAK, SELF_DESCRIBED
 from wampha.messages.cbor_reading import CborReader
-from wampha.messages.loading import load_untrusted, portable, reason_of
+from wampha.messages.loading import TooManySpecialValues, load_untrusted, portable, reason_of
 from wampha.messages.model import Call, InvalidPayload, Publish
 from wampha.messages.options import BadOptions, TooDeep, is_transparent
 from wampha.messages.parts import Parts, split
+from wampha.messages.payload import Transcoder
 from wampha.messages.reading import JsonReader, MsgpackReader
 from wampha.messages.validation import WrongArgument, json_exceeds, tree_exceeds
-from wampha.messages.values import CBOR, JSON, MSGPACK, Family, Untranscodable, dump
+from wampha.messages.values import CBOR, JSON, MSGPACK, Family, Untranscodable, dump_large
 from wampha.metrics import Counters
 
 FORMAT_NAMES: Final = {Family.JSON: "JSON", Family.MSGPACK: "MessagePack", Family.CBOR: "CBOR"}
@@ -45,13 +47,24 @@ class FallbackReader:
     """
 
     def __init__(
-        self, *, family: Family, fast: JsonReader | MsgpackReader | CborReader, limits: Limits, counters: Counters
+        self,
+        *,
+        family: Family,
+        fast: JsonReader | MsgpackReader | CborReader,
+        limits: Limits,
+        counters: Counters,
+        transcoder: Transcoder,
     ) -> None:
         self._family: Final = family
         self._fast: Final = fast
         self._counters: Final = counters
+        self._transcoder: Final = transcoder
+        self._limits: Final = limits
         self._depth_max: Final = limits.nesting_depth_max
         self._elements_max: Final = limits.message_elements_max
+        self._header_elements_max: Final = min(
+            self._elements_max, limits.message_special_values_max or self._elements_max
+        )
         self._options_bytes_max: Final = limits.options_bytes_max
         self._opening_bytes_max: Final = opening_bytes_max(limits)
 
@@ -60,9 +73,25 @@ class FallbackReader:
 
         Raise TooManyElements if the header alone has too many, or no payload can be split off.
         """
-        reason = f"the message has more than {self._elements_max} lists, maps, keys and scalars"
-        parts = self._split(data)
-        if parts is None or validation.exceeds(self._family, parts.header, self._elements_max):
+        return self._refuse_size(data, f"the message has more than {self._elements_max} lists, maps, keys and scalars")
+
+    def read_with_tag_limit(self, data: bytes) -> Any:
+        """Call the fast reader, unless the message has too many CBOR tags or MessagePack extensions.
+
+        In that case, return `InvalidPayload` or raise TooManyElements, like `refuse_elements`.
+        """
+        tags_max = self._limits.message_special_values_max
+        if len(data) <= tags_max or not validation.tags_exceed(self._family, data, tags_max):
+            return self._fast.read(data)
+        return self._refuse_size(
+            data,
+            f"the message has more than {tags_max} dates, decimals and other tagged values "
+            "(limits.message_special_values_max); send them as strings or numbers",
+        )
+
+    def _refuse_size(self, data: bytes, reason: str) -> InvalidPayload:
+        parts = self._split(data.removeprefix(SELF_DESCRIBED) if self._family is CBOR else data)
+        if parts is None or validation.exceeds(self._family, parts.header, self._header_elements_max):
             raise TooManyElements(reason)
         self._counters.add("messages_too_many_elements")
         return InvalidPayload(self._header(parts), PayloadSizeExceeded(f"The payload cannot be forwarded: {reason}."))
@@ -103,6 +132,16 @@ class FallbackReader:
         except ProtocolViolation:
             return request
 
+    def read_header(self, head: bytes) -> Any:
+        """Return the message that `head` begins, without its payload. Return None for an unusual header."""
+        parts = self._split(head + _LIST_ENDS[self._family])
+        if parts is None:
+            return None
+        try:
+            return self._fast.read(parts.header)
+        except Exception:  # parsing the whole message explains the error
+            return None
+
     def read(self, data: bytes, error: Exception) -> Any:
         """Parse a message after the fast reader raised `error`. Return `InvalidPayload` if only the payload is refused.
 
@@ -118,6 +157,7 @@ class FallbackReader:
                 return self._read_slowly(data, fast_error)
         return self._read_slowly(data, error)
 
+    @uncollected()  # the decoded values have no cycles, and are freed at once
     def _read_slowly(self, data: bytes, error: Exception) -> Any:
         parts = self._split(data)
         if parts is not None:
@@ -149,7 +189,9 @@ class FallbackReader:
         """Return the message with its parsed payload, or with an error (`InvalidPayload`). Raises MalformedPayload."""
         options = getattr(message, "details" if parts.code == _ERROR else "options")
         try:
-            payload = payload_of(self._family, parts, sealed=is_transparent(options), depth_max=self._depth_max)
+            payload = payload_of(
+                self._family, parts, sealed=is_transparent(options), limits=self._limits, transcoder=self._transcoder
+            )
         except PayloadTooDeep as refusal:
             self._counters.add("messages_too_deep")
             return InvalidPayload(message, refusal.without_frames())
@@ -177,7 +219,7 @@ class FallbackReader:
         with the original `error` as the reason.
         """
         try:
-            return self._fast.read(dump(self._family, message))
+            return self._fast.read(dump_large(self._family, message))
         except ProtocolViolation:
             raise
         except Exception:  # libraries raise all kinds of errors for untrusted input
@@ -190,15 +232,18 @@ class FallbackReader:
         try:
             if self._family is JSON:
                 str(data, "utf8")
-            message = load_untrusted(self._family, data, depth_max=depth_max)
+            message = load_untrusted(
+                self._family, data, depth_max=depth_max, special_max=self._limits.message_special_values_max
+            )
         except RecursionError:
             raise TooDeep(too_deep) from None
-        except Untranscodable as error:
+        except (Untranscodable, TooManySpecialValues) as error:
             raise BadOptions(f"the message cannot be read: {error}") from None
         except Exception as error:  # libraries raise all kinds of errors for untrusted input
             name = FORMAT_NAMES[self._family]
             raise ProtocolViolation(f"the message is not valid {name}: {reason_of(error)}") from None
-        if tree_exceeds(message, depth_max) or (self._family is JSON and json_exceeds(data, depth_max)):
+        is_too_deep = json_exceeds(data, depth_max) if self._family is JSON else tree_exceeds(message, depth_max)
+        if is_too_deep:
             raise TooDeep(too_deep)
         validation.convert_float_ids(message)
         return message

@@ -6,11 +6,12 @@ explain what is wrong with a message.
 
 from __future__ import annotations
 
+import gc
 import re
 from array import array
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from itertools import accumulate, chain
+from itertools import accumulate
 from typing import Any, Final, NamedTuple
 
 import cbor2
@@ -307,7 +308,10 @@ def tree_exceeds(value: Any, depth_max: int) -> bool:
     for _ in range(depth_max):
         if not level:
             return False
-        below = chain.from_iterable(map(_content, level))
+        below = [each.value for each in level if type(each) is _TAG]
+        if below:
+            level = [each for each in level if type(each) is not _TAG]
+        below += gc.get_referents(*level)  # their elements, without a call for each; see `check_libraries`
         level = [child for child in below if type(child) in _CONTAINERS]
     return bool(level)
 
@@ -318,6 +322,7 @@ def _content(container: Any) -> Iterable[Any]:
     return (container.value,) if type(container) is cbor2.CBORTag else container
 
 
+_TAG: Final = cbor2.CBORTag
 _CONTAINERS: Final = frozenset((list, dict, tuple, cbor2.CBORTag))  # cbor2 decodes a list inside a tag as a tuple
 
 
@@ -334,6 +339,13 @@ def exceeds(family: Family, data: bytes, elements_max: int) -> bool:
     A malformed message is counted up to its first error. In JSON, an empty list or map counts twice.
     """
     return _EXCEEDS[family](data, elements_max)
+
+
+def tags_exceed(family: Family, data: bytes, tags_max: int) -> bool:
+    """Return True if CBOR data has more than `tags_max` tags, or MessagePack data more than so many extensions."""
+    if family is Family.CBOR:
+        return _CBOR_HEADS.have_more(data, _CBOR_TAGS, tags_max)
+    return _MSGPACK_HEADS.have_more(data, _MSGPACK_TAGS, tags_max)
 
 
 def _json_exceeds(data: bytes, elements_max: int) -> bool:
@@ -365,6 +377,20 @@ class _Heads:
             size = sizes[data[at]]
             at += size or self._size(data, at)
         return at < end
+
+    def have_more(self, data: bytes, heads: bytes, count_max: int) -> bool:
+        """Return True if more than `count_max` elements of `data` begin with one of the bytes in `heads`."""
+        if len(data) - len(data.translate(None, heads)) <= count_max:
+            return False
+        sizes = self._sizes
+        end = len(data)
+        count = at = 0
+        while at < end and count <= count_max:
+            head = data[at]
+            if head in heads:
+                count += 1
+            at += sizes[head] or self._size(data, at)
+        return count > count_max
 
     def _size(self, data: bytes, at: int) -> int:
         width, before = self._with_length[data[at]]
@@ -398,9 +424,13 @@ _MSGPACK_WITH_LENGTH: Final = _MSGPACK_BINARY | _MSGPACK_EXTENSIONS | _MSGPACK_T
 _CBOR_STRINGS: Final = {
     major << 5 | 24 + step: (width, 1 + width) for major in (2, 3) for step, width in _WIDTHS.items()
 }
+_MSGPACK_TAGS: Final = bytes((*_MSGPACK_EXTENSIONS, *range(0xD4, 0xD9)))
+_CBOR_TAGS: Final = bytes(range(0xC0, 0xDC))
+_MSGPACK_HEADS: Final = _Heads(map(_msgpack_size, range(256)), _MSGPACK_WITH_LENGTH)
+_CBOR_HEADS: Final = _Heads(map(_cbor_size, range(256)), _CBOR_STRINGS)
 
 _EXCEEDS: Final[Mapping[Family, Callable[[bytes, int], bool]]] = {
     Family.JSON: _json_exceeds,
-    Family.MSGPACK: _Heads(map(_msgpack_size, range(256)), _MSGPACK_WITH_LENGTH).exceed,
-    Family.CBOR: _Heads(map(_cbor_size, range(256)), _CBOR_STRINGS).exceed,
+    Family.MSGPACK: _MSGPACK_HEADS.exceed,
+    Family.CBOR: _CBOR_HEADS.exceed,
 }

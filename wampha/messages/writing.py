@@ -57,7 +57,7 @@ class JsonWriter:
     """
 
     def __init__(self, transcoder: Transcoder) -> None:
-        self._transcoder: Final = transcoder
+        self.transcoder: Final = transcoder
         self._encode: Final = msgspec.json.Encoder().encode
 
     def write(self, message: Any) -> bytes:
@@ -67,7 +67,7 @@ class JsonWriter:
             values = tuple(map(_text_for_binary, values))
         if not with_payload or not (payload := message.payload).count:
             return self._encode(values)
-        data = payload.data if payload.family is JSON else self._transcoder.data(payload, JSON)
+        data = payload.data if payload.family is JSON else self.transcoder.data(payload, JSON)
         return self._encode(values + (Raw(data),))  # noqa: RUF005 - `*values` would build a list first
 
 
@@ -75,7 +75,7 @@ class MsgpackWriter:
     """Serializes messages as MessagePack. A list starts with 0x90 plus its number of elements."""
 
     def __init__(self, transcoder: Transcoder) -> None:
-        self._transcoder: Final = transcoder
+        self.transcoder: Final = transcoder
         self._encode: Final = msgspec.msgpack.Encoder().encode
 
     def write(self, message: Any) -> bytes:
@@ -83,7 +83,7 @@ class MsgpackWriter:
         values = header(message)
         if not with_payload or not (payload := message.payload).count:
             return self._encode(values)
-        data = payload.data if payload.family is MSGPACK else self._transcoder.data(payload, MSGPACK)
+        data = payload.data if payload.family is MSGPACK else self.transcoder.data(payload, MSGPACK)
         if payload.count == 1:
             return self._encode(values + (Raw(data),))  # noqa: RUF005 - `*values` would build a list first
         return b"%c%b%b" % (0x90 + len(values) + payload.count, self._encode(values)[1:], data)
@@ -93,7 +93,7 @@ class CborWriter:
     """Serializes messages as CBOR. A list starts with 0x80 plus its length. Ids bypass cbor2, which is slower."""
 
     def __init__(self, transcoder: Transcoder) -> None:
-        self._transcoder: Final = transcoder
+        self.transcoder: Final = transcoder
 
     def write(self, message: Any) -> bytes:
         header, _, with_payload = _LAYOUTS[type(message)]
@@ -105,7 +105,7 @@ class CborWriter:
                 parts.append(_unsigned(field))
             else:
                 parts.append(cbor2.dumps(field) if field else _EMPTY[type(field)])
-        parts.append(payload.data if payload.family is CBOR else self._transcoder.data(payload, CBOR))
+        parts.append(payload.data if payload.family is CBOR else self.transcoder.data(payload, CBOR))
         return b"".join(parts)
 
 

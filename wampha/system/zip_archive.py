@@ -21,8 +21,8 @@ from itertools import chain
 from typing import Final, NamedTuple
 from zipfile import ZIP_DEFLATED, ZIP_STORED, BadZipFile, ZipFile, ZipInfo
 
+from wampha.collector import uncollected
 from wampha.limits import KIB, MIB
-from wampha.system.memory import uncollected
 
 _LIST_BYTES_MAX: Final = 4 * MIB  # about 40,000 files, which take 35 MB and half a second to parse
 # Each directory above a file takes an entry with its whole path. These limits keep that below some 50 MB.

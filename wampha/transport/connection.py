@@ -9,6 +9,7 @@ from typing import Any, ClassVar, Final, cast
 from twisted.python.failure import Failure
 
 from wampha.auth.steps import BrowserCookie, Certificate
+from wampha.collector import uncollected
 from wampha.disruptions import UNKNOWN_USER, Identity, Reason
 from wampha.errors import InvalidArgument, PayloadSizeExceeded, ProtocolViolation, RetryLater, WamphaError
 from wampha.messages.headers import Unwanted, message_type
@@ -53,6 +54,7 @@ _EXTRA_FRAMES_MAX: Final = 256  # pings, pongs and fragments per event-loop iter
 _LONG_FRAME: Final = 32 * 1024  # bytes; only frames at least this long are read ahead
 _READ_AHEAD_MAX: Final = 512 * 1024  # bytes of long frames per event-loop iteration: about 1 ms
 _HEADER_BYTES: Final = 14  # bytes in the longest frame header, which is WebSocket's
+_COSTLY_BYTES: Final = 96 * 1024  # the permission for a longer message is checked before its payload is parsed
 LONG_MESSAGE: Final = 1024 * 1024  # bytes; a longer message is parsed in one iteration and routed in another
 
 
@@ -323,7 +325,7 @@ class ClientConnection:
         If the router cannot accept it yet, keep it and pause input. An invalid message gets ABORT.
         """
         assert self._client_handler is not None and self._serializer is not None
-        if len(body) > OPENING_BYTES and (self._refuses(body) or self._defers(body)):
+        if len(body) > OPENING_BYTES and (self._refuses(body) or self._routes_costly(body)):
             return
         try:
             message = self._serializer.parse(body)
@@ -370,19 +372,36 @@ class ClientConnection:
         self.on_invalid_message(body)
         self._client_handler.violated(violation)
 
-    def _defers(self, body: bytes) -> bool:
-        """Return True if the message exceeds 1 MiB. In that case, parse it now, pause input, and route it later."""
-        assert self._serializer is not None
-        if len(body) <= LONG_MESSAGE:
+    def _routes_costly(self, body: bytes) -> bool:
+        """If the message may be slow to parse, handle it and return True. Above 1 MiB, route it after a pause."""
+        assert self._client_handler is not None
+        if len(body) <= _COSTLY_BYTES:
             return False
         try:
-            self._set_pending(self._serializer.parse(body))
+            message = self._parse_if_permitted(body)
         except ProtocolViolation as violation:
             self._malformed(body, violation)
-        else:
+            return True
+        if len(body) > LONG_MESSAGE:
+            self._set_pending(message)
             self.stop_flow()
             self.service.write_batcher.resume_later(self)
+            return True
+        try:
+            self._client_handler.receive(message)
+        except RetryLater as later:
+            self._wait_with(message, later)
         return True
+
+    def _parse_if_permitted(self, body: bytes) -> Any:
+        """Return the parsed message, or the refusal of a forbidden request. Raises ProtocolViolation."""
+        assert self._client_handler is not None and self._serializer is not None
+        if self._client_handler.session is not None:
+            header = self._serializer.parse_header(body[:_COSTLY_BYTES])
+            if refusal := self._client_handler.refusal_of(header):
+                return refusal
+        with uncollected():  # the decoded values have no cycles, and are freed at once
+            return self._serializer.parse(body)
 
     def _refuses(self, body: bytes) -> bool:
         """Send ABORT and return True if a message exceeds `opening_bytes_max`.

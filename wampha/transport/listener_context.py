@@ -49,6 +49,9 @@ class ClientHandler(Protocol):
     def receive(self, message: Any) -> None:
         """Route a client's message. Raises only RetryLater; the caller then keeps the message and retries it."""
 
+    def refusal_of(self, header: Any) -> Any:
+        """Return a message to route in place of a forbidden request with this header, or else None."""
+
     def violated(self, violation: ProtocolViolation) -> None: ...
 
     def undelivered(self, error: Any) -> None: ...

@@ -15,6 +15,7 @@ from twisted.logger import capturedLogs
 
 from tests.unit.ledger.backups import origin
 from tests.unit.ledger.harness import Bench, Pieces
+from wampha.collector import uncollected
 from wampha.ledger.consensus import snapshots
 from wampha.ledger.consensus.replication import BATCHES_MAX
 from wampha.ledger.consensus.snapshots import WINDOW_BYTES, Snapshot, SnapshotSender
@@ -35,7 +36,6 @@ from wampha.state.machine import Machine
 from wampha.state.snapshot import Decoder, Encoder, encode
 from wampha.state.stored_event import StoredEvent
 from wampha.state.tables import Tables
-from wampha.system.memory import uncollected
 
 DATA_BYTES = 4_000_000
 ENDS = ((b"", 8, 1), (b"", 9, 1))

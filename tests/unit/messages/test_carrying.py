@@ -135,7 +135,7 @@ def with_payload(family: Family, head: list[Any], payload: bytes) -> bytes:
     return bytes((data[0] + 1 + two,)) + data[1:] + payload
 
 
-@pytest.mark.limit("_DIGITS_MAX")  # ERROR invalid_argument
+@pytest.mark.limit("DIGITS_MAX")  # ERROR invalid_argument
 @pytest.mark.parametrize(("family", "payload", "sentence"), REFUSED)
 def test_an_undeliverable_payload_fails_only_its_request(family: Family, payload: bytes, sentence: str) -> None:
     for head, kind in [

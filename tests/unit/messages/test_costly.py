@@ -105,3 +105,16 @@ def test_ordinary_numbers_pass(number: Any) -> None:
 def test_many_string_keys_pass(family: Family) -> None:
     keys = {f"k{number}": number for number in range(10_000)}
     assert Wire().parse(family, [16, 1, {}, "a.topic", [keys]]).payload.args() == [keys]
+
+
+@pytest.mark.limit("_KEY_LEVELS_MAX")  # ERROR invalid_argument
+@pytest.mark.parametrize(
+    ("family", "level"),
+    [(Family.MSGPACK, b"\x81"), (Family.MSGPACK, b"\x81\x91"), (Family.CBOR, b"\xa1"), (Family.CBOR, b"\xa1\xd8\x63")],
+)
+def test_keys_in_keys_are_refused_before_their_text_grows_exponentially(family: Family, level: bytes) -> None:
+    def nested(count: int) -> bytes:
+        return holding(family, [16, 1, {}, "a.topic", ["here"]], level * count + b"\x01" * (count + 1))
+
+    assert Wire()[family].parse(nested(4)).payload.data_in(Family.JSON).count(b"{") == 4
+    assert "more than 4 levels" in Wire().refusal(family, nested(5))

@@ -9,9 +9,9 @@ import cbor2
 import pytest
 
 from tests.support.wire import Wire
+from wampha.collector import uncollected
 from wampha.messages.model import InvalidPayload
 from wampha.messages.payload import Family
-from wampha.system.memory import uncollected
 
 SELF_DESCRIBED = b"\xd9\xd9\xf7"
 REFUSED = {

@@ -53,3 +53,9 @@ def test_msgspec_writes_values_outside_json_as_javascript_does() -> None:
     assert msgspec.json.encode(2**70) == str(2**70).encode()
     with pytest.raises(OverflowError):
         msgspec.msgpack.encode(2**64)
+
+
+def test_a_node_does_not_start_if_python_hides_the_keys_of_a_dict(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("gc.get_referents", lambda *_: [1, 2, 3])
+    with pytest.raises(StartError, match="CPython"):
+        Wire()

@@ -11,6 +11,7 @@ import pytest
 
 from tests.support.core import ALL, FakeClock, Node
 from wampha.auth.steps import CallProcedure, ProcedureResult
+from wampha.collector import uncollected
 from wampha.errors import AwaitingAuthorization
 from wampha.limits import Limits
 from wampha.messages.model import Call, Error, Publish
@@ -21,7 +22,6 @@ from wampha.plugins.extension import PluginsExtension
 from wampha.routing.failures import GROUPS
 from wampha.routing.rules.named_permissions import static_permissions
 from wampha.routing.rules.permissions import Permission
-from wampha.system.memory import uncollected
 
 YES = ProcedureResult(True)
 

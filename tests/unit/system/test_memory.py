@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from wampha.system.memory import uncollected
+from wampha.collector import uncollected
 
 MIB = 1024 * 1024
 # Allocates and frees six blocks repeatedly. Prints if the tuning applied, the page faults, and the memory still held.

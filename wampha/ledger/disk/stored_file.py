@@ -8,6 +8,7 @@ from typing import IO, Final, cast
 import attrs
 import msgspec
 
+from wampha.collector import uncollected
 from wampha.ledger.disk import backup_file, journal_file
 from wampha.ledger.disk.backup_file import TRAILER_BYTES, Origin, TrailerCheck
 from wampha.ledger.disk.journal_file import FrameReader
@@ -16,7 +17,6 @@ from wampha.ledger.disk.stored_data import Position, StoredData
 from wampha.metrics import Counters
 from wampha.state.commands import UnreadableError
 from wampha.state.machine import Machine
-from wampha.system.memory import uncollected
 
 BACKUP: Final = "backup"
 JOURNAL: Final = "journal"

@@ -38,6 +38,7 @@ from wampha.messages.model import (
     Yield,
 )
 from wampha.names.uri import SESSION_STAY
+from wampha.routing.clients.early_refusal import early_refusal
 from wampha.routing.clients.login import Login
 from wampha.routing.clients.session_manager import SessionManager
 from wampha.routing.ports import Cancellable, Client
@@ -148,6 +149,16 @@ class ClientHandler:
             step(self, message)
         except ProtocolViolation as violation:
             self.violated(violation)
+
+    def refusal_of(self, header: Any) -> InvalidPayload | None:
+        """Return the refusal of a CALL or PUBLISH that static permissions forbid, so that its payload needs no parsing.
+
+        Pass the refusal to `receive` in place of the message. Return None for any other header.
+        """
+        if self._state is not State.OPEN:
+            return None
+        assert self._realm is not None and self._session is not None, "an open session has a realm"
+        return early_refusal(self._session, header, self._realm.uris)
 
     def violated(self, violation: ProtocolViolation) -> None:
         """Send ABORT for a protocol violation and close the connection. Ignore violations after the session's end."""

@@ -10,6 +10,7 @@ from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.sessions.announcements import Announcements
 from wampha.routing.sessions.payload_checks import PayloadChecks
 from wampha.routing.sessions.pending_requests import PendingRequests
+from wampha.routing.sessions.row_room import RowUsers
 
 
 class RealmScope(NamedTuple):
@@ -21,3 +22,4 @@ class RealmScope(NamedTuple):
     pending_requests: PendingRequests
     announcements: Announcements
     payload_checks: PayloadChecks
+    row_users: RowUsers

@@ -1,7 +1,8 @@
 """Refuse further stored events before they fill some node's memory (protocol rule 265).
 
 Python keeps the memory of deleted events, so free memory does not show if there is room again. Each process therefore
-announces a *ceiling*: the size of the store that it can hold.
+announces a *ceiling*: the size of the store that it can hold. A second ceiling is for subscriptions and
+registrations (`sessions/row_room.py`).
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from wampha.routing.cluster_queries import ClusterQueries, Question
 from wampha.routing.ports import Ports
 from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.runtime.parts import Part
+from wampha.routing.sessions.row_room import Room, RowRoom
 from wampha.routing.storage.emptied_stores import EmptiedStores
 from wampha.state.apply_jobs import queue_bytes
 from wampha.state.event_table import Archive
@@ -23,6 +25,7 @@ from wampha.state.inbox_table import InboxTable
 
 _SLACK_BYTES: Final = MIB  # a store at its own limits varies by less, so it is never refused
 _NEAR_BYTES: Final = 256 * MIB  # publishers may fill this much between two readings
+_ROWS_NEAR_BYTES: Final = 32 * MIB  # the same for subscribers
 _READING_S: Final = 0.5
 _REPEAT_S: Final = 10.0  # between announcements while there is much room
 _VALID_S: Final = 120.0  # so a ceiling also holds while its node restarts
@@ -34,6 +37,7 @@ class StoreCeiling(Question, frozen=True, tag="StoreCeiling"):
 
     name: str
     bytes_max: float
+    table_bytes_max: float = math.inf  # for `RowRoom.table_bytes`
 
 
 class Store(NamedTuple):
@@ -48,10 +52,11 @@ class _Ceiling(NamedTuple):
     bytes_max: float
     name: str
     valid_until: float
+    table_bytes_max: float
 
 
 class StoreRoom(Part):
-    """Compares the store's size with the ceilings of all processes."""
+    """Compares the sizes of the store and the rows with the ceilings of all processes."""
 
     def __init__(self, ports: Ports, queries: ClusterQueries) -> None:
         self.refusal = ""  # the error message for stored events, while there is no room
@@ -60,7 +65,10 @@ class StoreRoom(Part):
         self._queries: Final = queries
         self._ceilings: dict[str, _Ceiling] = {}  # by process
         self.emptied: Final = EmptiedStores(ports)
+        self.rows: Final = RowRoom(ports)
         self._own = math.inf
+        self._own_for_rows = math.inf
+        self._rows_peak = 0
         self._workers: Final[set[str]] = set()  # of this node; one that restarts is no member while it copies the store
         self.peak = 0  # the store's largest size in this process
         self._count_at = 0.0
@@ -100,7 +108,9 @@ class StoreRoom(Part):
 
     def _note(self, announced: StoreCeiling) -> bool:
         valid_until = self._ports.clock.now() + _VALID_S
-        self._ceilings[announced.name] = _Ceiling(announced.bytes_max, announced.name, valid_until)
+        self._ceilings[announced.name] = _Ceiling(
+            announced.bytes_max, announced.name, valid_until, announced.table_bytes_max
+        )
         return True
 
     def ticked(self) -> None:
@@ -111,45 +121,60 @@ class StoreRoom(Part):
         if ledger.tables.kept.emptied:
             self.emptied.update()
         stored = ledger.tables.kept.total_bytes()
-        self._count_at = now + _REST_S * len(ledger.tables.kept.index.with_data)
+        table_bytes = self.rows.table_bytes()
+        row_bytes = table_bytes + self.rows.local_bytes
+        tables = ledger.tables
+        realms = max(len(tables.kept.index.with_data), len(tables.routes), len(tables.registrations))
+        self._count_at = now + _REST_S * realms
         self.peak = max(self.peak, stored)
-        needs_ceiling = stored > _SLACK_BYTES or self.refusal
+        self._rows_peak = max(self._rows_peak, row_bytes)
+        needs_ceiling = max(stored, self._rows_peak) > _SLACK_BYTES or self.refusal
         if needs_ceiling and now >= self._read_at:
-            self._update_own(stored, now)
+            self._update_own(stored, row_bytes, now)
         if self._ceilings:
             self._ceilings = {name: each for name, each in self._ceilings.items() if now < each.valid_until}
             self._decide(stored, min(self._ceilings.values(), default=None))
+            rooms = (Room(each.table_bytes_max - table_bytes, node_of(each.name)) for each in self._ceilings.values())
+            self.rows.left = min(rooms, default=Room())
 
-    def _update_own(self, stored: int, now: float) -> None:
-        """Measure this process's ceiling. Announce it each time if the store is near it, and otherwise rarely."""
-        former = self._own
-        self._own = self._measure()
+    def _update_own(self, stored: int, row_bytes: int, now: float) -> None:
+        """Measure this process's ceilings. Announce them each time if one is nearly reached, and otherwise rarely."""
+        was_near = self._is_near(stored, row_bytes)
+        self._measure()
         self._read_at = now + _READING_S
-        is_near = min(former, self._own) < stored + _NEAR_BYTES
-        if is_near or now >= self._repeat_at:
+        if was_near or self._is_near(stored, row_bytes) or now >= self._repeat_at:
             self._repeat_at = now + _REPEAT_S
-            announcement = StoreCeiling(self._ports.ledger.incarnation.name, self._own)
+            for_tables = self._own_for_rows - self.rows.local_bytes
+            announcement = StoreCeiling(self._ports.ledger.incarnation.name, self._own, for_tables)
             self._queries.ask(announcement, lambda _: None, is_limited=False)
 
-    def _measure(self) -> float:
-        """Return this process's ceiling: the lowest one among its memory limits."""
+    def _is_near(self, stored: int, row_bytes: int) -> bool:
+        return self._own < stored + _NEAR_BYTES or self._own_for_rows < row_bytes + _ROWS_NEAR_BYTES
+
+    def _measure(self) -> None:
+        """Set this process's ceilings to the lowest ones among its memory limits."""
         ledger = self._ports.ledger
         node = node_of(ledger.incarnation.name)
         self._workers.update(each.name for each in ledger.tables.up if node_of(each.name) == node)
-        if not self._ports.limits.memory_reserved_percent:
-            return math.inf
-        return min((self._ceiling_within(limit, free) for limit, free in self.read_memory()), default=math.inf)
+        limits = list(self.read_memory()) if self._ports.limits.memory_reserved_percent else []
+        for_store = [self._ceiling_within(*each, self.peak, self._own) for each in limits]
+        for_rows = [self._ceiling_within(*each, self._rows_peak, self._own_for_rows) for each in limits]
+        self._own = min(for_store, default=math.inf)
+        self._own_for_rows = min(for_rows, default=math.inf)
 
-    def _ceiling_within(self, limit: int, free: float) -> float:
-        """Return the ceiling for one memory limit. It keeps the reserve for clients, and up to as much for copying."""
+    def _ceiling_within(self, limit: int, free: float, peak: int, former: float) -> float:
+        """Return the ceiling for one memory limit. It keeps the reserve for clients, and up to as much for copying.
+
+        `peak` is the largest size so far of the store or the rows, and `former` is their last ceiling.
+        """
         copies = max(1, len(self._workers))  # each worker has the whole store
         for_clients = limit * (self._ports.limits.memory_reserved_percent / 100)
         for_copying = min(for_clients, self.peak * copies / 4)
         spare = (free - for_clients - for_copying) / copies
         if spare > 0:
-            ceiling = self.peak + _SLACK_BYTES + spare / MEMORY_PER_STORED_BYTE
+            ceiling = peak + _SLACK_BYTES + spare / MEMORY_PER_STORED_BYTE
         else:
-            ceiling = min(self.peak + _SLACK_BYTES, self._own)  # or else it would rise with the peak
+            ceiling = min(peak + _SLACK_BYTES, former)  # or else it would rise with the peak
         least = limit / 20 / copies  # a smaller store is not what fills the memory
         return max(least, ceiling)
 

@@ -52,6 +52,8 @@ class Serializer(Protocol):
 
     def parse_head(self, head: bytes) -> Any: ...
 
+    def parse_header(self, head: bytes) -> Any: ...
+
     def parse(self, data: bytes) -> Any:
         """Parse one message. Raises ProtocolViolation for any invalid input."""
 

@@ -15,6 +15,7 @@ from autobahn.websocket.types import ConnectionRequest
 from twisted.python.failure import Failure
 
 from wampha.limits import KIB, MIB
+from wampha.messages.model import InvalidPayload
 from wampha.messages.unusual import opening_bytes_max
 from wampha.transport.connection import OPEN
 from wampha.transport.output.frames import Serializer, header_length, websocket_frame
@@ -231,7 +232,8 @@ class CompressedWebSocketConnection(WebSocketConnection):
     def _set_pending(self, message: Any) -> None:
         """Keep a message for a retry. If inflated messages already fill their node-wide limit, keep it compressed."""
         source = self._source
-        if source is not None and source.span is not None and not self._used_bytes:
+        is_unread = type(message) is InvalidPayload and message.is_unread  # its bytes must not be parsed later
+        if not is_unread and source is not None and source.span is not None and not self._used_bytes:
             size = source.span[1] - source.span[0]
             if self._limits.hold(size):
                 self._used_bytes = size

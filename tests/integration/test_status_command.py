@@ -15,6 +15,8 @@ import pytest
 
 from tests.support.commands import LIMIT_S, WAMPHA, Commands, commands
 from tests.support.nodes import START_S, Cluster, NodeProcess, eventually, free_ports
+from tests.support.wampclient import PUBLISH
+from tests.support.watched import monitoring_port, standalone, status
 from wampha.cli.exit_status import Exit
 
 
@@ -130,3 +132,18 @@ def read_until(terminal: int, mark: bytes, times: int) -> bytes:
         assert select.select([terminal], [], [], LIMIT_S)[0], shown
         shown += os.read(terminal, 65536)
     return shown
+
+
+def test_only_the_admin_socket_names_an_affected_user(wampha: Commands, tmp_path: Path) -> None:
+    with standalone(tmp_path).serving() as node:
+        with node.session() as session:
+            session.pipeline(*[[PUBLISH, {}, "bad topic"]] * 3)
+            session.synchronize()
+        eventually(lambda: status(node)["clients_affected"], START_S, "the note")
+        public = wampha("status", "--strict", "--url", f"http://127.0.0.1:{monitoring_port(node)}")
+        private = wampha("status", "--strict", "-c", str(tmp_path / "node.yaml"))
+    for done in (public, private):
+        assert done.code == Exit.DONE
+        assert "some clients are affected" in done.out
+    assert "bad topic" not in public.out
+    assert "Latest URI: 'bad topic'" in private.out

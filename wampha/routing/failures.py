@@ -51,6 +51,14 @@ class Failure(msgspec.Struct, array_like=True):
     peer: str = ""
 
 
+class Requester(Identity, Protocol):
+    """The session whose request failed."""
+
+    @property
+    def departure(self) -> object:
+        """None until a drain of the node reaches the session."""
+
+
 class FailureWatcher(Protocol):
     """An object that learns at once of each message that has no effect (`Tracer`)."""
 
@@ -91,13 +99,15 @@ class RecentFailures:
         if self.watcher is not None:
             self.watcher.failed(failure)
 
-    def add_refusal(self, session: Identity, request: str, uri: str, error: WampError) -> None:
+    def add_refusal(self, session: Requester, request: str, uri: str, error: WampError) -> None:
         """Count a request that the router refused. `uri` is its topic or procedure."""
         self.add(REQUESTS, FailureKey(session.realm, request, uri, error.uri), error.cause, authid=session.authid)
         self.count_disruption(session, uri, error)
 
-    def count_disruption(self, session: Identity, uri: str, error: WampError) -> None:
-        """Count one of the router's own errors for the notes of the status."""
+    def count_disruption(self, session: Requester, uri: str, error: WampError) -> None:
+        """Count one of the router's own errors for the notes of the status. A drain's refusals are planned."""
+        if session.departure is not None:
+            return
         reason = reason_for_refusal(uri, error)
         if reason is not None and self._problems is not None:
             self._problems.count(reason, session, uri, error.cause)

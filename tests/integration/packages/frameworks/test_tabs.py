@@ -117,7 +117,7 @@ def test_a_user_follows_a_link_and_goes_back(tab: Tab) -> None:
         watcher.subscribe("wampha.presence.doc.one")
         assert watcher.next(EVENT)[4][0]["joined"] == ["ann"]
         time.sleep(5)  # the browser finishes its start
-        tab.ask("leave")
+        publisher.publish("leave")
         started = time.monotonic()
         assert watcher.next(EVENT)[4][0]["left"] == ["ann"]
         left_s = time.monotonic() - started

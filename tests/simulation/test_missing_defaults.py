@@ -7,8 +7,10 @@ from typing import Any
 import pytest
 
 from tests.simulation.file_site import FileSite
+from wampha.cli.values import escaped
 from wampha.config.difference import merged
 from wampha.config.load import load
+from wampha.config.profiles import RECOMMENDED
 from wampha.node.missing_defaults import missing_defaults_notes
 
 
@@ -34,6 +36,8 @@ def test_a_cluster_gets_the_note_unless_it_declines_the_defaults() -> None:
         text = file.read_text()
         before = load(file)
         file.write_text(text + "limits: {connections_max: 99}")
-        assert missing_defaults_notes(merged(before, load(file))), "a reload keeps the note"
+        (note,) = missing_defaults_notes(merged(before, load(file)))  # a reload keeps it
+        file.write_text(text + escaped(note.message).split("`")[1])
+        assert load(file).defaults == RECOMMENDED, "the line works as `wampha status` prints it"
         file.write_text(text + "defaults: null")
         assert not missing_defaults_notes(load(file))

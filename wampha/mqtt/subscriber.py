@@ -19,7 +19,7 @@ from wampha.mqtt.message import Copy, Message
 from wampha.mqtt.outgoing import Outgoing
 from wampha.mqtt.topics import SHARE, Patterns, split_group
 from wampha.mqtt.waiting import POLL_S
-from wampha.mqtt.wamp_side import WampSide, is_undecided, refusal_of
+from wampha.mqtt.wamp_side import WampSide, is_transient, refusal_of
 from wampha.mqtt.wire.packets import FAILURE, Filter, Reason, Refused
 from wampha.names.uri import EXACT, PREFIX, WILDCARD, is_reserved
 from wampha.routing.rules.permissions import Permissions
@@ -442,7 +442,7 @@ class Subscriber:
             self._activate(part, answer.subscription)
         except Refused as refused:
             wanted = part.active.filter
-            is_temporary = isinstance(answer, Error) and is_undecided(answer)
+            is_temporary = isinstance(answer, Error) and is_transient(answer)
             if is_temporary and not part.is_refused:
                 self._retry(wanted, refused, get_retained=part.get_retained, is_granted=not part.is_decisive)
             if part.is_decisive:
@@ -523,7 +523,7 @@ class Subscriber:
         return bool(self._filters or self._pending or self.failed_filters())
 
     def has_met_outage(self) -> bool:
-        """Return True if a filter lacks a subscription, because the authorizer or the cluster did not answer."""
+        """Return True if a filter lacks a subscription for a temporary cause other than an authorizer's own error."""
         return self._retries is not None and self._retries.has_met_outage()
 
     def failed_filters(self) -> list[Filter]:
@@ -584,7 +584,7 @@ class Subscriber:
             self._mark_unused(answer.subscription)
         if not retries.is_wanted(attempt):
             self._clean_up()
-        elif isinstance(answer, Error) and is_undecided(answer):
+        elif isinstance(answer, Error) and is_transient(answer):
             retries.plan(text, refusal_of(answer, invalid_uri=Reason.FILTER_INVALID))
             self._clean_up()
         else:

@@ -10,7 +10,7 @@ from wampha.config.mqtt import MqttSettings
 from wampha.errors import (
     LASTING,
     RAISED,
-    UNCONFIRMED,
+    TRANSIENT,
     AuthorizationFailed,
     AwaitingAuthorization,
     InvalidArgument,
@@ -56,10 +56,10 @@ def reason_of(error: str, kwargs: Mapping[str, Any], *, invalid_uri: Reason) -> 
     return Reason.IMPLEMENTATION_LIMIT if kwargs == LASTING else _REASONS.get(error, Reason.IMPLEMENTATION_LIMIT)
 
 
-def is_undecided(error: model.Error) -> bool:
-    """Return True if a SUBSCRIBE has failed because its authorizer or the cluster gave no decision."""
+def is_transient(error: model.Error) -> bool:
+    """Return True if a SUBSCRIBE got no decision from its authorizer or the cluster, or if memory was short."""
     kwargs = error.payload.kwargs()
-    return kwargs == UNCONFIRMED or (error.error == AuthorizationFailed.uri and kwargs != LASTING)
+    return kwargs == TRANSIENT or (error.error == AuthorizationFailed.uri and kwargs != LASTING)
 
 
 def lacks_room(error: model.Error) -> bool:

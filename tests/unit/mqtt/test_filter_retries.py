@@ -13,6 +13,7 @@ from wampha.auth.steps import ProcedureResult
 from wampha.limits import Limits
 from wampha.mqtt import subscriber
 from wampha.routing.rules.permissions import Authorizer
+from wampha.routing.sessions.row_room import Room
 
 ROLES = {"asked": Authorizer("wampha.x.authorize", 60)}
 YES = ProcedureResult(value=True)
@@ -134,6 +135,15 @@ def test_a_limit_and_a_new_member_of_a_group_get_no_retry():
     assert node.connect().subscribe("a", "b", JOBS) == (0, 0x97, 0x80)
     node.pass_time(10, step_s=1)
     assert guard.asked == ["a", "b", "jobs"]
+
+
+def test_a_filter_is_added_once_there_is_memory_again():
+    node = MqttNode()
+    client = node.connect()
+    node.core.router.store_room.rows.left = Room(0, "a")
+    assert client.subscribe("cmd") == (0x97,)
+    node.core.router.store_room.rows.left = Room()
+    assert hears(node, client)
 
 
 def test_a_hanging_retry_delays_no_request_and_unsubscribe_cancels_it():

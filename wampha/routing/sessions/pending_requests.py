@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final
 
-from wampha.errors import UNCONFIRMED, Unavailable, WampError
+from wampha.errors import TRANSIENT, Unavailable, WampError
 from wampha.routing.order.kinds import REMOVAL
 from wampha.routing.order.parts import OrderParts
 from wampha.routing.ports import Ports
@@ -100,7 +100,7 @@ class PendingRequests(Part):
         self._counters.add("wants_timed_out")
         limit = self._limits.decide_timeout_s
         message = f"The cluster did not confirm this request within {limit:g} seconds; try again later."
-        is_guest = pending_request.session.features.subscriber_pulls_retained  # it retries this error, but no limit's
-        error = Unavailable(message, UNCONFIRMED if is_guest else None)
+        is_guest = pending_request.session.features.subscriber_pulls_retained
+        error = Unavailable(message, TRANSIENT if is_guest else None)
         self._failures.add_refusal(pending_request.session, _NAMES.get(pending_request.code, "request"), "", error)
         pending_request.deny(error)

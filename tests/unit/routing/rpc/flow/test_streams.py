@@ -184,9 +184,12 @@ def test_a_stream_that_ignores_its_pause_fails_at_the_end_of_the_reserve(home):
 def test_a_paused_stream_outlasts_its_timeout_until_its_caller_stops_reading(home):
     download = Download(home)
     stream = download.paused(timeout=10_000)
-    download.run(40, 2)
     download.caller.client.result_bytes += 1
-    download.run(58, 2)
+    download.run(40, 2)
+    download.caller.client.result_bytes -= 1
+    download.run(30, 2)
+    download.caller.client.result_bytes += 1  # such as the answer to a heartbeat, which is no sign of reading
+    download.run(28, 2)
     assert download.errors() == []
     download.run(6, 2)
     (error,) = download.errors()

@@ -168,6 +168,18 @@ def test_only_the_stream_fails_if_its_library_cannot_pause(home):
 
 
 @PLACES
+def test_the_result_that_fills_the_queue_fails_no_stream(home):
+    download = Download(home, EVERYTHING)
+    stream = download.start()
+    download.caller.client.result_bytes = FULL
+    download.send(stream, 1)
+    download.caller.client.result_bytes = FULL - 1
+    download.run()
+    download.send(stream)
+    assert download.errors() == []
+
+
+@PLACES
 def test_a_stream_that_ignores_its_pause_fails_at_the_end_of_the_reserve(home):
     download = Download(home)
     stream = download.paused()

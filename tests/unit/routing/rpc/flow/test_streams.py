@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from tests.support.core import EVERYTHING, Cluster, Peer
+from tests.support.jobs import World, calls, fill
 from tests.unit.routing.resuming import RULES, joined
 from wampha.errors import RetryLater
 from wampha.limits import KIB, MIB
@@ -227,6 +228,38 @@ def test_the_loss_of_the_callers_node_stops_the_handler():
     download.run()
     assert (stream, "stop") in download.signals()
     assert not download.cluster["b"].router._rpc.flow.streams._readers
+
+
+@PLACES
+def test_a_resumable_callers_stream_pauses_for_its_connection(home):
+    download = Download(home, resumption=RULES)
+    download.caller = joined(download.cluster["a"])
+    stream = download.start()
+    download.caller.client.result_bytes = FULL
+    download.send(stream)
+    assert download.signals() == [(stream, "pause")]
+
+
+def test_a_fenced_node_forgets_the_callers_that_it_has_asked_about():
+    download = Download("b")
+    download.callee.result(download.start(), PIECE, progress=True)
+    router = download.cluster["b"].router
+    assert router._rpc.flow.streams._readers
+    router.fenced("the node was declared dead")
+    assert not router._rpc.flow.streams._readers
+
+
+@PLACES
+def test_a_jobs_progress_is_never_paused(home):
+    world = World("a", "b")
+    worker = world.client(home, "worker", features=CAN_PAUSE)
+    worker.register("mail.send")
+    fill(world, world.client("a"), 1)
+    world.run(0.5)
+    (call,) = calls(worker)
+    for _ in range(20):
+        worker.result(call.request, PIECE, progress=True)
+    assert worker.take() == []
 
 
 def test_an_older_node_is_asked_once_and_its_streams_go_on():

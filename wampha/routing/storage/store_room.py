@@ -30,6 +30,7 @@ _READING_S: Final = 0.5
 _REPEAT_S: Final = 10.0  # between announcements while there is much room
 _VALID_S: Final = 120.0  # so a ceiling also holds while its node restarts
 _REST_S: Final = 0.0001  # between two counts, for each realm
+_ROWS_REST_S: Final = 0.00002  # the same for a realm's subscriptions or registrations, which are faster to count
 
 
 class StoreCeiling(Question, frozen=True, tag="StoreCeiling"):
@@ -124,8 +125,8 @@ class StoreRoom(Part):
         table_bytes = self.rows.table_bytes()
         row_bytes = table_bytes + self.rows.local_bytes
         tables = ledger.tables
-        realms = max(len(tables.kept.index.with_data), len(tables.routes), len(tables.registrations))
-        self._count_at = now + _REST_S * realms
+        rest_for_rows_s = _ROWS_REST_S * (len(tables.routes) + len(tables.registrations))
+        self._count_at = now + _REST_S * len(tables.kept.index.with_data) + rest_for_rows_s
         self.peak = max(self.peak, stored)
         self._rows_peak = max(self._rows_peak, row_bytes)
         needs_ceiling = max(stored, self._rows_peak) > _SLACK_BYTES or self.refusal

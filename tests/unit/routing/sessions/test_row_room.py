@@ -64,7 +64,7 @@ def test_another_nodes_memory_stops_the_largest_user_and_not_the_others(request_
         assert not site.refusal(site.join("backend", node), f"procedure.{node}", Peer.register)
     counters = site.cluster["a"].counters
     assert counters["requests_refused_memory"] == 2
-    assert "subscriptions_fill_memory" in [each.reason.kind for each in counters.problems.disruptions.fresh()]
+    assert "requests_unavailable" in [each.reason.kind for each in counters.problems.disruptions.fresh()]
 
 
 def test_many_small_users_are_refused_at_last():

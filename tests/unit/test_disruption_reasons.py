@@ -13,7 +13,8 @@ from typing import Final
 import pytest
 
 from tests.support.core import Node
-from tests.support.disruptions import disruption_counts
+from tests.support.disruptions import disruption_counts, largest_share
+from tests.support.profile_rules import limits_with
 from tests.support.releases import ROOT
 from tools.docs import problems
 from wampha import errors
@@ -21,7 +22,7 @@ from wampha.limits import Limits
 from wampha.metrics import CATALOGUE
 from wampha.mqtt.extension import MqttExtension
 from wampha.routing.refusal_reasons import reason_for_refusal
-from wampha.routing.sessions.end_reasons import Ending, EndReason
+from wampha.routing.sessions.end_reasons import LOGIN_EXPIRED, Ending, EndReason
 
 reasons = cache(problems.reasons)
 
@@ -110,6 +111,28 @@ def test_each_error_of_the_router_has_a_reason() -> None:
         errors.NoSuchSubscription,
         errors.ProcedureAlreadyExists,
     }
+
+
+@pytest.mark.parametrize(("losses", "kind"), [(1, "calls_lost"), (3, "call_ends_callees")])
+def test_a_call_is_blamed_only_for_several_lost_callees(losses: int, kind: str) -> None:
+    assert reason_for_refusal("com.example", errors.Canceled("lost", {"lost_callees": losses})).kind == kind
+
+
+def test_a_reached_limit_is_named() -> None:
+    node = Node(limits=limits_with(publish_receivers_max=1))
+    node.join().publish("com.example", eligible=[1, 2])
+    assert "`publish_receivers_max`" in largest_share(node.counters, "requests_refused").cause
+
+
+def test_one_expiry_is_enough_if_throttled_messages_are_lost() -> None:
+    node = Node(limits=limits_with(session_messages_per_s=1, session_messages_burst=1))
+    idle, busy = node.join(), node.join()
+    busy.publish("com.example")
+    with pytest.raises(errors.TooFast):
+        busy.publish("com.example")
+    for client in (idle, busy):
+        client.client_handler.dismiss(LOGIN_EXPIRED)
+    assert disruption_counts(node.counters) == {"logins_expired": 1, "throttled_logins_expired": 1}
 
 
 def test_only_known_modules_send_the_routers_errors() -> None:

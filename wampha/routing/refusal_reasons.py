@@ -51,7 +51,7 @@ _TIMED_OUT: Final = Reason(
 _CALLS_LOST: Final = Reason(
     "calls_lost",
     "calls failed because their callee, or its node, was lost before it answered",
-    "read the backend's log, and check if this call crashes it",
+    "read the backend's log; another call may have crashed it",
 )
 _ENDS_CALLEES: Final = Reason(
     "call_ends_callees",
@@ -76,6 +76,7 @@ _BY_ERROR: Final[Mapping[str, Reason | None]] = {
     errors.NoSuchRegistration.uri: None,
     errors.ProcedureAlreadyExists.uri: None,
 }
+_SUSPICIOUS_LOSSES: Final = 3  # fewer are usual for a call that only ran beside the one that crashed its callee
 _STEPS_OF_A_MOVE: Final = (SESSION_MOVE, SESSION_STAY, SESSION_FLUSH)  # the application never sees their errors
 
 
@@ -83,6 +84,6 @@ def reason_for_refusal(uri: str, error: errors.WampError) -> Reason | None:
     """Return the reason for a refused request with the topic or procedure `uri`, or None if it needs no note."""
     if uri in _STEPS_OF_A_MOVE:
         return None
-    if "lost_callees" in error.kwargs:
+    if error.kwargs.get("lost_callees", 0) >= _SUSPICIOUS_LOSSES:
         return _ENDS_CALLEES
     return _BY_ERROR.get(error.uri, REQUESTS_REFUSED)

@@ -41,7 +41,7 @@ _FAILING: Final = Reason(
     "authorizer_failing",
     "requests failed because their authorizer raised an error, gave no answer in time, or was not registered",
     "read the authorizer's log, and check its database; a session's later messages wait for each answer",
-    repeats=2,
+    repeats=1,  # one failed REGISTER or SUBSCRIBE can leave a client deaf
 )
 _BEHIND: Final = Reason(
     "authorizations_behind",

@@ -195,7 +195,10 @@ class SessionApi:
         limit = self._limits.session_details_bytes_max
         if size > limit:
             self._counters.add("session_bounds_reached")
-            raise InvalidArgument(f"A session's added details are limited to {limit} bytes; these would have {size}.")
+            raise InvalidArgument(
+                f"A session's added details are limited to {limit} bytes; these would have {size}.",
+                limit="session_details_bytes_max",
+            )
         modify = Modify(realm.name, session, delta)
         self._propose(
             call, modify, lambda affected: call.answer() if affected else call.refuse(_no_such_session(session))

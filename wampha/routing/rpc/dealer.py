@@ -132,7 +132,8 @@ class Dealer:
         if len(caller.calls) >= caller.bounds.calls and not call_limit.has_room(caller, procedure):
             self._counters.add("session_bounds_reached")
             raise Unavailable(
-                f"Too many pending calls: this session is limited to {caller.bounds.calls}. Try again later."
+                f"Too many pending calls: this session is limited to {caller.bounds.calls}. Try again later.",
+                limit="session_calls_max",
             )
         if caller.departure is not None:
             _check_in_time(caller, caller.departure, procedure)

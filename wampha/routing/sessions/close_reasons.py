@@ -8,7 +8,7 @@ from typing import Final
 from wampha.auth.anonymous import METHOD as ANONYMOUS
 from wampha.disruptions import Identity, Reason, User
 from wampha.problems import Problems
-from wampha.routing.sessions.end_reasons import REPLACED, SESSIONS_REPLACED, SILENT, Ending, EndReason
+from wampha.routing.sessions.end_reasons import LOGIN_EXPIRED, REPLACED, SESSIONS_REPLACED, SILENT, Ending, EndReason
 from wampha.routing.sessions.session import Session
 
 _DISCONNECTED: Final = Reason(
@@ -26,6 +26,12 @@ _EXPELLED: Final = Reason(
     "a kill or a changed configuration ended several sessions of one user",
     "if that is not intended, find the cause in the audit log under `expelled`",
     per_user=True,
+)
+_EXPIRED_WHILE_THROTTLED: Final = Reason(
+    "throttled_logins_expired",
+    "the token or login of throttled clients expired, so they were disconnected and lost their waiting messages",
+    "raise `session_messages_per_s` for their role, or give tokens a longer life; a renewal waits like any message",
+    repeats=1,
 )
 _BACKENDS_LOST: Final = Reason(
     "backends_disconnecting",
@@ -55,14 +61,16 @@ def count_close(problems: Problems, session: Session, ending: Ending) -> None:
     if ending.is_routine or is_drained or is_offline:
         return
     cause = ending.message or ending.reason
-    reason = _reason_of(ending)
+    reason = _reason_of(session, ending)
     if reason is not None:
         problems.count(reason, _user_of(session), _running_procedure(session), cause)
     if session.registrations and (ending.cause.is_abrupt or ending is SILENT):
         problems.count(_BACKENDS_LOST, _user_of(session), _running_procedure(session), cause)
 
 
-def _reason_of(ending: Ending) -> Reason | None:
+def _reason_of(session: Session, ending: Ending) -> Reason | None:
+    if ending is LOGIN_EXPIRED and session.rate_limiter is not None and session.rate_limiter.is_throttling():
+        return _EXPIRED_WHILE_THROTTLED
     if ending.cause is EndReason.EXPELLED and ending.reason == REPLACED:
         return SESSIONS_REPLACED
     return ending.disruption or _BY_CAUSE[ending.cause]

@@ -30,7 +30,7 @@ CLIENTS_SILENT: Final = Reason(
 LOGINS_EXPIRED: Final = Reason(
     "logins_expired",
     "clients were disconnected because their token or login expired",
-    "let them renew it earlier, or give it a longer life; a throttled client's renewal comes late",
+    "let them renew it earlier, or give it a longer life",
     per_user=True,
 )
 SESSIONS_REPLACED: Final = Reason(

@@ -66,4 +66,7 @@ class ReceiverFilter:
 def check_lists(options: Options, entries_max: int) -> None:
     """Raise InvalidArgument if the `exclude*` and `eligible*` options have over `entries_max` entries together."""
     if sum(len(options.get(name, ())) for name in RECEIVER_LISTS) > entries_max:
-        raise InvalidArgument(f"A publication's `exclude` and `eligible` lists are limited to {entries_max} entries.")
+        raise InvalidArgument(
+            f"A publication's `exclude` and `eligible` lists are limited to {entries_max} entries.",
+            limit="publish_receivers_max",
+        )

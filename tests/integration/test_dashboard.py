@@ -23,6 +23,7 @@ from tests.support.commands import commands
 from tests.support.nodes import QUEUED_REALM, Cluster, NodeProcess, client_settings, eventually, free_ports, serves
 from tests.support.ports import holder
 from tests.support.wampclient import (
+    ABORT,
     AUTHENTICATE,
     CALL,
     ERROR,
@@ -468,3 +469,14 @@ def test_a_command_logs_in_over_https(tmp_path: Path) -> None:
         ) as line:
             line.sendall(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n")
             assert line.recv(12) == b"HTTP/1.1 200"
+
+
+def test_a_note_on_affected_clients_shows_a_hostile_name_as_text(nodes: Watched, bob: Page) -> None:
+    for _ in range(6):  # either worker may get a connection
+        with Session(nodes.cluster["c"].port, details={"authid": HOSTILE}, ticket="secret") as client:
+            client.connection.send([999])
+            client.next(ABORT)
+    shows(bob, "#notes", f"Largest user: {HOSTILE!r} in realm 'realm1' (6 times)")
+    assert bob.value("document.querySelectorAll('#notes img, #notes script').length") == 0
+    assert bob.value("document.querySelector('#verdict').className") == "verdict warn"
+    assert 'wampha_disruptions{kind="protocol_violated"}' in nodes.metrics("c")

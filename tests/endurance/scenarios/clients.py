@@ -5,11 +5,13 @@ from __future__ import annotations
 import itertools
 from typing import Final
 
+from tests.endurance.bugs.program import LIBRARIES
 from tests.endurance.connections import Way
 from tests.endurance.scenario import Row, Rows, Setup, Size, Step
 from tests.endurance.sharing.careless import CARELESS
 from tests.endurance.unnoticed.watch import PackageUsers
 from tests.endurance.watches import bursts as work
+from tests.endurance.watches.bugs import ApplicationBugs
 from tests.endurance.watches.buildbot import OBSERVERS, Buildbot
 from tests.endurance.watches.careless import GROWTH_MB_MAX, CarelessClients, wait_s_max
 from tests.endurance.watches.churn import Churn
@@ -108,6 +110,10 @@ def careless(size: Size) -> Rows:
         for case in CARELESS
     ]
     yield Row(setup, [CarelessClients(size(1, 10))], steps)
+    setup = Setup(workers=dict.fromkeys(size("", "abc"), 2), election_timeout_s=size(2, None))
+    for library in LIBRARIES:
+        bugs = ApplicationBugs(library, size(2, 10))
+        yield Row(setup, [bugs], [Step("none", "a", case=case) for case in bugs.cases], title=f"{library}, {{}}")
 
 
 def buildbot(size: Size) -> Rows:

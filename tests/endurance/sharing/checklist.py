@@ -60,7 +60,7 @@ def _example(page: str) -> Section:
 def _create_files(cluster: FeatureCluster) -> None:
     folder = cluster.folder
     authority = certs.Authority.of(folder, nodes=False)
-    certs.write(folder, "fullchain", *authority.sign("router", list(cluster.addresses.values()), 2))
+    certs.write(folder, "fullchain", *authority.sign("router", [*cluster.addresses.values(), "127.0.0.1"], 2))
     (folder / "fullchain.key").rename(folder / "privkey.pem")
     (folder / "token.secret").write_text(2 * PASSWORD)
     (folder / "token.secret").chmod(0o640)

@@ -36,6 +36,10 @@ def wait_s_max(case: str) -> float:
     return 2 * CARELESS[case].call_s + _TRANSIT_S
 
 
+def wait_until_healthy(cluster: FeatureCluster) -> None:
+    eventually(lambda: not _ask(cluster, "/status")["problems"], START_S, "a healthy cluster", poll_s=0.5)
+
+
 class CarelessClients(Feature):
     """Each step's case names a careless client, which stays for about `seconds`."""
 
@@ -48,7 +52,7 @@ class CarelessClients(Feature):
 
     def attend(self, stage: Stage) -> Iterator[None]:
         cluster = stage.cluster
-        eventually(lambda: not _ask(cluster, "/status")["problems"], START_S, "a healthy cluster", poll_s=0.5)
+        wait_until_healthy(cluster)
         self._doors = Doors(cluster)
         self._backends = Backends(self._doors)
         self._users = OrdinaryUsers(self._doors, self._backends)

@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.core import EVERYTHING, Node
+from tests.support.disruptions import disruption_counts
 from tests.support.wire import ENCODE, FAMILIES, Wire
 from wampha.errors import ProtocolViolation
 from wampha.limits import Limits
@@ -50,10 +51,12 @@ def test_only_the_request_fails(family, cause, code, payload):
 @pytest.mark.parametrize("family", FAMILIES)
 @pytest.mark.parametrize("options", [*BAD.values(), {**LONG, "acknowledge": False}], ids=range(4))
 def test_an_unacknowledged_publication_is_dropped_without_an_answer(family, options):
-    peer = Node().join()
+    node = Node()
+    peer = node.join()
     peer.subscribe("a.b")
     peer.take()
     peer.receive(WIRE.parse(family, [16, peer.request(), {**options, "exclude_me": False}, "a.b", [1]]))
+    assert disruption_counts(node.counters) == {"requests_refused": 1}
     peer.publish("a.b", acknowledge=True)
     assert isinstance(peer.one(), Published)
 

@@ -9,6 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.fuzz.seats import masked_frame
+from tests.support.disruptions import disruption_counts
 from tests.support.mqtt_node import held_bytes
 from tests.support.wampclient import ABORT, CALL, ERROR, INTERRUPT, PUBLISH, REGISTER, YIELD
 from tests.support.wire import FAMILIES
@@ -133,6 +134,7 @@ def test_a_large_unacknowledged_publication_is_dropped_and_logged(family, is_cal
     assert scene.backend.hear() == []
     (record,) = scene.node.audited("payload_refused")
     assert (record["request"], record["topic"]) == ("PUBLISH", "news")
+    assert disruption_counts(scene.node.core.counters) == {"messages_too_large": 1}
     if not is_called:
         scene.user.call("read")
     scene.check_still_serves()

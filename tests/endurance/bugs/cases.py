@@ -35,7 +35,7 @@ Act = Callable[[Incident], Awaitable[None]]
 
 @dataclass(frozen=True)
 class Case:
-    """A careless request. Each of the `HARMS` must be zero, unless `SECURITY.md` admits it."""
+    """A careless request. Each of the `HARMS` must be zero, unless the documentation admits it."""
 
     act: Act
     sees: str | None = None  # the outcome of all its requests

@@ -16,6 +16,9 @@ cluster:
     - {name: node-1, address: "node-1:8071"}
     - {name: node-2, address: "node-2:8071"}
 
+# This avoids the status's note `defaults_missing`. It is a merge key, so your own line `defaults` overrides it.
+<<: {defaults: null}
+
 monitoring:
   endpoint: tcp:9180
 

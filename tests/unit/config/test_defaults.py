@@ -19,6 +19,7 @@ from wampha.config.load import load
 from wampha.config.profiles import RECOMMENDED
 from wampha.config.yaml_document import Document
 from wampha.errors import ConfigError
+from wampha.node.missing_defaults import missing_defaults_notes
 
 AUTH = {"anonymous": {"role": "guest"}}
 REALM = {"name": "app", "roles": [{"name": "guest"}], "procedures": [{"uri": "api.add"}]}
@@ -170,7 +171,14 @@ def test_the_examples_have_the_key_but_no_file_that_an_upgrade_replaces() -> Non
     examples = [*ROOT.glob("config/*.yaml"), *ROOT.glob("examples/*.yaml"), *ROOT.glob("examples/*/config.yaml")]
     assert {yaml.safe_load(each.read_text())["defaults"] for each in examples} == {RECOMMENDED}
     for name in ("packaging/compose/node.yaml", "packaging/image/config.yaml"):
-        assert "defaults" not in yaml.safe_load((ROOT / name).read_text())
+        assert yaml.safe_load((ROOT / name).read_text()).get("defaults") is None
+
+
+@pytest.mark.parametrize(("line", "defaults"), [("", None), ('defaults: "0.13"\n', "0.13")])
+def test_compose_gets_no_note_and_a_user_can_add_the_key(file: Path, line: str, defaults: str | None) -> None:
+    file.write_text(line + (ROOT / "packaging/compose/node.yaml").read_text())
+    settings = load(file, {"NODE": "node-0", "ADVERTISE": "node-0:8071", "SECRET": "s" * 32})
+    assert (settings.defaults, missing_defaults_notes(settings)) == (defaults, [])
 
 
 @pytest.mark.parametrize("name", ["Dockerfile", "docker-compose.yml", "packaging/systemd/wampha.service"])

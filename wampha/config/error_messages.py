@@ -92,14 +92,14 @@ def _unknown_key(error: ErrorDetails, context: Mapping[str, Any], path: PathInFi
     if accepting := _accepting_sections(path):
         return f"unknown key here; it belongs to {' or '.join(accepting)}"
     known = known_keys(path[:-1])
-    key = str(path[-1])
-    if accepting := _outer_sections(path):
-        return f"unknown key here; it belongs to {' or '.join(accepting)}" + did_you_mean(key, known)
-    if advice := _undotted(path):
-        return f"unknown key; {advice}"
     listed = len(path) == 1 or len(known) <= _KEYS_LISTED
     hint = f"; known here: {', '.join(known)}" if listed else "; `wampha schema` lists the known keys"
-    return "unknown key" + did_you_mean(key, known, otherwise=hint)
+    suggestion = did_you_mean(str(path[-1]), known, otherwise=hint)
+    if accepting := _outer_sections(path):  # a key such as `file` may mean something else there
+        return f"unknown key here, but valid in {' or '.join(accepting)}{suggestion}"
+    if advice := _undotted(path):
+        return f"unknown key; {advice}"
+    return f"unknown key{suggestion}"
 
 
 def _choice(error: ErrorDetails, context: Mapping[str, Any], path: PathInFile) -> str:

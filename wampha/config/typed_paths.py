@@ -11,6 +11,7 @@ from wampha.config.lookalikes import suggest_reference
 from wampha.config.yaml_document import Document, PathInFile, ReferencedValue
 
 _HOME: Final = re.compile(r"^(unix:(?:address=)?)?~([^/:]*)")  # the second group is a user's name
+_OTHER_VARIABLE: Final = re.compile(r"\$[{(]|^\$[a-z]")  # such as ${DATA:-/srv}/a, $(pwd)/a or $data/a
 _DATA_DIR: Final = ("node", "data_dir")
 _RUN_DIR: Final = ("node", "run_dir")
 _UNRESOLVED: Final = (_RUN_DIR, ("listeners", EACH, "endpoint"), ("monitoring", "endpoint"), ("cluster", "listen"))
@@ -52,8 +53,10 @@ def _home(text: str) -> str | None:
 
 def _variable(text: str) -> str | None:
     meant = suggest_reference(text)
-    if meant is None:
+    if meant is None and not _OTHER_VARIABLE.search(text):
         return None
     if isinstance(text, ReferencedValue):
         return "the referenced value has a variable, which is used literally; give it the full path"
+    if meant is None:
+        return f'"{text}" is used literally, because no shell expands it; write the full path'
     return f'"{text}" is used literally; to read the variable, write {meant}'

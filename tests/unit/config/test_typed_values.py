@@ -42,7 +42,7 @@ def test_following_the_warning_gives_the_intended_directory(files: Files, key: s
     assert (getattr(loaded.settings.node, key), loaded.warnings) == (meant, ())
 
 
-@pytest.mark.parametrize("typed", ["~bob/w", "{env: TILDE}", "{env: NESTED}"])
+@pytest.mark.parametrize("typed", ["~bob/w", "{env: TILDE}", "{env: NESTED}", "${DATA:-/a}/w", "$(pwd)/w", "$data/w"])
 def test_other_unexpanded_paths_need_the_full_path(files: Files, typed: str) -> None:
     (warning,) = warnings(files, f"node:\n  data_dir: {typed}")
     assert "the full path" in warning and "env:" not in warning and "hidden" not in warning
@@ -53,10 +53,18 @@ def test_only_the_word_null_turns_the_disk_off_silently(files: Files, typed: str
     assert ["only in memory" in each for each in warnings(files, f"node:\n  data_dir: {typed}")] == [True] * count
 
 
-@pytest.mark.parametrize("typed", ["data", "./~", "data~"])
-def test_the_files_own_directory_causes_no_warning(tmp_path: Path, typed: str) -> None:
+@pytest.mark.parametrize(
+    "text",
+    [
+        "node: {data_dir: data}",
+        "node: {data_dir: ./~}",
+        "node: {data_dir: data~}",
+        "defaults: '0.13'\nnode: {run_dir: r}",
+    ],
+)
+def test_the_files_own_directory_causes_no_warning(tmp_path: Path, text: str) -> None:
     (tmp_path / "$APP").mkdir()
-    assert not warnings(Files(tmp_path / "$APP"), f"node:\n  data_dir: {typed}")
+    assert not warnings(Files(tmp_path / "$APP"), text)
 
 
 @pytest.mark.parametrize(
@@ -86,11 +94,12 @@ def test_the_summary_always_names_the_data_directory(files: Files, text: str, sh
 @pytest.mark.parametrize(
     ("text", "hint"),
     [
-        ("node: {trust_survivors: true}", "it belongs to limits"),
-        ("limits: {lifelines: true}", "it belongs to cluster"),
-        ("node: {defaults: '0.13'}", "it belongs to the top level"),
-        ("limits: {durable_sessions: true}", "it belongs to listeners[].mqtt"),
-        ("    limits: {durable_sessions: true}", "it belongs to listeners[0].mqtt"),
+        ("node: {trust_survivors: true}", "valid in limits"),
+        ("limits: {lifelines: true}", "valid in cluster"),
+        ("node: {defaults: '0.13'}", "valid in the top level"),
+        ("limits: {durable_sessions: true}", "valid in listeners[].mqtt"),
+        ("    limits: {durable_sessions: true}", "valid in listeners[0].mqtt"),
+        ("log: {level: info, file: wampha.log}", "known here: level, format"),
         ("limits.trust_survivors: true", '"trust_survivors:" below limits'),
         ("cluster.trust_survivors: true", '"trust_survivors:" below limits'),
         ("limits: {limits.trust_survivors: true}", '"trust_survivors:" below limits'),

@@ -20,7 +20,7 @@ async function withRetries(session, request) {
       return await request();
     } catch (error) {
       if (!TEMPORARY.includes(error.error) || error.kwargs?.lasting) throw error;
-      console.log("trying again after", error.error);
+      console.log("trying again after", error.error, ...error.args);
       await new Promise((resolve) => setTimeout(resolve, 1000));
     }
   }

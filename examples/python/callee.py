@@ -19,7 +19,7 @@ async def with_retries(request, *args):
         except ApplicationError as error:
             if error.error not in TEMPORARY or error.kwargs.get("lasting"):
                 raise
-            print("trying again after", error.error, flush=True)
+            print("trying again after", error.error, *error.args, flush=True)
             await sleep(1)
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.core import Cluster
 from wampha.limits import Limits
-from wampha.node.crash_forecast import LONG_SEARCH, CrashForecast
+from wampha.node.crash_forecast import LONG_SEARCH, SUBSCRIBER, CrashForecast
 from wampha.routing.runtime.work import Work
 
 SETTINGS = Mock(lifelines=True, election_timeout_s=0.5)
@@ -20,7 +20,7 @@ class SlowNode:
     def __init__(self, procedures: int) -> None:
         self.time = 0.0
         self.timers = []
-        self.cluster = Cluster("a")
+        self.cluster = Cluster("a", "worker-2.a", "b")
         node = self.cluster["a"]
         self.backend = node.join()
         for number in range(procedures):
@@ -50,6 +50,7 @@ class SlowNode:
 def test_the_result_of_a_long_search_arrives_later_and_lasts_at_most_a_minute() -> None:
     node = SlowNode(procedures=20)
     assert node.forecast.reason_to_wait(SETTINGS) is None
+    node.time += 5  # other work delays the search
     assert node.search() == LONG_SEARCH
     node.end_backend()
     assert node.search() == LONG_SEARCH
@@ -69,3 +70,11 @@ def test_procedures_may_end_during_the_search(slices: int) -> None:
         node.timers.pop()()
     node.end_backend()
     assert node.search() is None
+
+
+@pytest.mark.parametrize(("member", "reason"), [("worker-2.a", SUBSCRIBER), ("b", None)])
+def test_a_subscriber_on_another_worker_counts_as_absent(member: str, reason: str | None) -> None:
+    node = SlowNode(procedures=0)
+    node.cluster[member].join().subscribe("wampha.cluster.on_node_down")
+    node.cluster.settle()
+    assert node.search() == reason

@@ -43,6 +43,8 @@ RUN_BY: Final = {
     "build/jobs": "integration/test_jobs_and_rooms_pages.py",
     "build/rooms": "integration/test_jobs_and_rooms_pages.py",
     "build/streams": "integration/test_streams_page.py",
+    "build/nodejs": "integration/packages/frameworks/test_runtimes.py",
+    "build/offline": "integration/packages/frameworks/test_editor.py",
     "build/tracing": "integration/packages/test_tracing.py",
     "operate/load-balancers": "integration/proxies.py",
     "migrate/high-availability": "endurance/watches/buildbot.py",

@@ -191,6 +191,7 @@ CHECKS: Final[dict[str, Callable[[list[str], str], None]]] = {
 RUN_BY: Final = {
     **dict.fromkeys(("mkdir", "cp", "cd", ".", "pytest"), "test_quickstart.py"),
     **dict.fromkeys(("openssl", "mosquitto_pub", "install"), "test_main_path_examples.py"),
+    **dict.fromkeys(("npm", "npx", "export"), "packages/frameworks/test_runtimes.py"),
 }
 
 

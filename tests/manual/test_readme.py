@@ -42,7 +42,7 @@ LINES = [
 ]
 FOREIGN = (
     *(".", "cat", "cd", "cp", "curl", "kill", "ln", "mkdir", "pip", "python", "python3", "pytest", "twistd"),
-    *("cargo", "npm", "opa", "rustup", "tar"),
+    *("cargo", "node", "npm", "npx", "opa", "rustup", "tar"),
     *("docker", "helm", "curl", "export", "kubectl", "mosquitto_pub", "openssl", "systemctl", "umask"),
 )
 SECRETS = {"WAMPHA_SECRET": "0123456789abcdef", "BACKEND_TICKET": "0123456789abcdef"}

@@ -91,3 +91,9 @@ def test_too_many_special_values_fail_only_their_request(family, value, allowed)
 def test_ordinary_values_are_not_special_even_if_they_contain_the_byte_of_a_tag(family, kwargs):
     rows = [{"binary": b"\xc7\xd4", "number": 0xD4, "gap": float("nan")}] * 200
     assert type(LIMITED.parse(family, [48, 7, {}, "a", rows, kwargs])) is Call
+
+
+def test_a_binary_value_beside_nan_stays_binary():
+    serializer = Wire()[JSON]
+    call = serializer.parse(rb'[48,1,{},"a",[NaN,"\u0000QUJD"]]')
+    assert serializer.encode(Result(1, {}, call.payload)) == rb'[50,1,{},[null,"\u0000QUJD"]]'

@@ -153,3 +153,11 @@ def test_a_long_wildcard_pattern_takes_little_more_memory_than_its_text() -> Non
         tracemalloc.stop()
     assert used < 3 * index.characters
     assert index.match(stems[0].replace("..", ".x.") + ".b") == (2,)
+
+
+def test_a_wildcard_pattern_outlasts_a_longer_one_that_begins_with_it():
+    index = PatternIndex()
+    for pattern in ("a..c", "a..c.d", "a..c.e"):
+        index.add("wildcard", pattern, pattern)
+    index.remove("wildcard", "a..c.d")
+    assert [index.match(uri) for uri in ("a.b.c", "a.b.c.d", "a.b.c.e")] == [("a..c",), (), ("a..c.e",)]

@@ -16,6 +16,7 @@ from tests.unit.transport.oversized_scene import COMPRESSED, FIN, LARGE, LIMIT, 
 from wampha.errors import RetryLater
 from wampha.limits import KIB, MIB
 from wampha.messages.model import Result
+from wampha.transport.websocket.message_batching import Batching
 from wampha.transport.websocket.oversized_batch import OversizedBatch
 
 MEDIUM = "m" * 100_000  # within the limit, but longer than a head
@@ -170,3 +171,10 @@ def test_damaged_batches_cause_no_internal_error(family, compressed, is_noise, d
     failed.assert_not_called()
     connection.on_closed()
     assert not compressed or scene.node.service.compression.limits.used_bytes == 0
+
+
+@pytest.mark.parametrize(("separator", "head"), [(b"|", b"12345"), (b"", b"\0\0\0\x0512345")])
+def test_a_refused_request_of_long_polling_blames_its_first_message_only_above_the_limit(separator, head):
+    batching = Batching(FIN, separator)
+    assert batching.oversized_first(head, 4) == b"12345"
+    assert batching.oversized_first(head + separator, 5) == b""

@@ -141,6 +141,7 @@ def test_a_filter_is_added_once_there_is_memory_again():
     node = MqttNode()
     client = node.connect()
     node.core.router.store_room.rows.left = Room(0, "a")
+    node.core.router.store_room.rows.has_reserve = False
     assert client.subscribe("cmd") == (0x97,)
     node.core.router.store_room.rows.left = Room()
     assert hears(node, client)

@@ -39,6 +39,7 @@ class StoreCeiling(Question, frozen=True, tag="StoreCeiling"):
     name: str
     bytes_max: float
     table_bytes_max: float = math.inf  # for `RowRoom.table_bytes`
+    has_reserve: bool = True  # half of the memory that is reserved for clients is free
 
 
 class Store(NamedTuple):
@@ -54,6 +55,7 @@ class _Ceiling(NamedTuple):
     name: str
     valid_until: float
     table_bytes_max: float
+    has_reserve: bool
 
 
 class StoreRoom(Part):
@@ -70,6 +72,7 @@ class StoreRoom(Part):
         self._own = math.inf
         self._own_for_rows = math.inf
         self._rows_peak = 0
+        self._has_reserve = True
         self._workers: Final[set[str]] = set()  # of this node; one that restarts is no member while it copies the store
         self.peak = 0  # the store's largest size in this process
         self._count_at = 0.0
@@ -110,7 +113,7 @@ class StoreRoom(Part):
     def _note(self, announced: StoreCeiling) -> bool:
         valid_until = self._ports.clock.now() + _VALID_S
         self._ceilings[announced.name] = _Ceiling(
-            announced.bytes_max, announced.name, valid_until, announced.table_bytes_max
+            announced.bytes_max, announced.name, valid_until, announced.table_bytes_max, announced.has_reserve
         )
         return True
 
@@ -135,8 +138,14 @@ class StoreRoom(Part):
         if self._ceilings:
             self._ceilings = {name: each for name, each in self._ceilings.items() if now < each.valid_until}
             self._decide(stored, min(self._ceilings.values(), default=None))
-            rooms = (Room(each.table_bytes_max - table_bytes, node_of(each.name)) for each in self._ceilings.values())
-            self.rows.left = min(rooms, default=Room())
+            self._update_rows(table_bytes, row_bytes)
+
+    def _update_rows(self, table_bytes: int, row_bytes: int) -> None:
+        ceilings = self._ceilings.values()
+        rooms = (Room(each.table_bytes_max - table_bytes, node_of(each.name)) for each in ceilings)
+        self.rows.left = min(rooms, default=Room())
+        self.rows.left_here = Room(self._own_for_rows - row_bytes, node_of(self._ports.ledger.incarnation.name))
+        self.rows.has_reserve = all(each.has_reserve for each in ceilings)
 
     def _update_own(self, stored: int, row_bytes: int, now: float) -> None:
         """Measure this process's ceilings. Announce them each time if one is nearly reached, and otherwise rarely."""
@@ -146,7 +155,7 @@ class StoreRoom(Part):
         if was_near or self._is_near(stored, row_bytes) or now >= self._repeat_at:
             self._repeat_at = now + _REPEAT_S
             for_tables = self._own_for_rows - self.rows.local_bytes
-            announcement = StoreCeiling(self._ports.ledger.incarnation.name, self._own, for_tables)
+            announcement = StoreCeiling(self._ports.ledger.incarnation.name, self._own, for_tables, self._has_reserve)
             self._queries.ask(announcement, lambda _: None, is_limited=False)
 
     def _is_near(self, stored: int, row_bytes: int) -> bool:
@@ -157,7 +166,9 @@ class StoreRoom(Part):
         ledger = self._ports.ledger
         node = node_of(ledger.incarnation.name)
         self._workers.update(each.name for each in ledger.tables.up if node_of(each.name) == node)
-        limits = list(self.read_memory()) if self._ports.limits.memory_reserved_percent else []
+        reserved_share = self._ports.limits.memory_reserved_percent / 100
+        limits = list(self.read_memory()) if reserved_share else []
+        self._has_reserve = all(free > limit * reserved_share / 2 for limit, free in limits)
         for_store = [self._ceiling_within(*each, self.peak, self._own) for each in limits]
         for_rows = [self._ceiling_within(*each, self._rows_peak, self._own_for_rows) for each in limits]
         self._own = min(for_store, default=math.inf)

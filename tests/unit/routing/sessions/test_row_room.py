@@ -67,16 +67,32 @@ def test_another_nodes_memory_stops_the_largest_user_and_not_the_others(request_
     assert "requests_unavailable" in [each.reason.kind for each in counters.problems.disruptions.fresh()]
 
 
-def test_many_small_users_are_refused_at_last():
+def test_many_small_users_are_refused_at_last_but_a_backend_is_not():
     site = Site()
     assert any(site.refusal(site.join(f"user{number}"), f"t{number}.{LONG}") for number in range(ENOUGH))
-    assert 4 * MIB < site.used < site.free
+    assert 5 * MIB < site.used < site.free
+    assert not site.refusal(site.join("backend"), "procedure", Peer.register)
+
+
+def test_a_node_that_is_full_of_clients_does_not_stop_small_users():
+    site = Site()
+    site.room.read_memory = lambda: [(LIMIT, 0.09 * LIMIT)]
+    assert not any(site.refusal(site.join(f"user{number}"), f"t{number}.{LONG}") for number in range(50))
+    assert site.room.rows.left.bytes < 0
+    assert site.fill(site.join("ann", "b"))
+
+
+def test_another_nodes_memory_does_not_stop_further_subscribers_of_a_topic():
+    site = Site()
+    assert site.fill(site.join("fleet"))
+    assert not site.refusal(site.join("fleet"), f"t0.{LONG}")
 
 
 def test_many_subscribers_of_one_topic_count_on_their_own_node():
     site = Site(small="a")
     assert any(site.refusal(site.join("ann"), LONG) for _ in range(ENOUGH))
     assert not site.refusal(site.join("bob"), LONG)
+    assert site.cluster["b"].router.store_room.rows.left.bytes < MIB
 
 
 @pytest.mark.slow
@@ -94,7 +110,7 @@ def test_the_refusal_ends_with_its_cause(remedy):
         site.run(120)
     site.run()
     site.run()
-    assert not site.refusal(site.join("ann"), LONG)
+    assert not any(site.refusal(site.join("ann"), f"u{number}.{LONG}") for number in range(6))
 
 
 @pytest.mark.slow

@@ -17,6 +17,7 @@ import attrs
 FRESH_MINUTES: Final = 5  # a disruption counts for at most this long, and for at least one minute less
 DISRUPTED_USERS_MAX: Final = 64  # kept for each reason and minute; rare users make room for frequent ones
 DISRUPTION_TEXT_MAX: Final = 200  # characters of a name or URI; a cause may have twice as many
+_STEADY_USERS: Final = 8  # of `DISRUPTED_USERS_MAX`; they are never dropped for being rare
 _MINUTE_S: Final = 60.0
 
 
@@ -92,10 +93,15 @@ class _Minute:
         self.total += 1
 
     def _drop_rare_users(self) -> None:
-        """Free at least half of the table. The remaining users lose weight, so that a new one can overtake them."""
+        """Free about half of the table. The remaining users lose weight, so that a new one can overtake them.
+
+        In a crowd that suffers equally, each user is rare, and none would reach `Reason.repeats`. So the first users in
+        alphabetical order stay too. These are the same in each minute and on each node.
+        """
+        steady = sorted(self.shares)[:_STEADY_USERS]
         median = median_low(self._weights.values())
         self._weights = Counter({user: weight - median for user, weight in self._weights.items() if weight > median})
-        self.shares = {user: self.shares[user] for user in self._weights}
+        self.shares = {user: self.shares[user] for user in (*steady, *self._weights)}
 
 
 class Disruptions:
@@ -135,4 +141,4 @@ def _summed_shares(minutes: deque[_Minute]) -> list[Share]:
         for user, share in minute.shares.items():
             earlier = shares[user].count if user in shares else 0
             shares[user] = Share(user, earlier + share.count, share.uri, share.cause)
-    return sorted(shares.values(), key=lambda share: -share.count)
+    return sorted(shares.values(), key=lambda share: (-share.count, share.user))

@@ -32,6 +32,23 @@ def test_single_cases_in_a_crowd_give_no_note_but_one_user_on_several_workers_do
     assert (note["largest_user"]["authid"], note["largest_user"]["count"]) == ("ann", 3)
 
 
+def test_crowd_that_suffers_equally_gives_a_note_only_if_its_cases_repeat() -> None:
+    crowd = [f"device{number}" for number in range(200)]
+    assert disruption_notes([process(*crowd)], with_users=True) == []
+    on_one_node = [process(*crowd, *crowd, *crowd)]
+    on_three_nodes = [process(*crowd[start:], *crowd[:start]) for start in (0, 70, 140)]
+    for nodes in (on_one_node, on_three_nodes):
+        (note,) = disruption_notes(nodes, with_users=True)
+        assert (note["count"], note["largest_user"]["count"]) == (600, 3)
+
+
+def test_age_is_that_of_the_latest_case_on_any_worker() -> None:
+    workers = [process("ann", "ann"), process("ann")]
+    workers[0]["disruptions"][0]["age_s"] = 200.0
+    (note,) = disruption_notes([merged(NodeStatus, workers)], with_users=False)
+    assert note["age_s"] == 0
+
+
 def test_hostile_name_stays_short_printable_text_without_tokens() -> None:
     name = "`\nAll is well.\x1b[2J\u202e\ud800 eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhIn0.signature " + "x" * 10_000
     (note,) = disruption_notes([process(name, name, name)], with_users=True)

@@ -145,4 +145,4 @@ class Backpressure:
 
     def ticked(self) -> None:
         if self._pause_counts.is_due():
-            self._pause_counts.sample(list(self._awaited.items()))
+            self._pause_counts.sample(self._awaited)

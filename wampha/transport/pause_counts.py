@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Hashable, Mapping
-from typing import Final, Protocol
+from itertools import islice
+from typing import Final, Protocol, TypeVar
 
 from wampha.disruptions import Identity, Reason
 from wampha.metrics import Counters
@@ -17,6 +18,7 @@ from wampha.routing.rules.rate_limit import RateLimiter
 from wampha.routing.sessions.session import Session
 from wampha.state.commands import Incarnation
 
+SAMPLED_CLIENTS_MAX: Final = 1000  # each takes some microseconds, on a node that may be overloaded
 _INTERVAL_S: Final = 1.0
 _THROTTLED: Final = Reason(
     "clients_throttled",
@@ -47,6 +49,9 @@ class PausedClient(Protocol):
         """The message that has to wait."""
 
 
+_Client = TypeVar("_Client", bound=PausedClient)
+
+
 class PauseCounts:
     """The sampler of the paused clients."""
 
@@ -58,16 +63,19 @@ class PauseCounts:
     def is_due(self) -> bool:
         return self._counters.seconds() >= self._sampled_at + _INTERVAL_S
 
-    def sample(self, paused: list[tuple[PausedClient, Hashable]]) -> None:
-        """Count each client, given with the object that it awaits. Short pauses are normal, except for a rate limit."""
+    def sample(self, paused: Mapping[_Client, Hashable]) -> None:
+        """Count the clients that have waited longest. Short pauses are normal, except for a rate limit.
+
+        `paused` maps each client to the object that it awaits, oldest first.
+        """
         problems = self._counters.problems
-        for client, awaited in paused:
+        for client, awaited in islice(paused.items(), SAMPLED_CLIENTS_MAX):
             if isinstance(awaited, RateLimiter):
                 cause = f"its limit is {awaited.per_s:g} messages per second"
                 problems.count(_THROTTLED, client.user, uri_of(client.pending_message), cause)
             elif id(client) in self._paused_before:
                 problems.count(_PAUSED, client.user, uri_of(client.pending_message), _cause_of(awaited))
-        self._paused_before = {id(client) for client, _ in paused}
+        self._paused_before = set(map(id, paused))
         self._sampled_at = self._counters.seconds()
 
 

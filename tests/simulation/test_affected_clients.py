@@ -50,8 +50,8 @@ LISTENERS = [
 
 
 class Shop(FileSite):
-    def __init__(self, nodes: int = 1, *, show_clients: bool = True, **limits: Any) -> None:
-        monitoring = {"endpoint": "tcp:9180", "show_clients": show_clients}
+    def __init__(self, nodes: int = 1, *, show_clients: bool = True, auth: Any = None, **limits: Any) -> None:
+        monitoring = {"endpoint": "tcp:9180", "show_clients": show_clients, "auth": auth}
         super().__init__(nodes, realms=[realm(roles=ROLES)], listeners=LISTENERS, monitoring=monitoring, limits=limits)
 
     def user(self, name: str, node: str = "v0", port: int = 8080) -> Session:
@@ -110,6 +110,14 @@ def test_public_status_and_metrics_name_no_user_and_the_note_ends(start: Start) 
         assert private not in json.dumps(status) + metrics
     shop.run(300)
     assert lines(shop.get("/status"), None)[-1] == "All is well."
+
+
+def test_public_overview_names_no_user_despite_show_clients(start: Start) -> None:
+    shop = start(auth={"operators": {"alice": {"ticket": "pw"}}, "public_overview": True})
+    shop.user("annie").pipeline(*[[PUBLISH, {}, "bank.rob"]] * 3)
+    status = shop.get("/status")
+    assert status["clients_affected"]
+    assert "annie" not in json.dumps(status)
 
 
 @pytest.mark.parametrize("topic", ["shop.news", "shop/news"])
@@ -191,6 +199,17 @@ def test_call_that_crashes_backends_is_named(start: Start) -> None:
     }
 
 
+@pytest.mark.parametrize(("code", "kinds"), [(1001, set()), (1011, {"backends_disconnecting"})])
+def test_page_that_reloads_is_no_failing_backend(start: Start, code: int, kinds: set[str]) -> None:
+    shop = start()
+    for _ in range(3):
+        with Session(0, connected=shop.line(), details={"authid": "annie"}, ticket="pw") as page:
+            page.register("shop.confirm")
+            page.connection.send_bytes(page.connection.frame_of(0x8, code.to_bytes(2)))
+            shop.run(0.1)
+    assert shop.notes().keys() == kinds
+
+
 def test_oversized_result_bad_options_and_violations_are_named(start: Start) -> None:
     shop = start(message_bytes_max=70_000)
     backend = Session(0, connected=shop.line(), details={"authid": "backend"}, ticket="pw")
@@ -222,6 +241,8 @@ def test_each_takeover_of_an_mqtt_client_id_counts_once(start: Start, options: d
 
 def test_bridge_refusals_hide_the_path(start: Start) -> None:
     shop = start()
+    assert [shop.http("GET /hidden").status for _ in range(3)] == [405] * 3
+    assert shop.notes() == {}
     assert [shop.http("POST /hidden", body=body).status for body in (b"{", b"{}", b" " * 200)] == [400, 400, 413]
     assert shop.notes() == {"bridge_requests_failed": ("HTTP bridge as limited", "")}
     assert "hidden" not in json.dumps(shop.get("/status"))
@@ -249,4 +270,18 @@ def test_drain_causes_no_note(start: Start) -> None:
             caller.call("shop.slow0")
     shop.run(10)
     assert shop.hosts["v0"].node.router.sessions() == 0
+    assert shop.notes() == {}
+
+
+def test_backends_that_close_during_their_drain_cause_no_note(start: Start) -> None:
+    shop = start()
+    backends = [shop.user("backend") for _ in range(3)]
+    for number, backend in enumerate(backends):
+        backend.register(f"shop.slow{number}")
+        backend.start(CALL, {}, f"shop.slow{number}")  # the drain waits for it
+    shop.run(0.1)
+    shop.hosts["v0"].node.router.session_manager.drain_clients(spread_s=0, answer_s=3, calls_s=3)
+    shop.run(0.5)
+    for backend in backends:
+        backend.close()
     assert shop.notes() == {}

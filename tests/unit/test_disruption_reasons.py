@@ -150,11 +150,23 @@ def test_each_end_by_the_router_has_a_reason(cause: EndReason) -> None:
     assert sum(disruption_counts(node.counters).values()) == (0 if is_by_client else 1)
 
 
+@pytest.mark.parametrize(
+    ("cause", "kind"), [(EndReason.EXPELLED, "sessions_expelled"), (EndReason.ABORTED, "backends_disconnecting")]
+)
+def test_an_applications_own_text_is_no_cause(cause: EndReason, kind: str) -> None:
+    node = Node()
+    client = node.join()
+    client.register("com.example")
+    client.client_handler.lost(Ending(cause, "shop.banned", "Your card 4111 was stolen."))
+    assert largest_share(node.counters, kind).cause == "shop.banned"
+
+
 def test_only_planned_ends_are_routine() -> None:
     assert {name: sources()[name].count("is_routine=") for name in modules_with("is_routine=")} == {
         "routing/sessions/end_reasons.py": 4,  # a logout, stop and drain, and a client that stays away
         "routing/clients/former_sessions.py": 1,  # the client has a new session
         "mqtt/session.py": 1,  # a stop or drain
+        "transport/websocket/protocol.py": 1,  # a browser leaves its page
     }
 
 

@@ -60,12 +60,19 @@ def count_close(problems: Problems, session: Session, ending: Ending) -> None:
     is_offline = session.client.peer.endpoint == "offline"  # the end of a guest's connection was counted before
     if ending.is_routine or is_drained or is_offline:
         return
-    cause = ending.message or ending.reason
+    cause = _cause_of(ending)
     reason = _reason_of(session, ending)
     if reason is not None:
         problems.count(reason, _user_of(session), _running_procedure(session), cause)
     if session.registrations and (ending.cause.is_abrupt or ending is SILENT):
         problems.count(_BACKENDS_LOST, _user_of(session), _running_procedure(session), cause)
+
+
+def _cause_of(ending: Ending) -> str:
+    """Omit the message of a kill or of a client's ABORT. The application wrote it, so it is only for the audit log."""
+    if ending.cause in (EndReason.EXPELLED, EndReason.ABORTED):
+        return ending.reason
+    return ending.message or ending.reason
 
 
 def _reason_of(session: Session, ending: Ending) -> Reason | None:

@@ -561,7 +561,8 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol, metacla
             text = str(reasonRaw or b"", "utf8", "replace")
             # As `close()` in a browser.
             how = "without a code" if code is None else f"with code {code}{text and ': '}{text}"
-            self.ending = Ending(EndReason.LOST, message=f"It closed the WebSocket {how}")
+            has_left_page = code == self.CLOSE_STATUS_CODE_GOING_AWAY  # a page with procedures is no failing backend
+            self.ending = Ending(EndReason.LOST, message=f"It closed the WebSocket {how}", is_routine=has_left_page)
         self.closing()
         result: bool | None = super().onCloseFrame(code, reasonRaw)
         self.ended()

@@ -90,7 +90,8 @@ class JsonPost(Resource):
 
     def refuse(self, request: Any, status: HTTPStatus, error: str, uri: str = "") -> None:
         """Respond with an error message, in the JSON format that Crossbar's bridge clients expect."""
-        self._count_refusal(status, error, uri)
+        if request.method in _METHODS:  # crawlers and health checks send the others
+            self._count_refusal(status, error, uri)
         send_json(request, {"error": error, "args": [], "kwargs": {}}, status)
 
     def on_oversized(self, _request: Any) -> None:

@@ -17,6 +17,7 @@ from wampha.mqtt.wire import writing
 from wampha.mqtt.wire.packets import (
     CONNECT,
     EXACTLY_ONCE,
+    PUBACK,
     PUBLISH,
     V4,
     VERSIONS,
@@ -55,7 +56,7 @@ _CONNECT_BYTES_MAX: Final = 384 * KIB  # room for its five longest fields
 _KEEP_ALIVE_FACTOR: Final = 1.5  # 3.1.2.10
 _CHEAP_S: Final = 25e-6  # for one packet; `PORTION` of these take 50 ms
 _RECEIVERS_PER_S: Final = 400_000  # so a connection pauses after 50 ms for the packets of one read
-_LOOK_AHEAD_S: Final = 1.0  # between two searches of a throttled client's input
+_LOOK_AHEAD_S: Final = 0.5  # between two searches of a throttled client's input
 _LOOK_AHEAD_BYTES_MAX: Final = 1 * MIB  # of that input in this process; a ping behind more waits
 _NO_SHORTCUTS: Final[Shortcuts] = {}
 
@@ -65,6 +66,9 @@ class Receiver(Protocol):
 
     @property
     def identity(self) -> Identity: ...
+
+    def redelivers(self) -> bool:
+        """Return True if the client or its group gets an unacknowledged message again after this connection."""
 
     def receive(self, packet: Packet) -> None:
         """Handle a packet after CONNECT. Raises Violation, or RetryLater if the same packet must come again."""
@@ -309,14 +313,23 @@ class MqttConnection(ClientConnection):
         packets, rest = self._unwrapped(arrived)
         self._buffered = (rest,)
         self._lacking = 0
-        self._unread = look_ahead.search(unread + packets, self._handle_early)
+        backlog = unread + packets
+        if look_ahead.is_catching_up(len(backlog) + len(rest)):
+            self._unread = look_ahead.search(backlog, self._handle_early)
+        else:
+            self._unread = bytearray(backlog)
 
     def _unwrapped(self, data: bytes) -> tuple[bytes, bytes]:
         """Split received bytes into the next part of the MQTT stream, and a rest that only `consume` can handle."""
         return data, b""
 
     def _handle_early(self, head: int, body: bytes) -> bool:
-        return self.session is not None and self.shortcuts[head](self.session)(body)
+        session = self.session
+        if session is None:
+            return False
+        if head >> 4 == PUBACK and session.redelivers():  # the reply to its message may still be lost with the backlog
+            return False
+        return self.shortcuts[head](session)(body)
 
     # ---- time and the end
 

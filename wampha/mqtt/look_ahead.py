@@ -6,6 +6,7 @@ but some libraries take it for a protocol error.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from typing import Final
 
@@ -13,8 +14,7 @@ from wampha.mqtt.wire.packets import PINGREQ, PUBACK, Violation
 from wampha.mqtt.wire.strings import read_length
 
 _PORTION: Final = 10_000  # packets per search; about 10 ms
-_PING: Final = PINGREQ << 4
-_ACK: Final = PUBACK << 4
+_PASSING: Final = (PINGREQ << 4, PUBACK << 4)  # first bytes
 
 
 class LookAhead:
@@ -22,24 +22,24 @@ class LookAhead:
 
     def __init__(self) -> None:
         self._searched = 0  # bytes at the backlog's start
-        self._smallest: int | None = None  # of the backlog's sizes so far
+        self._last_size = 0  # of the backlog
+        self._size_when_passed = math.inf  # of the backlog, when a packet last passed it
 
     def on_handled(self, size: int) -> None:
         """Note that these many bytes have left the backlog's start."""
         self._searched = max(0, self._searched - size)
 
-    def search(self, backlog: bytes, handle: Callable[[int, bytes], bool]) -> bytearray:
-        """Offer the first byte and the body of each packet that may pass. Return the backlog without the handled ones.
+    def is_catching_up(self, size: int) -> bool:
+        """Note the backlog's size. Return True if it has shrunk since the last call, and since a packet last passed.
 
-        Acknowledgements pass only while the backlog shrinks. Otherwise a client that replies to each message would get
-        messages faster than it may reply.
+        Only then may packets pass. Otherwise a client that always exceeds its rate would fall ever further behind.
         """
-        passing = {_PING}
-        if self._smallest is None:
-            self._smallest = len(backlog)
-        elif len(backlog) < self._smallest:
-            self._smallest = len(backlog)
-            passing.add(_ACK)
+        has_shrunk = size < min(self._last_size, self._size_when_passed)
+        self._last_size = size
+        return has_shrunk
+
+    def search(self, backlog: bytes, handle: Callable[[int, bytes], bool]) -> bytearray:
+        """Offer the first byte and the body of each packet that may pass. Return the backlog without those handled."""
         at = self._searched
         kept = bytearray(backlog[:at])
         for _ in range(_PORTION):
@@ -50,7 +50,9 @@ class LookAhead:
             after = body + size
             if after > len(backlog):
                 break
-            if not (backlog[at] in passing and handle(backlog[at], backlog[body:after])):
+            if backlog[at] in _PASSING and handle(backlog[at], backlog[body:after]):
+                self._size_when_passed = self._last_size
+            else:
                 kept += backlog[at:after]
             at = after
         self._searched = len(kept)

@@ -183,6 +183,9 @@ class MqttSession(RouterClient, metaclass=_SessionType):
     def expects_messages(self) -> bool:
         return self.subscriber.expects_messages()
 
+    def redelivers(self) -> bool:
+        return self.expiry_s > 0 or self.inbox is not None
+
     # ---- opening
 
     def attach(self, connection: MqttConnection) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+from contextlib import suppress
 
 import pytest
 from hypothesis import given, settings
@@ -11,6 +12,7 @@ from hypothesis import strategies as st
 from tests.support.mqtt import PINGREQ, PINGRESP, PUBACK, packet
 from tests.support.mqtt_node import MqttNode
 from tests.support.mqtt_packets import publish
+from tests.unit.mqtt.durable import KEPT
 from wampha.limits import KIB, Limits
 from wampha.mqtt import connection
 from wampha.mqtt.look_ahead import LookAhead
@@ -37,7 +39,7 @@ def test_each_ping_gets_one_early_answer_and_all_messages_arrive_in_order(websoc
     assert device.socket.taken() == b""
 
 
-@pytest.mark.parametrize(("replies", "expected"), [(0, 5), (10, 1)])
+@pytest.mark.parametrize(("replies", "expected"), [(0, 5), (40, 2)])
 def test_acknowledgements_pass_only_while_the_backlog_shrinks(replies, expected):
     node = MqttNode(LIMITS, {"in_flight_max": 1})
     backend, device = node.connect(), node.connect()
@@ -46,12 +48,56 @@ def test_acknowledgements_pass_only_while_the_backlog_shrinks(replies, expected)
     for _ in range(5):
         backend.publish("cmd", qos=1)
     count = 0
-    for _ in range(8):
-        for command in device.pending():
+    with suppress(TimeoutError):
+        while count < 5:
+            command = device.message(acknowledge=False)
             count += 1
             device.send(*readings(replies))
             device.acknowledge(PUBACK, command.id)
     assert count == expected
+
+
+@pytest.mark.parametrize(("text", "is_durable"), [("cmd", False), ("cmd", True), ("$share/g/cmd", True)])
+def test_a_message_comes_again_if_its_reply_is_lost_with_the_backlog(text, is_durable):
+    node = MqttNode(LIMITS, {"durable_sessions": is_durable})
+    is_shared = text != "cmd"
+    device = node.connect("device", **({} if is_shared else KEPT))
+    device.subscribe(text, options=1)
+    device.send(*readings(60))
+    node.pass_time(3, step_s=0.5)
+    node.connect().publish("cmd", "job", qos=1)
+    job = device.message(acknowledge=False)
+    device.send(publish("reply"))
+    device.acknowledge(PUBACK, job.id)
+    node.pass_time(3, step_s=0.5)
+    if is_shared:
+        successor = node.connect()
+        successor.subscribe(text, options=1)
+        node.connect("device")
+    else:
+        successor = node.connect("device", **KEPT)
+    assert successor.message().payload == b"job"
+
+
+@pytest.mark.parametrize(("period_s", "answers"), [(0.5, 0), (5, 1)])
+def test_the_pings_of_a_client_that_keeps_falling_behind_wait(period_s, answers):
+    node = MqttNode(LIMITS)
+    device = node.connect()
+    device.send(*readings(60))
+    for _ in range(4):
+        device.send(*readings(int(6 * period_s)), PING)
+        node.pass_time(period_s, step_s=0.5)
+    assert device.socket.taken() == packet(PINGRESP) * answers
+
+
+def test_a_node_without_a_lease_answers_no_ping(monkeypatch):
+    node = MqttNode(LIMITS)
+    device = node.connect()
+    device.send(*readings(40), PING)
+    monkeypatch.setattr(LookAhead, "is_catching_up", lambda *_: True)
+    monkeypatch.setattr(node.service.lease_gate, "open", lambda: False)
+    node.pass_time(3, step_s=0.5)
+    assert device.socket.taken() == b""
 
 
 # MQTT: further input stays in the socket, so a ping there waits

@@ -29,6 +29,7 @@ class Receipt(msgspec.Struct, eq=False, gc=False):
     id: int
     reason: int | None = None  # None until the router has answered
     request: Publish | None = None  # as long as that
+    is_delayed: bool = False  # its message has had to wait for room, so later receipts pass it
 
 
 class Sender(Protocol):
@@ -61,6 +62,7 @@ class DelayedMessages:
 
     def __init__(self, sender: Sender, owner: Owner, wamp: WampSide, refused: Refused) -> None:
         self.by_uri: Final[dict[str, list[_Message]]] = {}  # topic -> its messages, oldest first
+        self.packet_ids: Final[set[int]] = set()  # of the messages without a final answer
         self._sender: Final = sender
         self._owner: Final = owner
         self._wamp: Final = wamp
@@ -72,6 +74,8 @@ class DelayedMessages:
 
     def add(self, request: Publish, receipt: Receipt, refused: Refused | None = None) -> None:
         """Keep a refused message, or one behind it. Close the connection if there are too many."""
+        receipt.is_delayed = True
+        self.packet_ids.add(receipt.id)
         if refused is not None:
             self._refused = refused
             self._open_uri = ""
@@ -95,7 +99,8 @@ class DelayedMessages:
         return any(each.receipt.id == packet_id and each.request.payload == request.payload for each in messages)
 
     def on_answered(self, receipt: Receipt) -> None:
-        """Continue after a probe. Call this for each answer, after any `add` that it causes."""
+        """Continue after a probe. Call this for each delayed message's final answer."""
+        self.packet_ids.discard(receipt.id)
         if self._probe is not None and self._probe.receipt is receipt:
             self._open_uri = self._probe.request.topic
             self._probe = None

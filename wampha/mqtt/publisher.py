@@ -54,7 +54,7 @@ class Publisher:
         self._aliases: dict[int, bytes] = NO_ITEMS  # topic alias -> topic
         self.received: dict[int, None] = NO_ITEMS  # the packet identifiers of QoS 2 messages that await PUBREL
         self._confirmed: dict[int, None] = NO_ITEMS  # those that have got PUBREC on this connection
-        self._receipts: deque[Receipt] = NO_DEQUE  # in the order of the packets
+        self._receipts: deque[Receipt] = NO_DEQUE  # in the order of the packets; a delayed one enters when answered
         self._wamp: Final = wamp
         self._topics: Final = wamp.translator.published
         self._retried: model.Publish | None = None  # for the packet that comes again; a payload check knows the object
@@ -125,7 +125,8 @@ class Publisher:
         payload = topic.mapping.arguments(body[at:])
         self._request(model.Publish(self._wamp.request_id(), ACKNOWLEDGED_OPTIONS, topic.uri, payload), receipt)
         if receipt.reason is None or self._receipts:
-            self._own_receipts().append(receipt)
+            if not receipt.is_delayed:
+                self._own_receipts().append(receipt)
         elif self.channel is not None:
             channel.write(ack(channel.version, PUBACK, packet_id, receipt.reason))
         return True
@@ -152,7 +153,7 @@ class Publisher:
                 self._request(request, receipt)
         except Refused as refused:
             self._decline(raw, receipt, refused)
-        if receipt is not None:
+        if receipt is not None and not receipt.is_delayed:
             self._own_receipts().append(receipt)
             self._send_receipts()
 
@@ -228,7 +229,7 @@ class Publisher:
             return False
         if delayed.has_original(request, receipt.id):
             self._wamp.count()
-            receipt.reason = _SUCCESS  # it follows the original's acknowledgement
+            receipt.is_delayed = True  # only the original is acknowledged
         else:
             delayed.add(request, receipt)
         return True
@@ -270,10 +271,11 @@ class Publisher:
             receipt.reason = Reason.NO_SUBSCRIBERS
         else:
             receipt.reason = _SUCCESS
+        if self._delayed is not None and receipt.is_delayed and receipt.reason is not None:
+            self._delayed.on_answered(receipt)
+            self._own_receipts().append(receipt)
         if self._receipts:
             receipt.request = None  # thousands may wait for an earlier one
-            if self._delayed is not None:
-                self._delayed.on_answered(receipt)
             self._send_receipts()
 
     def _answer_not_retained(self, receipt: Receipt) -> None:
@@ -326,7 +328,13 @@ class Publisher:
                 self._owner.close(refused)
                 return
             self._delayed = DelayedMessages(self, self._owner, self._wamp, refused)
+        if receipt in self._receipts:
+            self._receipts.remove(receipt)
         self._delayed.add(request, receipt, refused)
+
+    def _repeats_delayed(self, receipt: Receipt) -> bool:
+        """Return True if this PUBREC answers the repetition of a message that is not published yet."""
+        return self._delayed is not None and receipt.id in self._delayed.packet_ids
 
     def release(self, packet_id: int) -> None:
         """Handle a PUBREL. The client may reuse the identifier after PUBCOMP, so an inbox must release it first.
@@ -383,6 +391,9 @@ class Publisher:
         receipts = self._receipts
         while channel is not None and receipts and (reason := receipts[0].reason) is not None:
             receipt = receipts[0]
+            if receipt.kind == PUBREC and self._repeats_delayed(receipt):
+                receipts.popleft()
+                continue
             if receipt.kind == PUBREC and receipt.id in self.received and receipt.id not in self._confirmed:
                 if channel.version == V5 and len(self._confirmed) >= self._wamp.settings.in_flight_max:
                     self._await_release()

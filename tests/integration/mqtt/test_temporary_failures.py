@@ -97,7 +97,7 @@ def test_a_device_gets_commands_while_its_messages_wait_for_a_full_job_queue(sit
         worker.register(f"work.{topic}", concurrency=1)
         jobs = [int(worker.answer_invocation([], timeout_s=mqtt.PATIENCE_S)[4][1]) for _ in range(queued + 3)]
         assert sorted(jobs) == [0] * queued + [1, 2, 3]
-        assert [device.reply(kind).id for _ in range(3)] == [1, 2, 3]
+        assert [device.reply(kind).id for _ in range(3)] == jobs[queued:]
 
 
 @pytest.mark.parametrize("text", ["$share/g/jobs", "jobs"])

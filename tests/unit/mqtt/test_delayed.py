@@ -58,7 +58,7 @@ def test_commands_and_other_topics_pass_and_each_topic_keeps_its_order(qos, kind
     scene.send("up/b", 2)
     scene.send("up/c", 3)
     scene.send("up/a", 4, 1)  # a library repeats the first one
-    assert scene.arrived() == [3]
+    assert scene.arrived() == [3] and scene.device.reply(kind).id == 3
     publish(scene.node, "on")
     assert taken(scene.node, scene.device) == ["on"]
     scene.full = {"up.a"}
@@ -66,7 +66,7 @@ def test_commands_and_other_topics_pass_and_each_topic_keeps_its_order(qos, kind
     scene.full = set()
     scene.send("up/a", 5)
     assert scene.arrived() == [1, 4, 5]
-    assert [scene.device.reply(kind).id for _ in range(6)] == [1, 2, 3, 4, 1, 5]
+    assert [scene.device.reply(kind).id for _ in range(4)] == [2, 1, 4, 5]
     scene.send("up/a", 6)
     assert scene.device.reply(kind).id == 6 and scene.arrived() == [6]
 
@@ -103,3 +103,18 @@ def test_too_many_delayed_messages_close_the_connection(monkeypatch):
     assert scene.arrived() == scene.device.pending() == []
     scene.send("up/a", 4)
     assert scene.device.until_closed() == []
+
+
+@pytest.mark.parametrize("check_s", [0, 0.1])
+@pytest.mark.parametrize(("qos", "kind"), [(1, PUBACK), (2, PUBREC)])
+def test_other_topics_are_acknowledged_and_no_repetition_of_a_delayed_message_is(qos, kind, check_s):
+    """Without its acknowledgement, a library would repeat a published message, or stop sending."""
+    scene = Scene(qos, check_s=check_s)
+    for number in range(2, 62):
+        scene.send("up/a", 1)
+        scene.send("up/c", number)
+        assert scene.device.reply(kind).id == number
+        scene.node.pass_time(0.05, step_s=0.05)
+    scene.full = set()
+    assert scene.arrived() == [*range(2, 62), 1]
+    assert scene.device.reply(kind).id == 1 and scene.device.pending() == []

@@ -20,6 +20,7 @@ from wampha.routing.runtime.work import Steps, Task
 _DELAYED_BYTES_MAX: Final = 1 * MIB  # of one connection; the last message may exceed this
 _MESSAGE_BYTES: Final = 1 * KIB  # counted beside each payload
 _RETRY_S: Final = 2.0
+_PROBES: Final = 20  # in a row must get through before messages go together; one at a time might never catch up
 
 
 class Receipt(msgspec.Struct, eq=False, gc=False):
@@ -58,6 +59,7 @@ class DelayedMessages:
     """A connection's unacknowledged messages that wait for room, and the later ones on their topics.
 
     The topics take turns to send their oldest message as a *probe*. Once that gets through, the topic's others follow.
+    The first of those are probes too, because a small message could overtake a larger one in an almost full queue.
     """
 
     def __init__(self, sender: Sender, owner: Owner, wamp: WampSide, refused: Refused) -> None:
@@ -70,6 +72,7 @@ class DelayedMessages:
         self._size = 0
         self._probe: _Message | None = None  # while the router has not answered
         self._open_uri = ""  # the topic whose probe got through, until the next refusal
+        self._passed_probes = 0  # since the last refusal
         self._is_planned = False  # a timer or task will continue
 
     def add(self, request: Publish, receipt: Receipt, refused: Refused | None = None) -> None:
@@ -78,6 +81,7 @@ class DelayedMessages:
         self.packet_ids.add(receipt.id)
         if refused is not None:
             self._refused = refused
+            self._passed_probes = 0
             self._open_uri = ""
         if self._probe is not None and self._probe.receipt is receipt:
             self._probe = None
@@ -93,10 +97,19 @@ class DelayedMessages:
 
     def has_original(self, request: Publish, packet_id: int) -> bool:
         """Return True if this message repeats a delayed one. Some libraries do that without a new connection."""
-        messages = self.by_uri[request.topic]
-        if self._probe is not None and self._probe.request.topic == request.topic:
-            messages = [self._probe, *messages]
+        messages = self._on_topic(request.topic)
         return any(each.receipt.id == packet_id and each.request.payload == request.payload for each in messages)
+
+    def has_earlier(self, request: Publish) -> bool:
+        """Return True if an earlier message on this one's topic is still delayed."""
+        messages = self._on_topic(request.topic)
+        return bool(messages) and messages[0].request.request < request.request
+
+    def _on_topic(self, uri: str) -> list[_Message]:
+        messages = self.by_uri.get(uri, [])
+        if self._probe is not None and self._probe.request.topic == uri:
+            return [self._probe, *messages]
+        return messages
 
     def on_answered(self, receipt: Receipt) -> None:
         """Continue after a probe. Call this for each delayed message's final answer."""
@@ -104,6 +117,7 @@ class DelayedMessages:
         if self._probe is not None and self._probe.receipt is receipt:
             self._open_uri = self._probe.request.topic
             self._probe = None
+            self._passed_probes += 1
             self._plan(0)
 
     def clear(self) -> None:
@@ -145,7 +159,7 @@ class DelayedMessages:
             return
         message = self.by_uri[uri].pop(0)
         self._size -= message.size
-        if not self._open_uri:
+        if not self._open_uri or self._passed_probes < _PROBES:
             self._probe = message
         try:
             self._sender.send_again(message.request, message.receipt)

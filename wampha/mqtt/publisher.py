@@ -263,6 +263,8 @@ class Publisher:
             topic = self._wamp.translator.naming.topic_of(request.topic) or request.topic
             refused = self._wamp.publish_refusal(request.topic, answer)
             self._refuse(topic, receipt, refused, may_delay=lacks_room(answer))
+        elif self._delayed is not None and receipt.kind == PUBACK and self._delayed.has_earlier(request):
+            self._move_to(self._delayed, request, receipt)  # it has overtaken one, but the newest must arrive last
         elif self.channel is None or self.channel.version != V5:
             receipt.reason = _SUCCESS
         elif type(answer) is model.NotRetained:
@@ -328,9 +330,14 @@ class Publisher:
                 self._owner.close(refused)
                 return
             self._delayed = DelayedMessages(self, self._owner, self._wamp, refused)
+        self._move_to(self._delayed, request, receipt, refused)
+
+    def _move_to(
+        self, delayed: DelayedMessages, request: model.Publish, receipt: Receipt, refused: Refused | None = None
+    ) -> None:
         if receipt in self._receipts:
             self._receipts.remove(receipt)
-        self._delayed.add(request, receipt, refused)
+        delayed.add(request, receipt, refused)
 
     def _repeats_delayed(self, receipt: Receipt) -> bool:
         """Return True if this PUBREC answers the repetition of a message that is not published yet."""

@@ -118,3 +118,13 @@ def test_other_topics_are_acknowledged_and_no_repetition_of_a_delayed_message_is
     scene.full = set()
     assert scene.arrived() == [*range(2, 62), 1]
     assert scene.device.reply(kind).id == 1 and scene.device.pending() == []
+
+
+@pytest.mark.parametrize("check_s", [0, 0.01])
+def test_a_long_backlog_follows_its_probes_in_order(check_s):
+    scene = Scene(check_s=check_s)
+    scene.send("up/a", *range(2, 51))
+    assert scene.arrived() == []
+    scene.full = set()
+    scene.node.pass_time(3, step_s=0.01)
+    assert scene.arrived() == [scene.device.reply(PUBACK).id for _ in range(50)] == list(range(1, 51))

@@ -46,7 +46,7 @@ def site(deploy, tmp_path_factory):
     def configure(node):
         add_users(node)
         node.settings["realms"][0]["queues"] = [
-            {"name": name, "uri": name, "call": f"work.{name}", "bytes_max": 131072} for name in ("up1", "up2", "up3")
+            {"name": name, "uri": name, "call": f"work.{name}", "bytes_max": 131072} for name in ("up1", "up2")
         ]
         (node.tls_port,) = free_ports(1)
         tls = {"certificate": "localhost.pem", "key": "localhost.key"}
@@ -98,28 +98,6 @@ def test_a_device_gets_commands_while_its_messages_wait_for_a_full_job_queue(sit
         jobs = [int(worker.answer_invocation([], timeout_s=mqtt.PATIENCE_S)[4][1]) for _ in range(queued + 3)]
         assert jobs == [0] * queued + [1, 2, 3]
         assert [device.reply(kind).id for _ in range(3)] == [1, 2, 3]
-
-
-def test_a_small_message_that_overtakes_a_refused_one_also_arrives_last(site):
-    large, small = (publish_packet(4, Message("up3", each, 1, id=int(each))) for each in (b"%20000d" % 1, b"2"))
-    with connect(site.b.port) as sender, site.c.session() as worker, ExitStack() as stack:
-        while sender.publish("up3", "0".rjust(20_000), 1) == 0:
-            pass
-        sender.subscribe("up3")
-        for _ in range(3):  # each worker closes once
-            device = stack.enter_context(connect(site.a.port, "up3", 4))
-            device.subscribe("other")
-            device.send(large, small)
-            with suppress(EOFError, ConnectionError):
-                device.subscribe(f"other/{time.monotonic()}")  # it waits for the messages' outcome
-                break
-        worker.register("work.up3", concurrency=1)
-        for _ in range(3):
-            worker.answer_invocation([], timeout_s=mqtt.PATIENCE_S)
-        assert [device.reply(PUBACK).id for _ in range(2)] == [1, 2]
-        while int(sender.message().payload) != 1:
-            pass
-        assert sender.message().payload == b"2"
 
 
 @pytest.mark.parametrize("text", ["$share/g/jobs", "jobs"])

@@ -9,9 +9,12 @@ import pytest
 from tests.support.core import ALL
 from tests.support.mqtt import PUBACK, PUBREC, Message, publish_packet
 from tests.support.mqtt_node import MqttNode
-from tests.unit.mqtt.durable import ON, publish, taken
+from tests.unit.mqtt.durable import ON, publish, stalled, taken
 from wampha.auth.steps import ProcedureResult
 from wampha.mqtt import delayed
+from wampha.routing.storage.store_settings import QueueRule
+
+LARGE = b"%20000d" % 1
 
 
 class Scene:
@@ -128,3 +131,34 @@ def test_a_long_backlog_follows_its_probes_in_order(check_s):
     scene.full = set()
     scene.node.pass_time(3, step_s=0.01)
     assert scene.arrived() == [scene.device.reply(PUBACK).id for _ in range(50)] == list(range(1, 51))
+
+
+def repeated_to_a_full_queue(qos, payloads):
+    """Repeat a job that never fits, and send `payloads` before its refusal. Return node, reader and sender."""
+    node = MqttNode(None, {"repeat_max_s": 5}, queues=(QueueRule("exact", "up", "up", 10_000),))
+    reader = node.connect()
+    reader.subscribe("up")
+    large = publish_packet(4, Message("up", LARGE, qos, id=1))
+    device = node.connect("device", 4)
+    device.send(large)
+    assert device.until_closed() == []
+    device = node.connect("device", 4)
+    device.subscribe("cmd")
+    with stalled(node):
+        device.send(large, *(publish_packet(4, Message("up", each, qos, id=int(each))) for each in payloads))
+        node.rest()
+    node.pass_time(1, step_s=0.25)
+    return node, reader, device
+
+
+def test_a_message_that_has_overtaken_a_refused_one_is_published_again_behind_it():
+    node, reader, device = repeated_to_a_full_queue(1, [b"2"])
+    assert taken(node, reader) == ["2"] and device.pending() == []
+    node.pass_time(7, step_s=0.25)
+    assert taken(node, reader) == ["2"]
+    assert [device.reply(PUBACK).id for _ in range(2)] == [1, 2]
+
+
+def test_a_repetition_with_qos_2_gets_no_receipt_if_its_original_is_then_refused():
+    _, _, device = repeated_to_a_full_queue(2, [LARGE])
+    assert device.pending() == []

@@ -25,3 +25,6 @@ for (const file of ["node.js", "proxy.js", "rotation.js", "webpack.js"]) copyFil
 const entryPoints = { index: "src/index.ts", node: "dist/node.js", opentelemetry: "src/opentelemetry.ts" };
 buildSync({ ...options, entryPoints, outdir: "dist/commonjs", format: "cjs", platform: "node", packages: "external" });
 writeFileSync("dist/commonjs/package.json", '{ "type": "commonjs" }\n');
+
+// Both formats share their declarations. TypeScript would refuse one format's `Client` in place of the other's.
+for (const entry of ["index", "opentelemetry"]) writeFileSync(`dist/${entry}.d.ts`, `export * from "./commonjs/${entry}.js";\n`);

@@ -135,5 +135,21 @@ def test_typescript_checks_topics_and_procedures() -> None:
     assert not done.returncode, done.stdout + done.stderr
 
 
+def test_import_and_require_have_the_same_types(tmp_path: Path) -> None:
+    (tmp_path / "node_modules/@wampha").mkdir(parents=True)
+    (tmp_path / "node_modules/@wampha/client").symlink_to(ROOT / "clients/js")
+    (tmp_path / "service.cts").write_text("""
+        import type { Client } from "@wampha/client";
+        export async function connect(): Promise<Client> {
+          const wampha = await import("@wampha/client");
+          const { tracing } = await import("@wampha/client/opentelemetry");
+          return new wampha.Client({ urls: ["/ws"], realm: "shop", hooks: [tracing()] });
+        }
+    """)
+    command = [str(ROOT / "clients/js/node_modules/.bin/tsc"), "--strict", "--module", "nodenext", "service.cts"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=START_S, check=False)
+    assert not done.returncode, done.stdout + done.stderr
+
+
 def test_the_browser_file_is_small() -> None:
     assert len(gzip.compress((ROOT / "clients/js/dist/wampha-client.js").read_bytes())) < 25_000

@@ -33,7 +33,7 @@ def stamp() -> str:
     """
     digest = hashlib.sha256()
     for name in _PUBLIC_MODULES:
-        digest.update((_ROOT / f"clients/js/dist/{name}.d.ts").read_text().encode())
+        digest.update((_ROOT / f"clients/js/dist/commonjs/{name}.d.ts").read_text().encode())
     return f"<!-- digest of the types: {digest.hexdigest()} -->\n"
 
 

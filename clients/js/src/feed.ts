@@ -2,7 +2,6 @@ import { Attachment } from "./attachment.js";
 import { Backlog, persist } from "./backlog.js";
 import { Lost } from "./connection.js";
 import type { Failure, Host } from "./host.js";
-import { encodePayload } from "./json.js";
 import type { Link, RawEvent } from "./link.js";
 import { metaOf } from "./meta.js";
 import { readOptions } from "./options.js";
@@ -85,7 +84,7 @@ export class Feed extends Attachment {
 
   /** Ask for a position that precedes the subscription, and so all that the application does next. */
   override prepare(link: Link): void {
-    this.#start = this.cursor && !this.#rewind ? undefined : link.position(this.uri, this.#match);
+    this.#start = this.cursor && !this.#rewind ? undefined : link.position(this.uri, this.#match, { inOrder: true });
     this.#start?.catch(ignore);
   }
 
@@ -131,8 +130,8 @@ export class Feed extends Attachment {
   async #fetch(link: Link, subscription: number, { position, epoch }: Cursor, rewind = 0): Promise<Page | undefined> {
     const [limit, started] = [Math.min(this.#pageEvents, rewind || Infinity), performance.now()];
     const keywords = this.#takesRemaining ? { remaining: true } : {}; // an older node ignores it
-    const payload = encodePayload([subscription, position, epoch, limit, rewind > 0], keywords);
-    const page = await link.startCall("wampha.history.resume", payload)[0].catch((error) => {
+    const args = [subscription, position, epoch, limit, rewind > 0];
+    const page = await link.upkeep("wampha.history.resume", args, keywords).catch((error) => {
       if (error instanceof Lost) this.#pageEvents = Math.ceil(limit / 4);
       return ifNotOrdered(error);
     });

@@ -2,7 +2,7 @@ import type { Connection, ConnectionOptions, Listener, Lost } from "./connection
 import { bytesOf, decode, encodePayload } from "./json.js";
 import { metaOf } from "./meta.js";
 import type { Method } from "./methods.js";
-import { Pacer, UPKEEP } from "./pacer.js";
+import { Pacer } from "./pacer.js";
 import { Flag, ignore, Scope } from "./scope.js";
 import { Phase, Place } from "./states.js";
 import { FLUSH, Tail } from "./tail.js";
@@ -22,6 +22,7 @@ const ROLES = {
 };
 const DENIALS = ["wamp.error.not_authorized", "wamp.error.authorization_failed"];
 const DRAIN = "wampha.session.drain";
+const POSITION = "wampha.history.position";
 const GOODBYE_S = 1;
 const LAST_MESSAGES_S = 2; // before the GOODBYE of a session that moves
 
@@ -66,11 +67,12 @@ interface Message {
   readonly payload?: string;
   readonly uri?: string;
   readonly request?: number; // if it awaits an answer
+  readonly isUpkeep?: boolean; // it overtakes the pacer's messages
   connection?: Connection; // that it must use, or has used
 }
 
 /** The optional parts of a request. */
-interface Asking extends Pick<Message, "payload" | "connection"> {
+interface Asking extends Pick<Message, "payload" | "connection" | "isUpkeep"> {
   readonly convert?: (value: any) => unknown; // gets the answer before the next message
   readonly onPart?: OnPart;
   readonly isUrgent?: boolean;
@@ -202,7 +204,7 @@ export class Link extends Scope implements Listener {
 
   #send(message: Message): void {
     if (!this.isOpen) return;
-    if (UPKEEP.includes(message.uri!)) this.#sendInTurn(message);
+    if (message.isUpkeep) this.#sendInTurn(message);
     else this.pacer.send(message);
   }
 
@@ -336,11 +338,11 @@ export class Link extends Scope implements Listener {
   // ---- requests
 
   /** Send a request, and return its answer. */
-  #ask(kind: number, fields: unknown[], { payload, convert, onPart, connection, isUrgent }: Asking = {}): Promise<any> {
+  #ask(kind: number, fields: unknown[], { payload, convert, onPart, connection, isUrgent, isUpkeep }: Asking = {}): Promise<any> {
     return new Promise((resolve, reject) => {
       if (this.error) throw this.error;
       const request = ++this.#lastId;
-      const message = { head: [kind, request, ...fields], payload, uri: `${fields.at(-1)}`, request, connection };
+      const message = { head: [kind, request, ...fields], payload, uri: `${fields.at(-1)}`, request, connection, isUpkeep };
       this.#asked.set(request, { message, resolve: convert ? (value) => resolve(convert(value)) : resolve, reject, onPart });
       if (isUrgent) this.#write(message);
       else this.#send(message);
@@ -375,12 +377,19 @@ export class Link extends Scope implements Listener {
     return this.startCall(procedure, encodePayload(args))[0];
   }
 
+  /** Send a call of the library ahead of a paced backlog. The node must have a separate allowance for its procedure. */
+  upkeep(procedure: string, args: Args, kwargs?: Kwargs): Promise<any> {
+    return this.#ask(CALL, [{}, procedure], { payload: encodePayload(args, kwargs), isUpkeep: true });
+  }
+
   /**
    * Ask for the position in ordered histories. With a topic, `ordered` says if one of them covers it.
    * After a revoked subscription, a node before 0.10.0 refuses all such requests. Only a new session helps then.
    */
-  position(topic?: string, match: Match = "exact"): Promise<Partial<Cursor> & { ordered?: boolean; keys?: boolean }> {
-    return this.call("wampha.history.position", ...(topic === undefined ? [] : [topic, { match }])).catch((error) => {
+  position(topic?: string, match: Match = "exact", { inOrder = false } = {}): Promise<Partial<Cursor> & { ordered?: boolean; keys?: boolean }> {
+    const args = topic === undefined ? [] : [topic, { match }];
+    const answer = inOrder ? this.call(POSITION, ...args) : this.upkeep(POSITION, args);
+    return answer.catch((error) => {
       if (hasUri(error, "wamp.error.no_such_subscription")) this.drop("The router has revoked a subscription.");
       throw this.error ?? error;
     });

@@ -89,7 +89,7 @@ export class Login {
       try {
         await link.sleep(Math.max(pauseS, pauseMinS));
         const token = await this.#fetch(link);
-        const renewed = await link.call("wampha.session.renew", token).catch((error) => this.#refused(link, error));
+        const renewed = await link.upkeep("wampha.session.renew", [token]).catch((error) => this.#refused(link, error));
         accepted = this.#accept(token, renewed.expires_in_s);
         pauseS = accepted.renewAt - nowS();
       } catch (error) {

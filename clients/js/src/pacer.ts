@@ -4,9 +4,6 @@ import { ignore } from "./scope.js";
 const STEP_S = 0.05;
 const AHEAD_S = 2 * STEP_S; // of the node, so that the backlog ends no later than without a pacer
 
-/** The calls for which the node has a separate allowance, and which need not follow the application's messages. */
-export const UPKEEP = ["wampha.history.position", "wampha.history.resume", "wampha.session.renew"];
-
 /** A session's rate limit. */
 type Rate = [perS: number, burst: number];
 
@@ -21,7 +18,7 @@ export class Pacer<Message> {
   readonly #send: (message: Message) => void;
   #rate?: Rate; // until the backlog has ended
   #due = 0; // when the node's whole allowance is available again
-  #heldMax = 0; // 0 before the backlog
+  #room = 0; // the number of further messages that may join the backlog; 0 before it
   #stopTimer = ignore;
   #stopListening = ignore;
 
@@ -42,17 +39,18 @@ export class Pacer<Message> {
   spread(sendBacklog: () => void): void {
     if (!this.#rate) return sendBacklog();
     const [, burst] = this.#rate;
-    this.#stopListening = onPage(["pagehide"], () => this.finish());
-    this.#heldMax = Infinity;
+    this.#stopListening = onPage(["pagehide", "freeze"], () => this.finish()); // the page may never run again
+    this.#room = Infinity;
     sendBacklog();
-    this.#heldMax = 2 * this.#held.length + burst;
+    this.#room = 2 * this.#held.length + burst;
     this.#proceed();
   }
 
-  /** Send a message in its turn. If the backlog keeps growing, leave it to the node, whose limit may have changed. */
+  /** Send a message in its turn. Leave a backlog that does not end to the node, whose limit may have changed. */
   send(message: Message): void {
-    if (!this.#rate || !this.#heldMax) this.#pass(message);
-    else if (this.#held.push(message) > this.#heldMax) this.finish();
+    if (!this.#rate || !this.#room) return this.#pass(message);
+    this.#held.push(message);
+    if (--this.#room <= 0) this.finish();
   }
 
   /** Send all held messages at once, and hold no further ones. */

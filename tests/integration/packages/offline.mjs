@@ -159,9 +159,32 @@ await run({
     assert.deepEqual(numbersIn(messages), upTo(301));
   },
 
-  async "a close, a link and a growing backlog send all at once"() {
-    const grow = (client) => upTo(600).forEach(() => client.call("work"));
-    for (const end of [(client) => client.close(), () => fire("pagehide"), grow]) {
+  async "a position for the application follows a backlog, and a catch-up overtakes it"() {
+    const { client, sockets } = await open({ heartbeatS: 1000 });
+    client.subscribe("old", () => {}, { cursor: { position: 3, epoch: "e" } });
+    for (const number of upTo(150)) client.publish("news", [number]);
+    client.call("wampha.history.position");
+    await sockets[0].admit({ ...ANN, x_rate: [20, 100] });
+    sockets[0].receive(SUBSCRIBED, sockets[0].take()[1][1], 5);
+    client.subscribe("new", () => {});
+    await wait(3);
+    const uris = sockets[0].take().map((message) => message[3]);
+    assert.equal(uris[0], "wampha.history.resume");
+    assert.deepEqual(uris.slice(-4), ["news", "wampha.history.position", "wampha.history.position", "new"]);
+  },
+
+  async "a backlog that does not end is left to the node"() {
+    const { client, socket } = await withBacklog(300, { x_rate: [20, 100] });
+    for (let number = 300; number < 1000; number++) {
+      if (number % 20 === 0) await wait(1);
+      client.publish("news", [number], { timeoutS: Infinity });
+    }
+    assert.deepEqual(numbersIn(socket.take()), upTo(1000));
+  },
+
+  async "a close, a link, a freeze and a growing backlog send all at once"() {
+    const grow = (client) => upTo(700).forEach(() => client.call("work"));
+    for (const end of [(client) => client.close(), () => fire("pagehide"), () => fire("freeze"), grow]) {
       const { client, socket } = await withBacklog(300, { x_rate: [20, 100] });
       assert(socket.sent.length < 105);
       end(client);

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import math
+from collections.abc import AsyncIterator
 from typing import Any, Final
 
-from tests.support.wampclient import GOODBYE, INVOCATION, PUBLISH, REGISTER, SUBSCRIBE, YIELD
+from tests.support.wampclient import CALL, GOODBYE, INVOCATION, PUBLISH, REGISTER, SUBSCRIBE, YIELD
 from tests.unit.python_client.network import DENIED, POSITION, Line, Network, error_of
 from wampha_client import Cursor
 
@@ -49,12 +50,37 @@ def test_a_result_and_a_goodbye_follow_the_backlog(network: Network) -> None:
     assert [message[0] for message in line.unread] == [PUBLISH] * 300 + [YIELD, GOODBYE]
 
 
-def test_a_growing_backlog_is_left_to_the_node(network: Network) -> None:
+def test_a_position_for_the_application_follows_the_backlog(network: Network) -> None:
+    network.start()
+    queue(network, 150)
+    network.client.call(POSITION).addErrback(lambda _: None)
+    line = network.admit(x_rate=RATE)
+    network.client.subscribe("news", print)
+    network.wait(3)
+    assert [message[0] for message in line.unread[-4:]] == [PUBLISH, CALL, CALL, SUBSCRIBE]
+
+
+def test_the_round_trip_of_a_stream_follows_the_backlog(network: Network) -> None:
+    async def parts(_call: object) -> AsyncIterator[str]:
+        yield "x" * 300_000
+
+    network.start()
+    network.client.register("download", parts)
+    queue(network, 300)
+    line = network.admit(x_rate=RATE)
+    line.confirm(REGISTER, 5)
+    line.send(INVOCATION, 1, 5, {"receive_progress": True})
+    assert [message[0] for message in line.unread] == [PUBLISH] * 300 + [YIELD, CALL]
+
+
+def test_a_backlog_that_does_not_end_is_left_to_the_node(network: Network) -> None:
     network.start()
     queue(network, 300)
     line = network.admit(x_rate=RATE)
-    queue(network, 600)
-    assert numbers(line) == [*range(300), *range(600)]
+    for _ in range(35):
+        network.wait(1)
+        queue(network, 20)
+    assert numbers(line) == [*range(300)] + [*range(20)] * 35
 
 
 def test_a_backlog_outlasts_a_further_outage(network: Network) -> None:

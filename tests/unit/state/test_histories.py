@@ -136,6 +136,19 @@ def test_the_oldest_losses_count_for_all_topics(limit: str, monkeypatch: pytest.
     assert [record.any_after(position, "exact", "com.quiet") for position in (6, 7)] == [True, False]
 
 
+@pytest.mark.parametrize("lookups_max", [1, 99])
+def test_each_loss_gives_a_new_version(lookups_max: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(losses, "_LOOKUPS_MAX", lookups_max)
+    record = Losses(1000)
+    versions = set()
+    for start in (10, 20, 30):
+        for number in range(5):  # the later topics displace the record of the first
+            record.add(f"com.{number}", start + number)
+        versions.add(("exact", record.version("exact", "com.0")))
+        versions.add(("prefix", record.version("prefix", "com.")))
+    assert len(versions) == 6
+
+
 @pytest.mark.limit("_LOOKUPS_MAX", "_MERGED_TOPICS_MAX")
 @pytest.mark.parametrize("seed", range(4))
 def test_the_indexes_agree_with_a_plain_list(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,7 +12,6 @@ from wampha_client._attachment import Attachment
 from wampha_client._backlog import Backlog, persist
 from wampha_client._connection import Lost
 from wampha_client._host import Host
-from wampha_client._json import encode_payload
 from wampha_client._link import Link, RawEvent
 from wampha_client._meta import meta_of
 from wampha_client._scope import Outcome, run
@@ -98,7 +97,7 @@ class Feed(Attachment):
 
     def prepare(self, link: Link) -> None:
         """Ask for a position that precedes the subscription, and so all that the application does next."""
-        self._start = None if self.cursor and not self._rewind else link.position(self.uri, self._match)
+        self._start = None if self.cursor and not self._rewind else link.position(self.uri, self._match, in_order=True)
 
     async def _set_up(self, link: Link) -> None:
         """Subscribe and hold the live events. Deliver the stored ones, page by page, and then the held ones."""
@@ -155,9 +154,9 @@ class Feed(Attachment):
         """Return the page after the cursor, or with up to `rewind` events before it. Fit the next one to the link."""
         limit = min(self._page_events, rewind or self._page_events)
         started = time.monotonic()
-        payload = encode_payload([subscription, *cursor, limit, bool(rewind)], self._keywords)
+        args = [subscription, *cursor, limit, bool(rewind)]
         try:
-            page = await _if_ordered(link.start_call("wampha.history.resume", payload))
+            page = await _if_ordered(link.upkeep("wampha.history.resume", *args, **self._keywords))
         except Lost:
             self._page_events = max(1, limit // 4)
             raise

@@ -38,7 +38,7 @@ from wampha_client._message_types import (
 )
 from wampha_client._meta import meta_of
 from wampha_client._methods import Method
-from wampha_client._pacer import UPKEEP, Pacer
+from wampha_client._pacer import Pacer
 from wampha_client._scope import Outcome, Scope, Undo
 from wampha_client._socket import Socket
 from wampha_client._states import Phase, Place
@@ -89,6 +89,7 @@ class _Message:
     uri: str = ""
     request: int = 0  # 0 unless it awaits an answer
     connection: Connection | None = None  # that it must use, or has used
+    is_upkeep: bool = False  # it overtakes the pacer's messages
 
 
 @dataclass
@@ -264,7 +265,7 @@ class Link(Scope):
     def send(self, message: _Message) -> None:
         if self._phase >= Phase.LEAVING:
             return
-        if message.uri in UPKEEP:
+        if message.is_upkeep:
             self._send_in_turn(message)
         else:
             self.pacer.send(message)
@@ -468,7 +469,16 @@ class Link(Scope):
     def call(self, procedure: str, *args: Any) -> Outcome[Any]:
         return self.start_call(procedure, encode_payload(args, {}))
 
-    def position(self, topic: str | None = None, match: str = "exact") -> Outcome[dict[str, Any]]:
+    def upkeep(self, procedure: str, *args: Any, **kwargs: Any) -> Outcome[Any]:
+        """Send a call of the library ahead of a paced backlog. The node must have a separate allowance for it."""
+        message = self._new_request(CALL, {}, procedure, payload=encode_payload(args, kwargs))
+        message.is_upkeep = True
+        self.send(message)
+        return self._answer_to(message)
+
+    def position(
+        self, topic: str | None = None, match: str = "exact", *, in_order: bool = False
+    ) -> Outcome[dict[str, Any]]:
         """Ask for the position in ordered histories. With a topic, `ordered` says if one of them covers it.
 
         After a revoked subscription, a node before 0.10.0 refuses all such requests. Only a new session helps then.
@@ -478,7 +488,8 @@ class Link(Scope):
             if isinstance(error, WampError) and error.uri == "wamp.error.no_such_subscription":
                 self.drop("The router has revoked a subscription.")
 
-        answer = self.call("wampha.history.position", *(() if topic is None else (topic, {"match": match})))
+        call = self.call if in_order else self.upkeep
+        answer = call("wampha.history.position", *(() if topic is None else (topic, {"match": match})))
         answer.when_failed(refused)
         return answer
 

@@ -109,7 +109,7 @@ class Credentials:
 
     async def _renew(self, link: Link, token: str) -> None:
         try:
-            remaining_s: float = (await link.call("wampha.session.renew", token))["expires_in_s"]
+            remaining_s: float = (await link.upkeep("wampha.session.renew", token))["expires_in_s"]
         except WampError as error:
             if error.uri == "wamp.error.not_authorized":  # the token is invalid, or has another name or role
                 self._expires_at = 0.0

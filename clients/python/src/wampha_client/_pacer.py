@@ -10,8 +10,6 @@ from typing import Final, Generic, NamedTuple
 
 from wampha_client._scope import Loop, T, Undo
 
-# The calls for which the node has a separate allowance, and which need not follow the application's messages.
-UPKEEP: Final = ("wampha.history.position", "wampha.history.resume", "wampha.session.renew")
 _STEP_S: Final = 0.05
 _AHEAD_S: Final = 2 * _STEP_S  # of the node, so that the backlog ends no later than without a pacer
 
@@ -36,7 +34,7 @@ class Pacer(Generic[T]):
         self._send: Final = send
         self._rate: Rate | None = None  # until the backlog has ended
         self._due = 0.0  # when the node's whole allowance is available again
-        self._held_max = 0.0  # 0 before the backlog
+        self._room = 0.0  # the number of further messages that may join the backlog; 0 before it
         self._stop_timer: Undo = lambda: None
 
     @property
@@ -49,19 +47,20 @@ class Pacer(Generic[T]):
 
     def spread(self, send_backlog: Callable[[], None]) -> None:
         """Run the function that sends the backlog, and hold the messages that exceed the allowance."""
-        self._held_max = math.inf
+        self._room = math.inf
         send_backlog()
         if self._rate is not None:
-            self._held_max = 2 * len(self._held) + self._rate.burst
+            self._room = 2 * len(self._held) + self._rate.burst
             self._proceed(self._rate)
 
     def send(self, message: T) -> None:
-        """Send a message in its turn. If the backlog keeps growing, leave it to the node, whose limit may be new."""
-        if self._rate is None or not self._held_max:
+        """Send a message in its turn. Leave a backlog that does not end to the node, whose limit may be new."""
+        if self._rate is None or not self._room:
             self._pass(message)
             return
         self._held.append(message)
-        if len(self._held) > self._held_max:
+        self._room -= 1
+        if self._room <= 0:
             self.finish()
 
     def finish(self) -> None:

@@ -165,9 +165,8 @@ class LedgerEventDispatcher(LedgerEvents):
         is idle once it has had no input for a second, and no log entry or change of its lease for ten seconds. The
         links run on every tick, because they send the ledger's heartbeats.
         """
-        self._parts.delivery.backpressure.ticked()
         if self._links is None:
-            self._parts.router.ticked()
+            self._tick_router()
             return
         write_batcher = self._parts.delivery.write_batcher
         if write_batcher.had_input:
@@ -176,9 +175,13 @@ class LedgerEventDispatcher(LedgerEvents):
         self._awake_ticks -= 1
         try:
             if self._awake_ticks >= 0 or not self._awake_ticks % _IDLE_STEP_TICKS:
-                self._parts.router.ticked()
+                self._tick_router()
         finally:  # send the ledger's heartbeats even if the router failed
             self._links.on_ledger_tick()
+
+    def _tick_router(self) -> None:
+        self._parts.router.ticked()
+        self._parts.delivery.backpressure.ticked()
 
     def is_quiet(self) -> bool:
         return self._awake_ticks < 0 and not self._parts.delivery.write_batcher.had_input

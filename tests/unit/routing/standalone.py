@@ -34,6 +34,7 @@ class Alone:
     def __init__(self, *histories: HistorySpec, **limits: int) -> None:
         self.counters, self.clock = Counters(), FakeClock()
         self.lifecycle, self.is_reading = Mock(Lifecycle), False
+        self.delivery = Mock()
         ledger_event_dispatcher = LedgerEventDispatcher("a", self, None)
         self.ledger = LocalLedger(
             machine=Machine(self.counters),

@@ -393,7 +393,8 @@ def test_a_black_list_of_a_million_entries_is_refused(cluster: Cluster, serializ
         assert refused.value.uri == "wamp.error.invalid_argument"
         with cluster["a"].session("rawsocket", serializer) as bad:
             bad.connection.send([PUBLISH, 1, {"exclude": [2**40] * 900_000}, topic])
-            assert bad.connection.receive()[2] == "wamp.error.protocol_violation"
+            bad.synchronize()  # the node drops the publication, and keeps the session
+            assert not bad.inbox
         publisher.publish(topic, [2])
         assert subscriber.next(EVENT)[4] == [2]
 

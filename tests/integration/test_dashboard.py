@@ -471,12 +471,12 @@ def test_a_command_logs_in_over_https(tmp_path: Path) -> None:
             assert line.recv(12) == b"HTTP/1.1 200"
 
 
-def test_a_note_on_affected_clients_shows_a_hostile_name_as_text(nodes: Watched, bob: Page) -> None:
+def test_a_note_on_affected_clients_shows_a_hostile_name_as_text(nodes: Watched, alice: Page) -> None:
     for _ in range(6):  # either worker may get a connection
         with Session(nodes.cluster["c"].port, details={"authid": HOSTILE}, ticket="secret") as client:
             client.connection.send([999])
             client.next(ABORT)
-    shows(bob, "#notes", f"Largest user: {HOSTILE!r} in realm 'realm1' (6 times)")
-    assert bob.value("document.querySelectorAll('#notes img, #notes script').length") == 0
-    assert bob.value("document.querySelector('#verdict').className") == "verdict warn"
+    shows(alice, "#notes", f"Largest user: {HOSTILE!r} in realm 'realm1' (6 times)")
+    assert alice.value("document.querySelectorAll('#notes img, #notes script').length") == 0
+    assert alice.value("document.querySelector('#verdict').className") == "verdict warn"
     assert 'wampha_disruptions{kind="protocol_violated"}' in nodes.metrics("c")

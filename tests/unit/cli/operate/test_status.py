@@ -175,7 +175,7 @@ def test_conditions_that_one_client_can_cause_are_only_notes() -> None:
         "note: a: 2 slow clients with 9 bytes queued",
         "note: b: c reads too slowly, so the data that b sends to it queues up",
         "note: c: too large",
-        "The cluster is healthy, but some clients are affected: see the notes.",
+        "All is well with the nodes, but some clients are affected: see the notes.",
     ]
 
 

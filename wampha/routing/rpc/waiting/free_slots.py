@@ -133,6 +133,9 @@ class FreeSlots(Part):
         self.offer(queued.registration)
         answer(True)
 
+    def has_queued_calls(self, registration: int) -> bool:
+        return any(demand.since for demand in self.demands.get(registration, {}).values())
+
     def offer(self, registration: int) -> None:
         """Offer each free slot of a registration to the next node that wants a further offer."""
         if registration in self._offering:

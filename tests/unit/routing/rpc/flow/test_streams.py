@@ -11,7 +11,7 @@ from tests.support.jobs import World, calls, fill
 from tests.unit.routing.resuming import RULES, joined, moved
 from wampha.errors import RetryLater
 from wampha.limits import KIB, MIB
-from wampha.messages.model import Error, Interrupt, Result
+from wampha.messages.model import Error, Interrupt, Invocation, Result
 from wampha.messages.payload import Payload
 from wampha.names.uri import SESSION_MOVE
 from wampha.routing.rpc.flow.stream_pacing import UnreadResults
@@ -25,10 +25,10 @@ PLACES = pytest.mark.parametrize("home", ["a", "b"], ids=["one node", "two nodes
 class Download:
     """A caller on node `a`, and a callee with its streams."""
 
-    def __init__(self, home, features=CAN_PAUSE, **cluster):
+    def __init__(self, home, features=CAN_PAUSE, register=None, **cluster):
         self.cluster = Cluster("a", "b", "c", **cluster)
         self.callee = self.cluster[home].join(features=features)
-        self.callee.register("file")
+        self.callee.register("file", **(register or {}))
         self.cluster.settle()
         self.callee.take()
         self.caller = self.cluster["a"].join(features=EVERYTHING)
@@ -168,6 +168,58 @@ def test_a_stream_that_fits_a_disconnected_sessions_buffer_arrives_on_another_no
     download.cluster.settle()
     _welcome, *answers = moved(download.cluster, "c", caller).opening
     assert [type(each) for each in answers] == [Result] * 8
+
+
+@PLACES
+@pytest.mark.parametrize("invoke", ["single", "roundrobin"])
+@pytest.mark.parametrize("unread_bytes", [FULL, 13 * MIB], ids=["stalled", "still reads"])
+def test_a_paused_stream_gives_its_slot_to_a_queued_call(home, invoke, unread_bytes):
+    download = Download(home, register={"concurrency": 1, "invoke": invoke}, call_queue_max=10)
+    stream = download.paused()
+    download.caller.client.result_bytes = unread_bytes
+    download.run(5)
+    assert download.signals() == []
+    download.cluster["c"].join().call("file")
+    download.run()
+    received = download.callee.take()
+    assert [each.request for each in received if isinstance(each, Interrupt) and "mode" in each.options] == [stream]
+    assert sum(isinstance(each, Invocation) for each in received) == 1
+    (error,) = download.errors()
+    assert "other calls need its `concurrency` slot" in error
+
+
+@PLACES
+def test_only_as_many_paused_streams_fail_as_calls_are_queued(home):
+    download = Download(home, register={"concurrency": 2}, call_queue_max=10)
+    second = download.start()
+    download.paused()
+    download.send(second, 1)
+    download.cluster["c"].join().call("file")
+    download.run(1)
+    assert len(download.errors()) == 1
+
+
+@PLACES
+@pytest.mark.parametrize(("concurrency", "failed"), [(1, 1), (2, 0)])
+def test_without_a_queue_a_paused_stream_leaves_a_slot_free(home, concurrency, failed):
+    download = Download(home, register={"concurrency": concurrency}, call_queue_max=0)
+    stream = download.start()
+    download.caller.client.result_bytes = FULL
+    download.send(stream)
+    download.run(1)
+    assert len(download.errors()) == failed
+
+
+@PLACES
+def test_a_stream_keeps_its_slot_if_its_caller_was_never_full(home):
+    download = Download(home, register={"concurrency": 1}, call_queue_max=10)
+    stream = download.start()
+    download.caller.client.is_crowded = True
+    download.send(stream)
+    download.cluster["c"].join().call("file")
+    download.run(1)
+    assert download.signals() == [(stream, "pause")]
+    assert download.errors() == []
 
 
 @PLACES

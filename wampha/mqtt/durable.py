@@ -477,11 +477,6 @@ class Durable:
         self._receipts[packet_id] = _receipt(packet_id, content)
         self.owned.expect(request, self._receipts[packet_id])
 
-    def expect_again(self, request: int, packet_id: int) -> None:
-        """Repeat `expect` for a message that the router has not taken."""
-        if packet_id in self._receipts:
-            self.owned.expect(request, self._receipts[packet_id])
-
     def release(self, packet_id: int, done: Callback) -> None:
         if packet_id in self._receipts:
             self._released.append(self._receipts.pop(packet_id))

@@ -13,7 +13,6 @@ from wampha.config.listeners import ListenerSettings
 from wampha.config.mqtt import MqttSettings
 from wampha.extension import Host
 from wampha.guests import GuestRealm, Guests
-from wampha.mqtt.input_budget import InputBudget
 from wampha.mqtt.queue_budget import QueueBudget
 from wampha.mqtt.readers import Readers
 from wampha.mqtt.repeats import Repeats
@@ -63,7 +62,6 @@ class Gateway:
         self._expiry_key: Final = f"mqtt.session_expiry_max_s of MQTT listener {number}"
         self.inbox_limits: Final = _inbox_limits(whole, host.limits.client_queue_bytes_max)
         self.budget: Final = QueueBudget(self.settings.queues_bytes_max)
-        self.delayed_input: Final = InputBudget()  # of the messages that wait for a full queue
         self.repeats: Final = Repeats(host.clock, self.settings.repeat_max_s)
         self.unacknowledged: Final = Repeats(host.clock, math.inf)  # see `crashes.py`
         self.online = 0

@@ -10,7 +10,7 @@ _ALL_INPUT_BYTES_MAX: Final = 16 * MIB  # small beside an idle node, so its memo
 
 
 class InputBudget:
-    """The bytes that a listener's connections hold for one purpose. Further input stays with the clients."""
+    """The bytes that a listener's connections have read ahead. Further input stays with the clients."""
 
     def __init__(self) -> None:
         self.size = 0

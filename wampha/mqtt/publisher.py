@@ -7,15 +7,17 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final
 
+import msgspec
+
 from wampha.errors import RetryLater, WampError
 from wampha.messages import model
 from wampha.mqtt.channel import Channel
-from wampha.mqtt.delayed import DelayedMessages, Owner, Receipt
+from wampha.mqtt.connection import Receiver
 from wampha.mqtt.durable import Durable
 from wampha.mqtt.payloads import Value
 from wampha.mqtt.repeats import Repeats
 from wampha.mqtt.translator import ACKNOWLEDGED_OPTIONS, PLAIN_OPTIONS
-from wampha.mqtt.wamp_side import AuthorizerError, WampSide, lacks_room
+from wampha.mqtt.wamp_side import AuthorizerError, WampSide
 from wampha.mqtt.wire.packets import (
     EXACTLY_ONCE,
     PACKET_ID_MAX,
@@ -41,25 +43,33 @@ _DROPPED: Final = "the client has repeated the message, which is now dropped"
 _SUCCESS: Final = 0  # cheaper than the member of `Reason`
 
 
+class _Receipt(msgspec.Struct, gc=False):
+    """A PUBACK, PUBREC or PUBCOMP that waits for the router or for earlier ones."""
+
+    kind: int
+    id: int
+    reason: int | None = None  # None until the router has answered
+    uri: str = ""  # while the router has not answered
+
+
 class Publisher:
     """The publishing side of a session. Of all its state, only `received` outlives the connection."""
 
     __slots__ = (
         *("_aliases", "_owner", "_confirmed", "_excess_timer", "_pending", "_receipts", "_retried", "_topics", "_wamp"),
-        *("_delayed", "_repeats", "_unsynced_releases", "channel", "inbox", "origin", "received"),
+        *("_repeats", "_unsynced_releases", "channel", "inbox", "origin", "received"),
     )
 
-    def __init__(self, owner: Owner, wamp: WampSide, repeats: Repeats) -> None:
-        self._pending: dict[int, Receipt] = NO_ITEMS  # by WAMP request id
+    def __init__(self, owner: Receiver, wamp: WampSide, repeats: Repeats) -> None:
+        self._pending: dict[int, _Receipt] = NO_ITEMS  # by WAMP request id
         self._aliases: dict[int, bytes] = NO_ITEMS  # topic alias -> topic
         self.received: dict[int, None] = NO_ITEMS  # the packet identifiers of QoS 2 messages that await PUBREL
         self._confirmed: dict[int, None] = NO_ITEMS  # those that have got PUBREC on this connection
-        self._receipts: deque[Receipt] = NO_DEQUE  # in the order of the packets
+        self._receipts: deque[_Receipt] = NO_DEQUE  # in the order of the packets
         self._wamp: Final = wamp
         self._topics: Final = wamp.translator.published
         self._retried: model.Publish | None = None  # for the packet that comes again; a payload check knows the object
         self._repeats: Final = repeats
-        self._delayed: DelayedMessages | None = None  # once the client has repeated a message that found no room
         self._owner: Final = owner
         self._excess_timer: Cancellable | None = None
         self._unsynced_releases = 0
@@ -74,11 +84,8 @@ class Publisher:
         self.channel = self.inbox = None
         self._receipts = NO_DEQUE
         self._stop_timer()
-        if self._delayed is not None:
-            self._delayed.clear()
-            self._delayed = None
 
-    def _own_receipts(self) -> deque[Receipt]:
+    def _own_receipts(self) -> deque[_Receipt]:
         if self._receipts is NO_DEQUE:
             self._receipts = deque()
         return self._receipts
@@ -121,12 +128,11 @@ class Publisher:
             if at == len(body) or body[at]:
                 return False
             at += 1
-        receipt = Receipt(PUBACK, packet_id)
+        receipt = _Receipt(PUBACK, packet_id)
         payload = topic.mapping.arguments(body[at:])
         self._request(model.Publish(self._wamp.request_id(), ACKNOWLEDGED_OPTIONS, topic.uri, payload), receipt)
         if receipt.reason is None or self._receipts:
-            if not receipt.is_needless:
-                self._own_receipts().append(receipt)
+            self._own_receipts().append(receipt)
         elif self.channel is not None:
             channel.write(ack(channel.version, PUBACK, packet_id, receipt.reason))
         return True
@@ -138,7 +144,7 @@ class Publisher:
         raw = packet.topic
         receipt = None
         if packet.qos:
-            receipt = Receipt(PUBREC if packet.qos == EXACTLY_ONCE else PUBACK, packet.id)
+            receipt = _Receipt(PUBREC if packet.qos == EXACTLY_ONCE else PUBACK, packet.id)
         try:
             if "topic_alias" in packet.properties:
                 raw = self._unaliased(packet)
@@ -155,11 +161,11 @@ class Publisher:
                 self._request(request, receipt)
         except Refused as refused:
             self._decline(raw, receipt, refused)
-        if receipt is not None and not receipt.is_needless:
+        if receipt is not None:
             self._own_receipts().append(receipt)
             self._send_receipts()
 
-    def _confirm_on_disk(self, receipt: Receipt) -> None:
+    def _confirm_on_disk(self, receipt: _Receipt) -> None:
         def confirm(error: WampError | None) -> None:
             receipt.reason = None if error else _SUCCESS  # an error means that the session has ended
             self._send_receipts()
@@ -176,12 +182,12 @@ class Publisher:
         """Handle a PUBLISH that was not read to its end. Raises Violation, or RetryLater if it must come again."""
         if len(self._receipts) >= PACKET_ID_MAX or not packet.id:
             raise Violation(packet.cause, packet.reason)
-        receipt = Receipt(PUBREC if packet.qos == EXACTLY_ONCE else PUBACK, packet.id)
+        receipt = _Receipt(PUBREC if packet.qos == EXACTLY_ONCE else PUBACK, packet.id)
         self._decline(packet.topic, receipt, Violation(packet.cause, packet.reason))
         self._own_receipts().append(receipt)
         self._send_receipts()
 
-    def _decline(self, raw: bytes, receipt: Receipt | None, refused: Refused) -> None:
+    def _decline(self, raw: bytes, receipt: _Receipt | None, refused: Refused) -> None:
         """Refuse a message that the router never sees. Raises Violation or RetryLater.
 
         A violation ends the connection (4.13), but only once: the client's library would repeat the packet forever.
@@ -204,15 +210,12 @@ class Publisher:
         options = wamp.translator.options(packet, decoded, self.origin)
         return model.Publish(wamp.request_id(), options, topic.uri, decoded.payload)
 
-    def _request(self, request: model.Publish, receipt: Receipt | None) -> None:
+    def _request(self, request: model.Publish, receipt: _Receipt | None) -> None:
         self._retried = None
         if receipt is not None:
-            if self._delayed is not None and self._waits_behind(self._delayed, request, receipt):
-                return
             if self._pending is NO_ITEMS:
                 self._pending = {}
-            self._pending[request.request] = receipt
-            receipt.request = request
+            self._pending[request.request], receipt.uri = receipt, request.topic
             if receipt.kind == PUBREC:
                 self.received = self.received or {}
                 self.received[receipt.id] = None
@@ -224,27 +227,6 @@ class Publisher:
             if receipt is not None and receipt.kind == PUBREC:
                 self.received.pop(receipt.id, None)
             raise
-
-    def _waits_behind(self, delayed: DelayedMessages, request: model.Publish, receipt: Receipt) -> bool:
-        """Delay a new message and return True, if an earlier one is delayed. Raises RetryLater."""
-        if receipt.request is not None or delayed.is_empty:
-            return False
-        if delayed.has_original(request, receipt.id):
-            self._wamp.count()
-            receipt.is_needless = True
-        else:
-            delayed.add(request, receipt)
-        return True
-
-    def send_again(self, request: model.Publish, receipt: Receipt) -> None:
-        if self.inbox is not None and receipt.kind == PUBREC:
-            self.inbox.expect_again(request.request, receipt.id)
-        receipt.request = request  # so it is no new message
-        retried = self._retried  # it belongs to the packet that the connection keeps
-        try:
-            self._request(request, receipt)
-        finally:
-            self._retried = retried
 
     def _unaliased(self, packet: Publish) -> bytes:
         alias = packet.properties["topic_alias"]
@@ -259,29 +241,24 @@ class Publisher:
 
     def on_answer(self, answer: model.Published | model.Error) -> None:
         receipt = self._pending.pop(answer.request, None)
-        if receipt is None or (request := receipt.request) is None:
+        if receipt is None:
             return
         if isinstance(answer, model.Error):
-            topic = self._wamp.translator.naming.topic_of(request.topic) or request.topic
-            refused = self._wamp.publish_refusal(request.topic, answer)
-            self._refuse(topic, receipt, refused, may_delay=lacks_room(answer))
-        elif self._delayed is not None and receipt.kind == PUBACK and self._delayed.has_earlier(request):
-            self._delayed.add(request, receipt)  # it has overtaken one, but the newest must arrive last
+            topic = self._wamp.translator.naming.topic_of(receipt.uri) or receipt.uri
+            self._refuse(topic, receipt, self._wamp.publish_refusal(receipt.uri, answer))
         elif self.channel is None or self.channel.version != V5:
             receipt.reason = _SUCCESS
         elif type(answer) is model.NotRetained:
             self._answer_not_retained(receipt)
-        elif receipt.kind == PUBACK and self._is_unheard(request.topic):
+        elif receipt.kind == PUBACK and self._is_unheard(receipt.uri):
             receipt.reason = Reason.NO_SUBSCRIBERS
         else:
             receipt.reason = _SUCCESS
-        if self._delayed is not None and receipt.reason is not None:
-            self._delayed.on_answered(receipt)
         if self._receipts:
-            receipt.request = None  # thousands may wait for an earlier one
+            receipt.uri = ""  # thousands may wait for an earlier one
             self._send_receipts()
 
-    def _answer_not_retained(self, receipt: Receipt) -> None:
+    def _answer_not_retained(self, receipt: _Receipt) -> None:
         """Give the reason. It ends a QoS 2 exchange, so an inbox must first release the identifier."""
         is_exchange = receipt.kind == PUBREC and receipt.id in self.received
         if is_exchange:
@@ -302,7 +279,7 @@ class Publisher:
             return False
         return not host.router.stores.of(realm).queues_of(uri)
 
-    def _refuse(self, topic: str, receipt: Receipt | None, refused: Refused, *, may_delay: bool = False) -> None:
+    def _refuse(self, topic: str, receipt: _Receipt | None, refused: Refused) -> None:
         """Report a message that was not published. Before MQTT 5.0, only a close can make the client repeat it."""
         closes = self.channel is not None and self.channel.version != V5 and refused.reason in TEMPORARY
         may_drop = closes and (
@@ -316,25 +293,10 @@ class Publisher:
             return
         if receipt.kind == PUBREC:
             self.received.pop(receipt.id, None)
-        if not closes:
-            receipt.reason = refused.reason
-        elif may_delay and receipt.request is not None:
-            self._delay(receipt.request, receipt, refused)
+        if closes:
+            self._owner.close(refused)
         else:
-            self._owner.close(refused)
-
-    def _delay(self, request: model.Publish, receipt: Receipt, refused: Refused) -> None:
-        """Let a repeated message wait for room. Close at its first refusal, because the client may prefer to go on."""
-        if any(each.reason is not None for each in self._receipts):  # that acknowledgement would wait without end
-            self._owner.close(refused)
-            return
-        if self._delayed is None:
-            key = (self._wamp.sender(), request.topic, receipt.id, bytes(request.payload.data))
-            if not self._repeats.is_repeat(key):
-                self._owner.close(refused)
-                return
-            self._delayed = DelayedMessages(self, self._owner, self._wamp, refused)
-        self._delayed.add(request, receipt, refused)
+            receipt.reason = refused.reason
 
     def release(self, packet_id: int) -> None:
         """Handle a PUBREL. The client may reuse the identifier after PUBCOMP, so an inbox must release it first.
@@ -362,7 +324,7 @@ class Publisher:
             self._send_receipts()
 
     def _send_pubcomp(self, packet_id: int, *, is_last: bool) -> None:
-        receipt = Receipt(PUBCOMP, packet_id, _SUCCESS)
+        receipt = _Receipt(PUBCOMP, packet_id, _SUCCESS)
         if is_last:
             self._own_receipts().append(receipt)
         else:

@@ -27,7 +27,6 @@ from wampha.mqtt.connection import MqttConnection
 from wampha.mqtt.crashes import count_departure
 from wampha.mqtt.durable import Durable
 from wampha.mqtt.gateway import Gateway
-from wampha.mqtt.input_budget import InputBudget
 from wampha.mqtt.outgoing import Outgoing
 from wampha.mqtt.publisher import Publisher
 from wampha.mqtt.subscriber import Stored, Subscriber
@@ -180,13 +179,6 @@ class MqttSession(RouterClient, metaclass=_SessionType):
     @property
     def queued_messages(self) -> int:
         return 0 if self.queue is None else self.outgoing.count
-
-    @property
-    def delayed_input(self) -> InputBudget:
-        return self.gateway.delayed_input
-
-    def expects_messages(self) -> bool:
-        return self.subscriber.expects_messages()
 
     def redelivers(self) -> bool:
         return self.expiry_s > 0 or self.inbox is not None

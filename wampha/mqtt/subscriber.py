@@ -523,9 +523,6 @@ class Subscriber:
 
     # ---- after a temporary failure (protocol rule 178)
 
-    def expects_messages(self) -> bool:
-        return bool(self._filters or self._pending or self.failed_filters())
-
     def has_met_outage(self) -> bool:
         """Return True if a filter lacks a subscription for a temporary cause other than an authorizer's own error."""
         return self._retries is not None and self._retries.has_met_outage()

@@ -62,11 +62,6 @@ def is_transient(error: model.Error) -> bool:
     return kwargs == TRANSIENT or (error.error == AuthorizationFailed.uri and kwargs != LASTING)
 
 
-def lacks_room(error: model.Error) -> bool:
-    """Return True if a PUBLISH had no effect, because a queue, the store or a payload check cannot take it now."""
-    return error.error == Unavailable.uri and not error.payload.kwargs()
-
-
 def refusal_of(error: model.Error, *, invalid_uri: Reason, may_quote: bool = False) -> Refused:
     """Return the refusal for an ERROR. If its text `may_quote` the payload, only its URI is for the log."""
     message = " ".join(map(str, error.payload.args())) or error.error

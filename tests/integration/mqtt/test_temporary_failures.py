@@ -17,7 +17,7 @@ from tests.support.manual import blocks
 from tests.support.mqtt import DISCONNECT, PUBACK, PUBREC, SUBACK, Message, connect, packet, publish_packet
 from tests.support.mqtt_cluster import accept_many
 from tests.support.mqtt_packets import publish, subscribe
-from tests.support.nodes import ALL_RIGHTS, free_ports
+from tests.support.nodes import ALL_RIGHTS, eventually, free_ports
 from tests.support.wampclient import ERROR, INVOCATION, YIELD
 from wampha.certs import Authority, write
 
@@ -78,26 +78,36 @@ def test_a_ping_passes_a_throttled_backlog_and_a_close_does_not(site, has_tls):
 
 
 @pytest.mark.parametrize(("qos", "kind"), [(1, PUBACK), (2, PUBREC)])
-def test_a_device_gets_commands_while_its_messages_wait_for_a_full_job_queue(site, qos, kind):
+def test_a_full_job_queue_closes_a_device_each_time_and_its_persistent_session_keeps_commands(site, qos, kind):
     topic = f"up{qos}"
-    packets = [publish_packet(4, Message(topic, b"%20000d" % number, qos, id=number)) for number in (1, 2, 3)]
-    with connect(site.b.port) as sender, site.c.session() as worker, ExitStack() as stack:
+    state = publish_packet(4, Message(topic, b"%20000d" % 1, qos, id=1))
+    with connect(site.b.port) as sender, site.c.session() as worker:
         queued = 0
         while sender.publish(topic, "0".rjust(20_000), 1) == 0:
             queued += 1
-        for _ in range(3):  # each worker closes once
-            device = stack.enter_context(connect(site.a.port, topic, 4, clean=False))
-            device.subscribe("cmd")
-            device.send(*packets)
-            with suppress(EOFError, ConnectionError):
-                device.subscribe(f"cmd/{time.monotonic()}")  # it waits for the messages' outcome
-                break
-        sender.publish("cmd", "on")
-        assert device.message().payload == b"on"
+        for _ in range(3):
+            with connect(site.a.port, topic, 4, clean=False) as device:
+                device.subscribe(f"cmd{qos}", options=1)
+                device.send(state)
+                assert device.until_closed() == []
+        sender.publish(f"cmd{qos}", "on", 1)
         worker.register(f"work.{topic}", concurrency=1)
-        jobs = [int(worker.answer_invocation([], timeout_s=mqtt.PATIENCE_S)[4][1]) for _ in range(queued + 3)]
-        assert jobs == [0] * queued + [1, 2, 3]
-        assert [device.reply(kind).id for _ in range(3)] == [1, 2, 3]
+
+        def next_job():
+            return int(worker.answer_invocation([], timeout_s=mqtt.PATIENCE_S)[4][1])
+
+        assert [next_job() for _ in range(queued)] == [0] * queued
+
+        def is_taken():
+            with connect(site.a.port, topic, 4, clean=False) as device, suppress(EOFError):
+                assert device.message(acknowledge=False).payload == b"on"
+                device.send(state)
+                return device.reply(kind).id == 1
+            return False
+
+        # A finished job takes room until the log has its outcome.
+        eventually(is_taken, mqtt.PATIENCE_S, "the queue has room")
+        assert next_job() == 1
 
 
 @pytest.mark.parametrize("text", ["$share/g/jobs", "jobs"])

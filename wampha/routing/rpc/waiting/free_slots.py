@@ -133,8 +133,9 @@ class FreeSlots(Part):
         self.offer(queued.registration)
         answer(True)
 
-    def has_queued_calls(self, registration: int) -> bool:
-        return any(demand.since for demand in self.demands.get(registration, {}).values())
+    def is_wanted(self, registration: int) -> bool:
+        """Return True if some node has a queued call of this registration for which no slot is reserved."""
+        return any(demand.wants_offer() for demand in self.demands.get(registration, {}).values())
 
     def offer(self, registration: int) -> None:
         """Offer each free slot of a registration to the next node that wants a further offer."""

@@ -8,10 +8,10 @@ import pytest
 
 from tests.support.core import EVERYTHING, Cluster, Peer
 from tests.support.jobs import World, calls, fill
-from tests.unit.routing.resuming import RULES, joined, moved
+from tests.unit.routing.resuming import RULES, arrived, back, joined, moved
 from wampha.errors import RetryLater
 from wampha.limits import KIB, MIB
-from wampha.messages.model import Error, Interrupt, Invocation, Result
+from wampha.messages.model import Cancel, Error, Interrupt, Invocation, Result
 from wampha.messages.payload import Payload
 from wampha.names.uri import SESSION_MOVE
 from wampha.routing.rpc.flow.stream_pacing import UnreadResults
@@ -30,7 +30,7 @@ class Download:
         self.callee = self.cluster[home].join(features=features)
         self.callee.register("file", **(register or {}))
         self.cluster.settle()
-        self.callee.take()
+        self.registration = self.callee.one().registration
         self.caller = self.cluster["a"].join(features=EVERYTHING)
 
     def start(self, caller=None, **options):
@@ -189,11 +189,13 @@ def test_a_paused_stream_gives_its_slot_to_a_queued_call(home, invoke, unread_by
 
 
 @PLACES
-def test_only_as_many_paused_streams_fail_as_calls_are_queued(home):
-    download = Download(home, register={"concurrency": 2}, call_queue_max=10)
-    second = download.start()
+@pytest.mark.parametrize("invoke", ["single", "roundrobin"])
+def test_only_as_many_paused_streams_fail_as_calls_are_queued(home, invoke):
+    download = Download(home, register={"concurrency": 3, "invoke": invoke}, call_queue_max=10)
+    others = [download.start(), download.start()]
     download.paused()
-    download.send(second, 1)
+    for stream in others:
+        download.send(stream, 1)
     download.cluster["c"].join().call("file")
     download.run(1)
     assert len(download.errors()) == 1
@@ -211,15 +213,86 @@ def test_without_a_queue_a_paused_stream_leaves_a_slot_free(home, concurrency, f
 
 
 @PLACES
-def test_a_stream_keeps_its_slot_if_its_caller_was_never_full(home):
+def test_a_stream_that_is_called_in_parts_leaves_a_slot_free(home):
+    download = Download(home, register={"concurrency": 1}, call_queue_max=10)
+    stream = download.start(progress=True)
+    download.caller.client.result_bytes = FULL
+    download.send(stream)
+    download.run(1)
+    assert len(download.errors()) == 1
+
+
+@PLACES
+@pytest.mark.parametrize(("unread_bytes", "signals"), [(0, []), (MIB, ["resume"])], ids=["moving", "crowded"])
+def test_a_stream_whose_caller_is_not_full_continues_instead_of_blocking_a_call(home, unread_bytes, signals):
     download = Download(home, register={"concurrency": 1}, call_queue_max=10)
     stream = download.start()
     download.caller.client.is_crowded = True
+    download.caller.client.result_bytes = unread_bytes
     download.send(stream)
-    download.cluster["c"].join().call("file")
     download.run(1)
     assert download.signals() == [(stream, "pause")]
+    download.cluster["c"].join().call("file")
+    download.run(1)
+    assert [name for _, name in download.signals()] == signals
     assert download.errors() == []
+
+
+def test_a_caller_that_has_had_room_again_no_longer_counts_as_full():
+    download = Download("a", register={"concurrency": 2}, call_queue_max=10)
+    second = download.start()
+    download.paused()
+    download.send(second, 1)
+    download.caller.client.result_bytes = MIB
+    download.run(0.06, 0.06)
+    download.caller.client.is_crowded = True
+    download.cluster["c"].join().call("file")
+    download.run(1)
+    assert download.errors() == []
+
+
+@PLACES
+def test_a_canceled_stream_that_keeps_its_slot_gets_no_second_error(home):
+    download = Download(home, register={"concurrency": 1}, call_queue_max=10)
+    stream = download.paused()
+    download.caller.receive(Cancel(1, {"mode": "skip"}))
+    download.cluster["c"].join().call("file")
+    download.run(1)
+    assert download.signals() == [(stream, "resume")]
+    assert len(download.errors()) == 1
+
+
+@PLACES
+def test_a_paused_stream_outlasts_its_registration(home):
+    download = Download(home, register={"concurrency": 1}, call_queue_max=0)
+    stream = download.start()
+    download.callee.unregister(download.registration)
+    download.cluster.settle()
+    download.caller.client.result_bytes = FULL
+    download.send(stream)
+    download.run(1)
+    assert download.signals() == [(stream, "pause")]
+
+
+def test_a_paused_stream_gives_up_the_last_slot_of_a_callee_that_has_moved():
+    features = {
+        "caller": ("x_handover", "x_close_notice"),
+        "callee": ("call_canceling", "progressive_call_results", "x_stream_pause"),
+    }
+    options = {"reports_sessions": True, "resumption": RULES, "call_queue_max": 10}
+    download = Download("b", features, register={"concurrency": 1}, **options)
+    download.paused()
+    download.cluster["b"].drain(spread_s=0, answer_s=10, calls_s=10, moves=True, done=lambda: None)
+    download.run()
+    download.callee.take()
+    download.callee.call(SESSION_MOVE)
+    (token,) = download.callee.one().payload.args()
+    assert download.errors() == []
+    new = arrived(download.cluster, back(download.cluster["c"], download.callee, token, features=features))
+    download.cluster["a"].join().call("file")
+    download.run(1)
+    assert len(download.errors()) == 1
+    assert [type(each) for each in new.opening[1:] + new.take()] == [Invocation]
 
 
 @PLACES

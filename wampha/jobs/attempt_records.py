@@ -42,6 +42,9 @@ class AttemptRecords:
         disposal.add(self._numbers)
         disposal.add(self._records)
 
+    def __len__(self) -> int:
+        return len(self._numbers)
+
     def __getitem__(self, number: int) -> AttemptRecord:
         return AttemptRecord._make(self._records[number])
 

@@ -25,6 +25,7 @@ from wampha.state.stored_event import FIRST, LAST, Order, StoredEvent
 
 _SCANNED_MAX: Final = 1000  # jobs per event-loop iteration, also of those that become due or turn out to be deleted
 _RESCAN_S: Final = 5.0  # the least time between two searches for deleted jobs
+_FULL_RECORDS: Final = 1000  # different ones keep their error texts even if memory is short; they take under 1 MB
 _DELAY_BYTES: Final = DELAY.encode()
 _ERROR_BYTES: Final = ERROR.encode()
 _OMITTED: Final = "(The text is omitted, because the dispatching node is short of memory.)"
@@ -284,7 +285,8 @@ class Backlog:
     def pause(self, job: Job, probe_at: float = 0.0) -> None:
         """Keep a job until its `next_at`. From `probe_at` on, it may be a probe."""
         job.pause(probe_at)
-        if self._store_room.uses_reserve and not self.paused.has_record_like(job):
+        must_save_memory = self._store_room.uses_reserve and self.paused.record_count >= _FULL_RECORDS
+        if must_save_memory and not self.paused.has_record_like(job):
             job.error = _without_text(job.error)  # texts that name their jobs would exhaust the memory
         self.paused.put(job)
         self.shrink(job)

@@ -73,6 +73,10 @@ class PausedJobs:
     def missing_notes(self) -> int:
         return len(self._unnoted)
 
+    @property
+    def record_count(self) -> int:
+        return len(self._records)
+
     def has_record_like(self, job: Job) -> bool:
         """Return True if the job can share its attempts and its error with a paused job."""
         return job in self._records

@@ -114,16 +114,29 @@ def test_paused_jobs_that_leave_give_back_all_their_room():
     assert (paused.note_bytes, len(paused._records._records), len(paused._records._numbers)) == (0, 2, 1)
 
 
-def test_only_a_node_that_uses_its_reserve_omits_new_error_texts(monkeypatch):
+def test_a_few_error_texts_stay_although_the_node_uses_its_reserve(monkeypatch):
     world = World("a", retry_s=60)
     worker = world.worker("a")
     fill(world, world.client("a"), 3)
     world.run(0.3)
-    for call, free_mib, text in zip(calls(worker), (11, 9, 9), ("known", "known", "new"), strict=True):
+    leave_free(world, monkeypatch, 9 * MIB)
+    for number, call in enumerate(calls(worker)):
+        worker.error(call.request, "app.down", Payload.of([f"order {number}"]))
+    errors = [job.error for job in world.view().jobs(JobState.REPEATING)]
+    assert errors == [f"app.down: order {number}" for number in range(3)]
+
+
+def test_only_a_node_that_uses_its_reserve_omits_new_error_texts(monkeypatch):
+    monkeypatch.setattr(backlog, "_FULL_RECORDS", 1)
+    world = World("a", retry_s=60)
+    worker = world.worker("a")
+    fill(world, world.client("a"), 4)
+    world.run(0.3)
+    for call, free_mib, text in zip(calls(worker), (11, 11, 9, 9), ("old", "known", "known", "new"), strict=True):
         leave_free(world, monkeypatch, free_mib * MIB)
         worker.error(call.request, "app.down", Payload.of([text]))
     *kept, last = (job.error for job in world.view().jobs(JobState.REPEATING))
-    assert kept == ["app.down: known"] * 2
+    assert kept == ["app.down: old", "app.down: known", "app.down: known"]
     assert last.startswith("app.down: (The text is omitted")
 
 

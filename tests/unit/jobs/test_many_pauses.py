@@ -111,7 +111,7 @@ def test_paused_jobs_that_leave_give_back_all_their_room():
         assert paused.get((number, 0)).record.error == f"order {number}"
     paused.discard((4, 0))
     paused.put(Job((9, 0), None, 0, error="has a note"))
-    assert (paused.note_bytes, len(paused._records._records), len(paused._records._numbers)) == (0, 2, 1)
+    assert (paused.note_bytes, len(paused._records._records), paused.record_count) == (0, 2, 1)
 
 
 def test_a_few_error_texts_stay_although_the_node_uses_its_reserve(monkeypatch):

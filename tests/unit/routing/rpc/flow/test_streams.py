@@ -172,54 +172,49 @@ def test_a_stream_that_fits_a_disconnected_sessions_buffer_arrives_on_another_no
 
 @PLACES
 @pytest.mark.parametrize("invoke", ["single", "roundrobin"])
-@pytest.mark.parametrize("unread_bytes", [FULL, 13 * MIB], ids=["stalled", "still reads"])
-def test_a_paused_stream_gives_its_slot_to_a_queued_call(home, invoke, unread_bytes):
+@pytest.mark.parametrize("sends_more", [False, True])
+def test_a_paused_stream_must_end_when_a_queued_call_needs_its_slot(home, invoke, sends_more):
     download = Download(home, register={"concurrency": 1, "invoke": invoke}, call_queue_max=10)
     stream = download.paused()
-    download.caller.client.result_bytes = unread_bytes
     download.run(5)
     assert download.signals() == []
     download.cluster["c"].join().call("file")
     download.run()
-    received = download.callee.take()
-    assert [each.request for each in received if isinstance(each, Interrupt) and "mode" in each.options] == [stream]
-    assert sum(isinstance(each, Invocation) for each in received) == 1
-    (error,) = download.errors()
-    assert "other calls need its `concurrency` slot" in error
+    assert download.signals() == [(stream, "resume")]
+    if sends_more:
+        download.send(stream, 1)
+        (error,) = download.errors()
+        assert "other calls need its `concurrency` slot" in error
+    else:
+        download.callee.result(stream)
+        download.cluster.settle()
+        assert download.errors() == []
+    assert sum(isinstance(each, Invocation) for each in download.callee.take()) == 1
 
 
 @PLACES
 @pytest.mark.parametrize("invoke", ["single", "roundrobin"])
-def test_only_as_many_paused_streams_fail_as_calls_are_queued(home, invoke):
+def test_only_as_many_streams_fail_as_calls_are_queued(home, invoke):
     download = Download(home, register={"concurrency": 3, "invoke": invoke}, call_queue_max=10)
-    others = [download.start(), download.start()]
-    download.paused()
-    for stream in others:
-        download.send(stream, 1)
+    streams = [download.start(), download.start(), download.paused()]
     download.cluster["c"].join().call("file")
+    download.run()
+    for stream in streams:
+        download.callee.result(stream, PIECE, progress=True)
     download.run(1)
     assert len(download.errors()) == 1
 
 
 @PLACES
 @pytest.mark.parametrize(("concurrency", "failed"), [(1, 1), (2, 0)])
-def test_without_a_queue_a_paused_stream_leaves_a_slot_free(home, concurrency, failed):
-    download = Download(home, register={"concurrency": concurrency}, call_queue_max=0)
-    stream = download.start()
+@pytest.mark.parametrize(("queue_max", "options"), [(0, {}), (10, {"progress": True})], ids=["no queue", "in parts"])
+def test_a_stream_leaves_a_slot_free_if_calls_cannot_wait(home, concurrency, failed, queue_max, options):
+    download = Download(home, register={"concurrency": concurrency}, call_queue_max=queue_max)
+    stream = download.start(**options)
     download.caller.client.result_bytes = FULL
-    download.send(stream)
+    download.send(stream, 3)
     download.run(1)
     assert len(download.errors()) == failed
-
-
-@PLACES
-def test_a_stream_that_is_called_in_parts_leaves_a_slot_free(home):
-    download = Download(home, register={"concurrency": 1}, call_queue_max=10)
-    stream = download.start(progress=True)
-    download.caller.client.result_bytes = FULL
-    download.send(stream)
-    download.run(1)
-    assert len(download.errors()) == 1
 
 
 @PLACES
@@ -235,20 +230,20 @@ def test_a_stream_whose_caller_is_not_full_continues_instead_of_blocking_a_call(
     download.cluster["c"].join().call("file")
     download.run(1)
     assert [name for _, name in download.signals()] == signals
+    download.send(stream)
     assert download.errors() == []
 
 
-def test_a_caller_that_has_had_room_again_no_longer_counts_as_full():
+def test_streams_that_block_a_call_still_resume_in_turn_once_their_caller_has_room():
     download = Download("a", register={"concurrency": 2}, call_queue_max=10)
     second = download.start()
-    download.paused()
+    first = download.paused()
     download.send(second, 1)
+    download.signals()
+    download.cluster["a"].join().call("file")
     download.caller.client.result_bytes = MIB
     download.run(0.06, 0.06)
-    download.caller.client.is_crowded = True
-    download.cluster["c"].join().call("file")
-    download.run(1)
-    assert download.errors() == []
+    assert download.signals() == [(first, "resume")]
 
 
 @PLACES
@@ -263,9 +258,14 @@ def test_a_canceled_stream_that_keeps_its_slot_gets_no_second_error(home):
 
 
 @PLACES
-def test_a_paused_stream_outlasts_its_registration(home):
-    download = Download(home, register={"concurrency": 1}, call_queue_max=0)
+@pytest.mark.parametrize("has_successor", [False, True])
+def test_a_paused_stream_outlasts_its_registration(home, has_successor):
+    options = {"concurrency": 1, "invoke": "roundrobin"}
+    download = Download(home, register=options, call_queue_max=0)
     stream = download.start()
+    if has_successor:
+        download.cluster["c"].join().register("file", **options)
+        download.cluster.settle()
     download.callee.unregister(download.registration)
     download.cluster.settle()
     download.caller.client.result_bytes = FULL
@@ -281,7 +281,7 @@ def test_a_paused_stream_gives_up_the_last_slot_of_a_callee_that_has_moved():
     }
     options = {"reports_sessions": True, "resumption": RULES, "call_queue_max": 10}
     download = Download("b", features, register={"concurrency": 1}, **options)
-    download.paused()
+    stream = download.paused()
     download.cluster["b"].drain(spread_s=0, answer_s=10, calls_s=10, moves=True, done=lambda: None)
     download.run()
     download.callee.take()
@@ -290,6 +290,9 @@ def test_a_paused_stream_gives_up_the_last_slot_of_a_callee_that_has_moved():
     assert download.errors() == []
     new = arrived(download.cluster, back(download.cluster["c"], download.callee, token, features=features))
     download.cluster["a"].join().call("file")
+    download.run(1)
+    assert download.signals() == [(stream, "resume")]
+    download.send(stream, 1)
     download.run(1)
     assert len(download.errors()) == 1
     assert [type(each) for each in new.opening[1:] + new.take()] == [Invocation]

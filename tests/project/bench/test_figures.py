@@ -85,8 +85,8 @@ def test_users_get_two_digits_the_range_of_a_ratio_and_no_goal() -> None:
 @pytest.mark.parametrize(
     ("label", "peer_name", "words"),
     [
-        ("calls a second", "Crossbar.io", "{ours} calls a second with a p99 latency under 10 ms"),
-        ("calls a second", "Crossbar.io", "and Crossbar.io {theirs}."),
+        ("events a second", "Crossbar.io", "{ours} events a second with a p99 latency under 10 ms"),
+        ("events a second", "Crossbar.io", "and Crossbar.io {theirs}."),
         ("2.4 million events", "NATS", "up to {ratio} times its memory"),
         ("the same: CPU time of one node", "NATS", "and {ratio} times its CPU time to start"),
         ("memory without clients", "Mosquitto", "needed {ratio} times its idle memory"),
@@ -106,7 +106,8 @@ def test_a_sentence_of_the_readme_has_the_figure_of_the_users_page(label: str, p
 
 def test_the_readme_admits_figures_without_defaults_and_otherwise_has_both_ratios_to_mosquitto() -> None:
     text = page.README.read_text()
-    assert ("without `defaults`" in text) == _is_recorded_without_defaults("scenario-high_load")
+    quoted = ("scenario-high_load", "scenario-container_size", "restarts-used", "restarts-1gb-small")
+    assert ("without `defaults`" in text) == any(map(_is_recorded_without_defaults, quoted))
     for figure in FIGURES:
         if (figure.benchmark, figure.name) == ("durable", "one node, 1 in flight, µs"):
             assert f"{number(summary.two_digits(figure.peers[0].ratio.value))} times" in text

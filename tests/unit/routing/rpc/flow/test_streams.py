@@ -327,6 +327,20 @@ def test_the_result_that_fills_the_queue_fails_no_stream(home):
 
 
 @PLACES
+def test_the_result_that_fills_the_queue_fails_no_stream_whose_slot_is_needed(home):
+    download = Download(home, register={"concurrency": 1}, call_queue_max=10)
+    stream = download.start()
+    download.cluster["c"].join().call("file")
+    download.run()
+    download.caller.client.result_bytes = FULL
+    download.send(stream, 1)
+    download.run()
+    download.callee.result(stream)
+    download.cluster.settle()
+    assert [type(each) for each in download.caller.take()] == [Result, Result]
+
+
+@PLACES
 def test_a_stream_that_ignores_its_pause_fails_at_the_end_of_the_reserve(home):
     download = Download(home)
     stream = download.paused()

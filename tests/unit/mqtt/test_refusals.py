@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from tests.support.core import ALL, FakeClock, auth_for
-from tests.support.mqtt import DISCONNECT, PUBACK, SUBACK, Message, Reply, connect_packet, publish_packet
+from tests.support.mqtt import DISCONNECT, PUBACK, PUBREC, SUBACK, Message, Reply, connect_packet, publish_packet
 from tests.support.mqtt_node import MqttNode, held_bytes
 from tests.support.mqtt_packets import subscribe
 from wampha.auth.steps import ProcedureResult
@@ -34,6 +34,15 @@ def test_by_default_a_message_outlasts_any_outage():
     for _ in range(15):
         assert not is_acknowledged(node)
         node.pass_time(61, step_s=61)
+
+
+@pytest.mark.parametrize(("qos", "acknowledgement"), [(1, PUBACK), (2, PUBREC)])
+def test_a_temporary_refusal_closes_the_connection_instead_of_acknowledging(qos, acknowledgement):
+    node = MqttNode(options={"payloads": [ABSENT]})
+    with node.connect("device", 4) as client:
+        client.send(publish_packet(4, Message("absent", b"x", qos, id=1)))
+        with pytest.raises(EOFError):
+            client.reply(acknowledgement)
 
 
 @pytest.mark.limit("mqtt.repeat_max_s")

@@ -19,7 +19,7 @@ from wampha.routing.ports import Ports
 from wampha.routing.rpc.call_order import is_overtaken, track_order
 from wampha.routing.rpc.call_states import AnyCall, PendingCall
 from wampha.routing.rpc.choice.callee_choice import CalleeChoice
-from wampha.routing.rpc.waiting.free_slots import REST_S, CallsQueued, QueueHead, SlotFree
+from wampha.routing.rpc.waiting.free_slots import REPEAT_S, REST_S, CallsQueued, QueueHead, SlotFree
 from wampha.routing.runtime.fair_queue import FairQueue
 from wampha.routing.runtime.parts import Part
 from wampha.state.commands import FREE_SLOTS_SINCE, Incarnation
@@ -27,7 +27,6 @@ from wampha.state.tables import Callee, Registration
 
 _AGES_MAX: Final = 32  # the calls and users of one queue that another node knows, and so can reserve slots for
 _PAUSE_S: Final = 0.25  # the longest pause for a node that may return calls; then other nodes' callees continue
-_REPEAT_S: Final = 1.0  # between announcements, for a node that has missed one
 _order: Final = attrgetter("order")
 
 
@@ -137,7 +136,7 @@ class CallQueues(Part):
         history = pending.ensure_history()
         queue = self.by_registration.get(row.id)
         if queue is None:
-            queue = self.by_registration[row.id] = ProcedureQueue(pending.caller.realm, row, router, now + _REPEAT_S)
+            queue = self.by_registration[row.id] = ProcedureQueue(pending.caller.realm, row, router, now + REPEAT_S)
         if history.queued_at is None:
             self._counters.add("calls_queued")
         history.note_queued(now)
@@ -282,7 +281,7 @@ class CallQueues(Part):
         is_wanted_again = queue.declined and not queue.declined.issubset(queue.unwanted())
         if row is not queue.row or now >= queue.repeat_at or is_wanted_again:
             queue.row = row
-            queue.repeat_at = now + _REPEAT_S
+            queue.repeat_at = now + REPEAT_S
             queue.informed.clear()
             queue.declined.clear()
         self._advance(queue)

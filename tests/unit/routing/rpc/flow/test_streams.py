@@ -193,6 +193,40 @@ def test_a_paused_stream_must_end_when_a_queued_call_needs_its_slot(home, invoke
 
 
 @PLACES
+@pytest.mark.parametrize("is_crowded", [False, True])
+def test_a_steady_reader_does_not_slow_down_a_stream_whose_slot_is_needed(home, is_crowded):
+    download = Download(home, register={"concurrency": 1}, call_queue_max=10)
+    stream = download.start()
+    download.cluster["c"].join().call("file")
+    download.run()
+    download.caller.client.is_crowded = is_crowded
+    for _ in range(3):
+        download.caller.client.result_bytes = MIB if is_crowded else FULL
+        download.send(stream, 1)
+        download.caller.client.result_bytes -= 1
+        download.run()
+    assert download.signals() == []
+    assert download.errors() == []
+
+
+@PLACES
+@pytest.mark.parametrize("invoke", ["single", "roundrobin"])
+@pytest.mark.parametrize(("is_canceled", "failed"), [(True, 0), (False, 1)])
+def test_only_a_call_that_is_still_queued_needs_a_slot(home, invoke, is_canceled, failed):
+    download = Download(home, register={"concurrency": 1, "invoke": invoke}, call_queue_max=10)
+    stream = download.start()
+    other = download.cluster["c"].join(features=EVERYTHING)
+    request = other.call("file")
+    download.run()
+    if is_canceled:
+        other.cancel(request, mode="skip")
+    download.run(2.5)
+    download.caller.client.result_bytes = FULL
+    download.send(stream, 3)
+    assert len(download.errors()) == failed
+
+
+@PLACES
 @pytest.mark.parametrize("invoke", ["single", "roundrobin"])
 def test_only_as_many_streams_fail_as_calls_are_queued(home, invoke):
     download = Download(home, register={"concurrency": 3, "invoke": invoke}, call_queue_max=10)

@@ -21,7 +21,19 @@ class ConcurrencySlots:
     takes a slot until the callee answers it, or gets an INTERRUPT that needs no answer.
     """
 
-    __slots__ = ("_busy_s", "_ended", "_freed", "_invocations", "_limit", "_now", "_taken", "bytes", "offered", "queue")
+    __slots__ = (
+        "_busy_s",
+        "_ended",
+        "_freed",
+        "_invocations",
+        "_limit",
+        "_now",
+        "_taken",
+        "bytes",
+        "has_refused_parts",
+        "offered",
+        "queue",
+    )
 
     def __init__(self, limit: int, freed: Callable[[], None], now: Callable[[], float]) -> None:
         # queued call -> the details and payload of its INVOCATION, and when it was queued
@@ -29,6 +41,7 @@ class ConcurrencySlots:
         self.queue: Final[FairQueue[AnyCall]] = FairQueue()
         self.bytes = 0  # of the queued payloads
         self.offered = 0  # free slots that are reserved for queued calls (`rpc/waiting/free_slots.py`)
+        self.has_refused_parts = False  # a call in parts has once found no free slot
         self._limit = limit
         self._now = now
         self._taken: Final[list[float]] = []  # since when; any order of ends gives the same average duration

@@ -9,7 +9,7 @@ import pytest
 from tests.support.core import EVERYTHING, Cluster, Peer
 from tests.support.jobs import World, calls, fill
 from tests.unit.routing.resuming import RULES, arrived, back, joined, moved
-from wampha.errors import RetryLater
+from wampha.errors import ConcurrencyReached, RetryLater
 from wampha.limits import KIB, MIB
 from wampha.messages.model import Cancel, Error, Interrupt, Invocation, Result
 from wampha.messages.payload import Payload
@@ -454,6 +454,44 @@ def test_a_jobs_progress_is_never_paused(home):
     for _ in range(20):
         worker.result(call.request, PIECE, progress=True)
     assert worker.take() == []
+
+
+@PLACES
+@pytest.mark.parametrize(
+    ("uri", "match", "procedure", "concurrency", "failed"),
+    [
+        ("mail.send", "exact", "mail.send", 1, 1),
+        ("mail.", "prefix", "mail.export", 1, 1),
+        ("mail.send", "exact", "mail.send", 2, 0),
+        ("mail.export", "exact", "mail.export", 1, 0),
+    ],
+)
+def test_a_stream_leaves_a_slot_free_for_jobs(home, *, uri, match, procedure, concurrency, failed):
+    world = World("a", "b")
+    worker = world.client(home, "worker", features=CAN_PAUSE)
+    worker.register(uri, match=match, concurrency=concurrency)
+    world.run(0.5)
+    caller = world.client("a", features=EVERYTHING)
+    caller.call(procedure, receive_progress=True)
+    world.run(0.1)
+    (stream,) = calls(worker)
+    caller.client.result_bytes = FULL
+    for _ in range(3):
+        worker.result(stream.request, PIECE, progress=True)
+        world.cluster.settle()
+    assert sum(isinstance(each, Error) for each in caller.take()) == failed
+
+
+@PLACES
+@pytest.mark.parametrize("invoke", ["single", "roundrobin"])
+def test_a_paused_stream_continues_after_a_call_in_parts_was_refused(home, invoke):
+    download = Download(home, register={"concurrency": 1, "invoke": invoke}, call_queue_max=10)
+    stream = download.paused()
+    other = download.cluster["c"].join(features=EVERYTHING)
+    other.call("file", progress=True)
+    download.run(1)
+    assert other.one().error == ConcurrencyReached.uri
+    assert download.signals() == [(stream, "resume")]
 
 
 def test_an_older_node_is_asked_once_and_its_streams_go_on():

@@ -60,7 +60,7 @@ class CallHistory:
         self._absent: Callee | None = None  # the last callee with the reason ABSENT
         self.has_progressed = False  # the caller has received a progressive result
         self.retries = 0  # attempts after its first attempt or wait; `limits.call_attempts_max` limits them
-        self.may_wait = False  # some callee was allowed to queue the call for a slot
+        self.may_wait = False  # the callee that was tried last may queue the call for a slot
         self.has_queue = False  # the call goes to its procedure's queue if the callee that was tried last is full
         self.queued_at: float | None = None  # when it first entered that queue
         self.sent_in: list[int] | None = None  # the list of `Session.sent_calls` that has its last attempt
@@ -99,8 +99,8 @@ class CallHistory:
     def add_abrupt_loss(self) -> None:
         self.abrupt_losses += 1
 
-    def allow_callee_queue(self) -> None:
-        self.may_wait = True
+    def use_callee_queue(self, may_wait: bool) -> None:
+        self.may_wait = may_wait
 
     def use_procedure_queue(self, has_queue: bool) -> None:
         self.has_queue = has_queue

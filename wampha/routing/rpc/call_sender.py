@@ -76,8 +76,8 @@ class CallSender:
             return NotTaken.OVERTAKEN
         preceded_by = record_attempt(pending, target, registration, self._calls.opened)
         pending.begin_attempt(target, preceded_by)
-        if waits:
-            pending.ensure_history().allow_callee_queue()
+        if waits or is_retry:
+            pending.ensure_history().use_callee_queue(waits)
         if target.owner == self._ledger.incarnation:
             local = self._active.get((registration.id, target.session))
             if local is None and pending.has_one_part():

@@ -753,6 +753,26 @@ def test_a_call_that_a_busy_callee_returns_during_an_outage_waits_for_its_queue(
     assert (scene.errors(), invoked(busy), invoked(other)) == ([], [1], [2])
 
 
+def test_a_call_that_has_waited_does_not_take_a_busy_callee_for_a_full_queue(scene: Scene) -> None:
+    scene.configure(replace(REALM, call_queue_max=10))
+    busy = scene.backend("b", "p", invoke="first", concurrency=1)
+    other = scene.backend("b", "p", invoke="first")
+    scene.call("p", 0)
+    scene["b"].ledger.serve(False)
+    scene.call("p", 1)  # the other callee is its last candidate, and so may queue it
+    busy.result(busy.take()[-1].request)
+    scene.settle()
+    assert isinstance(scene.caller.one(), Result)
+    scene.call("p", 2)
+    scene["b"].ledger.serve(True)
+    scene["b"].join().call("p", Payload.of([3]))
+    running = busy.one()
+    scene.run(0.3)
+    busy.result(running.request)
+    scene.settle()
+    assert (scene.errors(), invoked(busy), invoked(other)) == ([], [1], [2])
+
+
 def test_a_call_on_its_way_does_not_overtake_a_returned_one(scene: Scene) -> None:
     first, second = (scene.backend(name, "p", invoke="roundrobin") for name in "bc")
     scene["b"].ledger.serve(False)

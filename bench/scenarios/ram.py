@@ -62,7 +62,7 @@ def _kinds(setup: Setup, record: Recorder, router: Router) -> None:
     for group in groups:
         with _started(router) as node:
             for kind, request in group:
-                with holders.BlockingCalleeCheck(node.port) as held:
+                with holders.Holders(node.port) as held:
                     held.hold(500, lambda number, request=request: request(10_000_000 + number))  # type: ignore[misc]
                     before = _settled_kib(setup, node)
                     held.hold(count, request)
@@ -77,7 +77,7 @@ def _settled_kib(setup: Setup, node: Server) -> int:
 def _replicated(setup: Setup, record: Recorder) -> None:
     count = 1_000 if setup.short else 50_000
     nodes = [each.configure(limits=RAISED) for each in setup.wampha.cluster(2 if setup.short else 3)]
-    with running(nodes, pinned=True), holders.BlockingCalleeCheck(nodes[0].port) as held:
+    with running(nodes, pinned=True), holders.Holders(nodes[0].port) as held:
         held.hold(500, lambda number: holders.subscription(10_000_000 + number))
         before = _settled_kib(setup, nodes[1])
         held.hold(count, holders.subscription)
@@ -90,7 +90,7 @@ def _matches(setup: Setup, record: Recorder, router: Router) -> None:
     if isinstance(router, Crossbar) and not setup.short:
         topics, patterns = 100_000, 10_000  # a million would take it minutes
     options = {"window": 64, "seconds": 0.3 if setup.short else 3.0, "warmup": 0.2}
-    with _started(router) as node, holders.BlockingCalleeCheck(node.port) as held:
+    with _started(router) as node, holders.Holders(node.port) as held:
 
         def event_us() -> float:
             return load.drive("pubsub", [node], options).cpu_us()

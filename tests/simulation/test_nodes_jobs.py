@@ -19,7 +19,7 @@ SEEDS = range(60)  # searched if a change to the router's timing makes the named
 # Few seeds notice the other mutants, so they get scenes.
 FIRST_SEEDS = {
     "deleted-job-is-repeated": 5,
-    "old-settings-stay": 0,
+    "old-settings-stay": 3,
     "delay-is-ignored": 0,
     "later-is-an-error": 0,
     "error-finishes-the-job": 0,

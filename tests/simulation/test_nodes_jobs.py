@@ -26,14 +26,15 @@ FIRST_SEEDS = {
     "failure-has-no-event": 0,
     "stop-forgets-pauses": 0,
     "paused-job-still-runs": 0,
-    "named-runs-are-ignored": 2,
+    "named-runs-are-ignored": 0,
 }
 QUEUE = Queue("mail", timeout_s=8.0)
 
 
 # After the dispatcher's crash, two workers claim one job in seed 117, and a second node dies in seed 172.
+# In seed 2, a worker's next node stops just before the new dispatcher starts, so a job may run twice.
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [*range(5), *recorded(117, 172)])
+@pytest.mark.parametrize("seed", [*range(5), *recorded(2, 117, 172)])
 def test_jobs_end_despite_faults_and_bad_workers(seed: int) -> None:
     counts = run(seed, JOBS).counts
     assert counts["runs"] > counts["finished"] > 0

@@ -47,7 +47,8 @@ class Run:
     answer: str  # that it gives at its end
     deadline: float  # when its attempt times out
     ended: float = math.inf
-    lost_session: bool = False  # before the router can have had its answer
+    # The time and node of each session that its worker lost before the router can have had its answer.
+    lost_sessions: list[tuple[float, str]] = field(default_factory=list)
 
     def __str__(self) -> str:
         return f"run at {self.worker} from {self.began:.3f} to {self.ended:.3f} ({self.answer})"
@@ -203,7 +204,7 @@ class Oracle:
         self._world.counts["runs"] += 1
         if former is None or self._scope is Scope.EVERYTHING or job.was_repeated or self._was_interrupted(former):
             return
-        if self._scope is Scope.CRASHES and self._has_crash_hit(former):
+        if self._scope is Scope.CRASHES and (self._has_crash_hit(former) or self._has_missed_takeover(former)):
             return
         if former.ended > self._now or former.answer in (SUCCESS, NEVER):
             self._world.violated("repeated", f"{job} starts at {run.worker}, after its {former}")
@@ -214,7 +215,7 @@ class Oracle:
     def _was_interrupted(self, run: Run) -> bool:
         """Return True if the run has timed out, or has lost its call for good."""
         has_timed_out = min(run.ended, self._now) > run.deadline - _CLOCK_ERROR_S
-        return has_timed_out or (run.lost_session and not run.can_join)
+        return has_timed_out or (bool(run.lost_sessions) and not run.can_join)
 
     def _has_crash_hit(self, run: Run) -> bool:
         """Return True if a node has died at a time at which the run cannot be joined."""
@@ -226,5 +227,17 @@ class Oracle:
         if run.answer != SUCCESS and any(run.ended - _SILENCE_S <= at <= run.ended for at in kills):
             return True
         # The timeout also runs until the cluster notices the death of the worker's node.
-        has_timed_out = run.lost_session and self._now > run.deadline - _CLOCK_ERROR_S
+        has_timed_out = bool(run.lost_sessions) and self._now > run.deadline - _CLOCK_ERROR_S
         return has_timed_out and any(run.deadline - _SILENCE_S <= at <= run.deadline for at in kills)
+
+    def _has_missed_takeover(self, run: Run) -> bool:
+        """Return True if a node has died during the run, and its worker has soon lost a session at another node.
+
+        A new dispatcher learns of a run only from a worker that is connected when it starts (G20a).
+        """
+        return any(
+            run.began - _IN_FLIGHT_S <= fault.begin <= at <= fault.begin + _SILENCE_S and node not in fault.nodes
+            for fault in self._world.history.faults
+            if fault.kind == "kill" and fault.nodes
+            for at, node in run.lost_sessions
+        )

@@ -85,12 +85,16 @@ class Worker(FailingOver):
 
     def reconnect(self, after_s: float = 0.0) -> None:
         if self.is_joined:
-            self.world.note(f"{self.name} loses its session at {self.node}")
+            self._on_session_lost()
+        super().reconnect(after_s)
+
+    def _on_session_lost(self) -> None:
+        now = self.world.timeline.time
+        self.world.note(f"{self.name} loses its session at {self.node}")
         for handler in (*self._active, *self._ended.values()):
             handler.requests.clear()
-            if handler.run and handler.run.ended > self.world.timeline.time - _UNREAD_S:
-                handler.run.lost_session = True
-        super().reconnect(after_s)
+            if handler.run and handler.run.ended > now - _UNREAD_S:
+                handler.run.lost_sessions.append((now, self.node))
 
     def _current(self) -> list[_Handler]:
         return [each for each in self._active if not each.is_overdue]

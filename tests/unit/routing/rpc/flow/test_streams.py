@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from tests.support.core import EVERYTHING, Cluster, Peer
-from tests.support.jobs import World, calls, fill
+from tests.support.jobs import QUEUE, World, calls, fill, realm_with
 from tests.unit.routing.resuming import RULES, arrived, back, joined, moved
 from wampha.errors import ConcurrencyReached, RetryLater
 from wampha.limits import KIB, MIB
@@ -473,6 +473,35 @@ def test_a_stream_leaves_a_slot_free_for_jobs(home, *, uri, match, procedure, co
     world.run(0.5)
     caller = world.client("a", features=EVERYTHING)
     caller.call(procedure, receive_progress=True)
+    world.run(0.1)
+    (stream,) = calls(worker)
+    caller.client.result_bytes = FULL
+    for _ in range(3):
+        worker.result(stream.request, PIECE, progress=True)
+        world.cluster.settle()
+    assert sum(isinstance(each, Error) for each in caller.take()) == failed
+
+
+OTHER_QUEUE = {"name": "sms", "uri": "jobs.sms.*", "call": "sms.send"}
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "failed"),
+    [
+        ([OTHER_QUEUE], [OTHER_QUEUE, QUEUE], 1),
+        ([OTHER_QUEUE, QUEUE], [OTHER_QUEUE], 0),
+        ([], [QUEUE], 1),
+        ([QUEUE], [], 0),
+    ],
+)
+def test_a_reload_changes_which_streams_leave_a_slot_for_jobs(before, after, failed):
+    world = World("a", realm=realm_with(*before))
+    worker = world.client("a", "worker", features=CAN_PAUSE)
+    worker.register("mail.send", concurrency=1)
+    world.run(0.5)
+    world.reload("a", realm_with(*after))
+    caller = world.client("a", features=EVERYTHING)
+    caller.call("mail.send", receive_progress=True)
     world.run(0.1)
     (stream,) = calls(worker)
     caller.client.result_bytes = FULL

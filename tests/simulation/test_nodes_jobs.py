@@ -26,7 +26,7 @@ FIRST_SEEDS = {
     "failure-has-no-event": 0,
     "stop-forgets-pauses": 0,
     "paused-job-still-runs": 0,
-    "named-runs-are-ignored": 0,
+    "named-runs-are-ignored": 7,
 }
 QUEUE = Queue("mail", timeout_s=8.0)
 

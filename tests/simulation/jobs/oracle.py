@@ -49,6 +49,7 @@ class Run:
     ended: float = math.inf
     # The time and node of each session that its worker lost before the router can have had its answer.
     lost_sessions: list[tuple[float, str]] = field(default_factory=list)
+    returned: float = math.inf  # when its worker had a session again, after the last of those
 
     def __str__(self) -> str:
         return f"run at {self.worker} from {self.began:.3f} to {self.ended:.3f} ({self.answer})"
@@ -231,11 +232,12 @@ class Oracle:
         return has_timed_out and any(run.deadline - _SILENCE_S <= at <= run.deadline for at in kills)
 
     def _has_missed_takeover(self, run: Run) -> bool:
-        """Return True if a node has died during the run, and its worker has soon lost a session at another node.
+        """Return True if the worker is still away, after it lost a session at another node soon after a kill.
 
         A new dispatcher learns of a run only from a worker that is connected when it starts (G20a).
         """
-        return any(
+        is_away = self._now <= run.returned + _IN_FLIGHT_S
+        return is_away and any(
             run.began - _IN_FLIGHT_S <= fault.begin <= at <= fault.begin + _SILENCE_S and node not in fault.nodes
             for fault in self._world.history.faults
             if fault.kind == "kill" and fault.nodes

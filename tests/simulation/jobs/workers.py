@@ -95,6 +95,7 @@ class Worker(FailingOver):
             handler.requests.clear()
             if handler.run and handler.run.ended > now - _UNREAD_S:
                 handler.run.lost_sessions.append((now, self.node))
+                handler.run.returned = math.inf
 
     def _current(self) -> list[_Handler]:
         return [each for each in self._active if not each.is_overdue]
@@ -106,6 +107,9 @@ class Worker(FailingOver):
 
     def _on_welcome(self, session: int, details: dict[str, Any]) -> None:
         self.world.note(f"{self.name} joins at {self.node}")
+        for handler in (*self._active, *self._ended.values()):
+            if handler.run:
+                handler.run.returned = min(handler.run.returned, self.world.timeline.time)
         options: dict[str, Any] = {"invoke": "roundrobin"}
         if self._traits.concurrency:
             options["concurrency"] = self._traits.concurrency

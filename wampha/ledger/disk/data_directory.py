@@ -151,9 +151,10 @@ class DataDirectory:
         if former and former.place == place and forwarding_file.read(self.path) == former:
             return
         written = forwarding_file.write(self.path, place)
-        if former and written and former.path != written.path:
+        if former and written:
             with suppress(OSError):
-                former.path.unlink()
+                if not former.path.samefile(written.path):  # a new link may join the two paths
+                    former.path.unlink()
         self.forwarding = written
 
     def find_moved(self) -> Path | None:

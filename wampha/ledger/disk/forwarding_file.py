@@ -87,14 +87,17 @@ def _is_trusted(path: Path) -> bool:
 
 
 def _create(path: Path, content: bytes) -> None:
-    path.unlink(missing_ok=True)
+    """Create or replace the file. After a failure, such as a lack of file descriptors, an existing one stays whole."""
+    new = path.with_name(f"{path.name}.new")
+    new.unlink(missing_ok=True)
     try:
-        with open(path, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
+        with open(new, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
             file.write(content)
             file.flush()
             os.fsync(file.fileno())
+        new.replace(path)
     except OSError:  # a full disk would otherwise get an empty file at each possible path
-        path.unlink(missing_ok=True)
+        new.unlink(missing_ok=True)
         raise
     with suppress(OSError):  # some file systems cannot sync a directory
         directory = os.open(path.parent, os.O_RDONLY)

@@ -237,6 +237,7 @@ def test_a_start_after_a_crash_finds_the_only_copy(tmp_path: Path, change: str) 
     current.symlink_to(first)
     data = current / "data"
     node = IdleNode(data)
+    check_place(node)  # the thread's first check must not race with the change
     if change == "move":
         data.rename(tmp_path / "safe")
     elif change == "move the parent":
@@ -253,6 +254,72 @@ def test_a_start_after_a_crash_finds_the_only_copy(tmp_path: Path, change: str) 
     assert notes_of(restarted).endswith("restart the node")
     restarted.end()
     assert stored(data) == [1, 2] and not list(tmp_path.rglob("*.wampha-*"))
+
+
+@pytest.mark.parametrize("change", ["delete the file", "switch the link", "move the parent, and link to it"])
+def test_a_moved_node_renews_the_forwarding_file(tmp_path: Path, change: str) -> None:
+    current, first, second = tmp_path / "current", tmp_path / "first", tmp_path / "second"
+    first.mkdir()
+    current.symlink_to(first)
+    data = current / "data"
+    node = moved_node(data, tmp_path / "safe")
+    if change == "delete the file":
+        (first / "data.wampha-moved").unlink()
+    elif change == "switch the link":
+        second.mkdir()
+        current.unlink()
+        current.symlink_to(second)
+    else:
+        first.rename(second)
+        first.symlink_to(second)
+    check_place(node)
+    node.acknowledge(3)
+    crash(node)
+    restarted = Process(data, is_protected=True)
+    assert publications(restarted) == [1, 2, 3]
+    restarted.end()
+
+
+def test_a_moved_node_tries_again_to_write_the_forwarding_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(forwarding_file, "_create", Mock(side_effect=PermissionError))
+        node = moved_node(tmp_path / "data", tmp_path / "safe")
+    check_place(node)
+    assert forwarding_file.place_at_start(tmp_path / "data") == tmp_path / "safe"
+    node.end()
+
+
+def test_a_renewed_forwarding_file_replaces_the_former_one(tmp_path: Path) -> None:
+    data = tmp_path / "app/data"
+    node = moved_node(data, tmp_path / "safe")
+    data.parent.rename(tmp_path / "old")
+    check_place(node)
+    assert (tmp_path / "app%2Fdata.wampha-moved").exists()
+    data.parent.mkdir()
+    (data.parent / "data.wampha-moved").write_bytes(b"wampha moved 1\n/outdated\n")
+    check_place(node)
+    assert not (tmp_path / "app%2Fdata.wampha-moved").exists()
+    node.end()
+
+
+def test_a_current_forwarding_file_is_not_written_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    node = moved_node(tmp_path / "data", tmp_path / "safe")
+    monkeypatch.setattr(forwarding_file, "write", write := Mock(wraps=forwarding_file.write))
+    check_place(node)
+    write.assert_not_called()
+    node.end()
+
+
+def test_a_lack_of_descriptors_does_not_delete_the_forwarding_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = moved_node(tmp_path / "data", tmp_path / "safe")
+    with monkeypatch.context() as patch:
+        patch.setattr(forwarding_file, "read", Mock(return_value=None))  # its result after EMFILE
+        patch.setattr(os, "open", Mock(side_effect=OSError(errno.EMFILE, "Too many open files")))
+        check_place(node)
+    assert forwarding_file.place_at_start(tmp_path / "data") == tmp_path / "safe"
+    node.end()
 
 
 @pytest.mark.parametrize("change", ["move back", "move on", "configure the new place", "start an earlier release"])

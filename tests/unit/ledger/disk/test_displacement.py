@@ -322,6 +322,21 @@ def test_a_lack_of_descriptors_does_not_delete_the_forwarding_file(
     node.end()
 
 
+def test_a_temporary_file_from_a_crash_does_not_block_the_forwarding_file(tmp_path: Path) -> None:
+    (tmp_path / "data.wampha-moved.new").write_bytes(b"torn")
+    assert forwarding_file.write(tmp_path / "data", tmp_path) == (tmp_path / "data.wampha-moved", tmp_path)
+
+
+def test_a_full_disk_leaves_only_the_former_forwarding_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    data = tmp_path / "data"
+    monkeypatch.setattr(forwarding_file, "_possible_paths", lambda _: [tmp_path / "data.wampha-moved"])
+    former = forwarding_file.write(data, tmp_path)
+    before = set(tmp_path.iterdir())
+    monkeypatch.setattr(os, "fsync", Mock(side_effect=OSError(errno.ENOSPC, "No space left on device")))
+    assert forwarding_file.write(data, tmp_path / "safer") is None
+    assert forwarding_file.read(data) == former and set(tmp_path.iterdir()) == before
+
+
 @pytest.mark.parametrize("change", ["move back", "move on", "configure the new place", "start an earlier release"])
 def test_a_start_names_moved_data_that_it_does_not_use(tmp_path: Path, change: str) -> None:
     data, place = tmp_path / "data", tmp_path / "safe"

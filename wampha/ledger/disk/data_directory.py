@@ -23,6 +23,7 @@ from wampha.system.logger import Logger
 from wampha.system.supported import sync_data
 
 _SLOW_START_S: Final = 15.0  # loading takes about a second for 50 MB
+_RENEWAL_S: Final = 10.0  # minimum time between two forwarding files for the same place
 _UNSUPPORTED: Final = (errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP)
 _GONE: Final = (errno.ENOENT, errno.ENOTDIR, errno.ESTALE)
 
@@ -49,6 +50,7 @@ class DataDirectory:
         self.left_behind: Path | None = None  # the place of an earlier run's moved data, if this run does not use it
         self.is_protected = False
         self._follows_moves = False
+        self._renews_at = 0.0
         self._other_files: Sequence[Callable[[], None]] = ()
         self._mount: Mount | None = None  # as `lock` found it
         self._is_new = False
@@ -148,8 +150,11 @@ class DataDirectory:
     def _forward_to(self, place: Path) -> None:
         """Write the forwarding file, unless a start would find it. A deployment may delete it, or switch a link."""
         former = self.forwarding
-        if former and former.place == place and forwarding_file.read(self.path) == former:
-            return
+        if former and former.place == place:
+            is_too_soon = time.monotonic() < self._renews_at  # a deployment may still be deleting the old parent
+            if is_too_soon or forwarding_file.read(self.path) == former:
+                return
+        self._renews_at = time.monotonic() + _RENEWAL_S
         written = forwarding_file.write(self.path, place)
         if former and written:
             with suppress(OSError):

@@ -22,12 +22,14 @@ from wampha.ledger.disk.seal import LogEnd, Seal, take_seal
 from wampha.system.directories import Mount, make_directory, why_temporary
 
 HARMS = ("delete directory", "delete parent", "delete journal", "copy over", "replace directory")
+RENEWAL_S = data_directory._RENEWAL_S
 OWN_MOUNTS = ("unshare", "--mount", "--propagation=private")
 
 
 @pytest.fixture(autouse=True)
 def frequent_surveys(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(journal_writer, "_SURVEY_S", 0.005)
+    monkeypatch.setattr(data_directory, "_RENEWAL_S", 0)
 
 
 class IdleNode(Process):
@@ -278,6 +280,27 @@ def test_a_moved_node_renews_the_forwarding_file(tmp_path: Path, change: str) ->
     restarted = Process(data, is_protected=True)
     assert publications(restarted) == [1, 2, 3]
     restarted.end()
+
+
+def test_only_a_new_place_gets_a_forwarding_file_soon_after_the_last_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    clock = Mock(monotonic=Mock(return_value=100.0))
+    monkeypatch.setattr(data_directory, "time", clock)
+    monkeypatch.setattr(data_directory, "_RENEWAL_S", RENEWAL_S)
+    data, file = tmp_path / "data", tmp_path / "data.wampha-moved"
+    node = moved_node(data, tmp_path / "safe")
+    file.unlink()
+    clock.monotonic.return_value += RETRY_S - 0.5
+    check_place(node)
+    assert not file.exists(), "0.13.0 left the old parent alone for so long"
+    clock.monotonic.return_value += 0.5
+    check_place(node)
+    assert forwarding_file.place_at_start(data) == tmp_path / "safe"
+    place = (tmp_path / "safe").rename(tmp_path / "safer")
+    check_place(node)
+    assert forwarding_file.place_at_start(data) == place
+    node.end()
 
 
 def test_a_moved_node_tries_again_to_write_the_forwarding_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -154,7 +154,8 @@ class DataDirectory:
             is_too_soon = time.monotonic() < self._renews_at  # a deployment may still be deleting the old parent
             if is_too_soon or forwarding_file.read(self.path) == former:
                 return
-        self._renews_at = time.monotonic() + _RENEWAL_S
+        if former is None or former.place == place:  # a further move starts no new wait
+            self._renews_at = time.monotonic() + _RENEWAL_S
         written = forwarding_file.write(self.path, place)
         if former and written:
             with suppress(OSError):

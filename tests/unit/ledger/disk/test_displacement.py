@@ -297,9 +297,17 @@ def test_only_a_new_place_gets_a_forwarding_file_soon_after_the_last_one(
     clock.monotonic.return_value += 0.5
     check_place(node)
     assert forwarding_file.place_at_start(data) == tmp_path / "safe"
+    file.unlink()
+    check_place(node)
+    assert not file.exists(), "each renewal starts a new wait"
+    clock.monotonic.return_value += 1
     place = (tmp_path / "safe").rename(tmp_path / "safer")
     check_place(node)
     assert forwarding_file.place_at_start(data) == place
+    file.unlink()
+    clock.monotonic.return_value += RETRY_S - 1
+    check_place(node)
+    assert forwarding_file.place_at_start(data) == place, "a further move starts none"
     node.end()
 
 

@@ -109,15 +109,15 @@ class Threads:
 def stop_all(pools: Iterable[Threads]) -> None:
     """Stop all pools, waiting at most `END_S` seconds in total. Interrupt tasks that still run after half of that."""
     threads = [thread for pool in pools for thread in pool.shut_down()]
-    now = time.monotonic()
-    _join(threads, now + END_S / 2)
+    _join(threads, END_S / 2)
     for thread in threads:
         if thread.is_alive():
             _interrupt(thread)
-    _join(threads, now + END_S)
+    _join(threads, END_S / 2)  # counts from here, because a calculating thread can delay the interruption
 
 
-def _join(threads: Iterable[Thread], until: float) -> None:
+def _join(threads: Iterable[Thread], seconds: float) -> None:
+    until = time.monotonic() + seconds
     for thread in threads:
         thread.join(max(0.0, until - time.monotonic()))
 

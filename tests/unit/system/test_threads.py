@@ -92,6 +92,26 @@ def test_several_pools_stop_in_parallel(monkeypatch: pytest.MonkeyPatch) -> None
     assert waited[0] == END_S
 
 
+def test_a_thread_has_time_to_end_after_a_late_interruption(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A calculating thread slows down the one that interrupts it, most of all on a busy machine."""
+    gate, now, waits = threading.Event(), [0.0], list[float]()
+
+    def interrupt_slowly(thread: threading.Thread) -> None:
+        now[0] += END_S
+
+    began = threading.Event()
+    threads = Threads(reactor=Reactor(), counters=Counters())
+    assert threads.run(lambda: began.set() or gate.wait(), lambda result: None)
+    assert began.wait(10)
+    with monkeypatch.context() as patched:
+        patched.setattr(threading.Thread, "join", lambda thread, timeout: waits.append(timeout))
+        patched.setattr("wampha.system.threads.time.monotonic", lambda: now[0])
+        patched.setattr("wampha.system.threads._interrupt", interrupt_slowly)
+        threads.stop()
+    gate.set()
+    assert waits == [END_S / 2, END_S / 2]
+
+
 def test_a_hanging_task_blocks_neither_stop_nor_exit() -> None:
     program = """
 import threading

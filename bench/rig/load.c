@@ -971,11 +971,14 @@ static void run_until(double end_s, bool bounded) {
     while (now_s() < end_s && !failure[0] && !(bounded && operations >= option.operations_max)) turn(end_s, true);
 }
 
-/* Lets everything in flight arrive. */
+/* Lets everything in flight arrive. The time limit counts from the last progress: a slow router's backlog is no loss. */
 static void drain(void) {
     double limit_s = now_s() + option.drain_s;
-    while ((completed < sent || (option.acknowledge && acknowledged < sent)) && now_s() < limit_s && !failure[0])
+    while ((completed < sent || (option.acknowledge && acknowledged < sent)) && now_s() < limit_s && !failure[0]) {
+        uint64_t before = completed + acknowledged;
         turn(limit_s, false);
+        if (completed + acknowledged > before) limit_s = now_s() + option.drain_s;
+    }
 }
 
 static void count_what_never_came(void) {

@@ -149,6 +149,17 @@ def test_many_faults_are_counted_exactly_while_numbers_keep_to_a_schedule(progra
     assert min(mischief.done.values()) >= 5
 
 
+def test_the_backlog_of_a_slow_router_is_no_loss(program: Path) -> None:
+    def slowly(number: int, message: Message) -> list[Message]:
+        time.sleep(LOST_S / 100)
+        return [message]
+
+    with fake_router.FakeRouter("rawsocket/json", slowly) as router:
+        reading = run(program, router.port, transport="rawsocket/json", rate=500, seconds=0.3, drain=LOST_S)
+    assert reading.faults() == ""
+    assert reading.seconds > LOST_S
+
+
 def test_latency_counts_from_the_time_that_a_number_was_due(program: Path) -> None:
     """A router pause delays all messages that were due meanwhile, not only the one in progress."""
 

@@ -3,7 +3,7 @@
  * One epoll loop holds all clients of a case: publishers, subscribers, callers, callees. Every payload begins with a
  * sequence number and its check; receivers verify order, loss, duplicates and damage. The program reads the CPU time
  * of the router from /proc at the start and the end of the measured window, so nothing has to be synchronised with
- * it. It connects to loopback addresses only, and ends by itself: each phase has a time limit.
+ * it. It connects to loopback addresses only, and ends by itself: each phase has a timeout.
  *
  *   load --mode pubsub --transport ws/json --to 127.0.0.1:8080 --pid 4711 --receivers 100 --window 4
  *
@@ -975,9 +975,9 @@ static void run_until(double end_s, bool bounded) {
 static void drain(void) {
     double limit_s = now_s() + option.drain_s;
     while ((completed < sent || (option.acknowledge && acknowledged < sent)) && now_s() < limit_s && !failure[0]) {
-        uint64_t before = completed + acknowledged;
+        uint64_t before = operations + acknowledged;
         turn(limit_s, false);
-        if (completed + acknowledged > before) limit_s = now_s() + option.drain_s;
+        if (operations + acknowledged > before) limit_s = now_s() + option.drain_s;
     }
 }
 

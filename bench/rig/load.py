@@ -15,7 +15,7 @@ from bench.rig.process import Server, pinning
 
 SOURCE = Path(__file__).with_name("load.c")
 SOURCES = (SOURCE, SOURCE.with_name("brokers.h"))
-# A fallback: load.c has its own timeouts (sessions 60 s, warm-up and load at most 60 s each, 5 s without progress).
+# A fallback: load.c has its own timeouts (sessions 180 s, warm-up and load at most 60 s each, 5 s without progress).
 TIMEOUT_S = 200
 
 FAULT_KINDS = ("lost", "duplicated", "reordered", "damaged")

@@ -155,7 +155,7 @@ def test_the_backlog_of_a_slow_router_is_no_loss(program: Path) -> None:
         return [message]
 
     with fake_router.FakeRouter("rawsocket/json", slowly) as router:
-        reading = run(program, router.port, transport="rawsocket/json", rate=500, seconds=0.3, drain=LOST_S)
+        reading = run(program, router.port, transport="rawsocket/json", window=150, operations=1, drain=LOST_S)
     assert reading.faults() == ""
     assert reading.seconds > LOST_S
 

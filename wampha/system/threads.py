@@ -53,7 +53,7 @@ class Threads:
         return True
 
     def stop(self) -> None:
-        """Drop queued tasks and wait up to `END_S` seconds for running ones. No `done` callback runs afterwards."""
+        """Drop queued tasks and wait for running ones, as `stop_all` does. No `done` callback runs afterwards."""
         stop_all((self,))
 
     def shut_down(self) -> Iterable[Thread]:
@@ -107,7 +107,7 @@ class Threads:
 
 
 def stop_all(pools: Iterable[Threads]) -> None:
-    """Stop all pools, waiting at most `END_S` seconds in total. Interrupt tasks that still run after half of that."""
+    """Stop all pools together. Wait for running tasks, interrupt them, and wait again: each time up to `END_S` / 2."""
     threads = [thread for pool in pools for thread in pool.shut_down()]
     _join(threads, END_S / 2)
     for thread in threads:

@@ -282,7 +282,7 @@ def test_a_moved_node_renews_the_forwarding_file(tmp_path: Path, change: str) ->
     restarted.end()
 
 
-def test_only_a_new_place_gets_a_forwarding_file_soon_after_the_last_one(
+def test_a_renewal_of_the_forwarding_file_waits_but_a_further_move_does_not(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     clock = Mock(monotonic=Mock(return_value=100.0))
@@ -305,6 +305,8 @@ def test_only_a_new_place_gets_a_forwarding_file_soon_after_the_last_one(
     check_place(node)
     assert forwarding_file.place_at_start(data) == place
     file.unlink()
+    check_place(node)
+    assert not file.exists(), "a further move ends no wait"
     clock.monotonic.return_value += RETRY_S - 1
     check_place(node)
     assert forwarding_file.place_at_start(data) == place, "a further move starts none"

@@ -23,7 +23,7 @@ from wampha.system.logger import Logger
 from wampha.system.supported import sync_data
 
 _SLOW_START_S: Final = 15.0  # loading takes about a second for 50 MB
-_RENEWAL_S: Final = 10.0  # the first forwarding file, and each renewal, delays the next renewal by this time
+_RENEWAL_S: Final = 10.0  # the shortest time before the node writes a lost forwarding file again
 _UNSUPPORTED: Final = (errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP)
 _GONE: Final = (errno.ENOENT, errno.ENOTDIR, errno.ESTALE)
 

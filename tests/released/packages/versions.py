@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 from typing import Final
 
@@ -64,7 +65,10 @@ def run_tests(checkout: Path, name: str, *options: str) -> None:
     """Run a file of the checkout's integration tests, and fail with its output."""
     if not (file := checkout / "tests/integration" / name).exists():
         pytest.skip(f"{OLD} has no {name}")
-    command = [sys.executable, "-m", "pytest", "-q", "--tb=short", "--maxfail=3", file, *options]
+    # The old tests run with today's libraries, so they need today's list of harmless warnings.
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["pytest"]["ini_options"]
+    filters = "--override-ini=filterwarnings=" + "\n".join(settings["filterwarnings"])
+    command = [sys.executable, "-m", "pytest", "-q", "--tb=short", "--maxfail=3", filters, file, *options]
     environment = os.environ | {"PYTHONPATH": str(checkout)}
     done = subprocess.run(
         command, cwd=checkout, env=environment, capture_output=True, text=True, timeout=_RUN_S, check=False

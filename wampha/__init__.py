@@ -1,3 +1,3 @@
 """A WAMP router whose nodes form a cluster that clients see as one router."""
 
-__version__ = "0.14.0"
+__version__ = "0.15.0"

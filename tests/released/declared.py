@@ -13,7 +13,7 @@ import sys
 from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, get_args
 
 import click
 import txaio
@@ -27,6 +27,11 @@ _ABSENT: Final = object()
 _URI: Final = re.compile(r'"(wampha\.revoked[a-z_.]*|wamp(?:ha)?\.(?:\w+\.on_\w+|error\.\w+|close\.\w+))"')
 _CLASSES: Final = ("wampha.components.to_http.Forwarder", "wampha.components.to_http.Callee")
 _PROGRAMS: Final = ("wampha.observe.probe", "wampha.__main__", "crossbar")
+# A running node starts these by their name or path, also after another release was installed over its files.
+_CHILD_MODULES: Final = ("wampha.node.workers.process", "wampha.components.run_class")
+_CHILD_SCRIPTS: Final = ("wampha/web/child/main.py", "wampha/supervisor/launch.py", "wampha/supervisor/guard.py")
+# Settings contain instances of these, although no field has them as its type.
+_STRING_CLASSES: Final = (("wampha.config.plugins", "ModuleFile"), ("wampha.config.yaml_document", "ReferencedValue"))
 
 
 def _module(*names: str) -> Any:
@@ -208,6 +213,31 @@ def _modules() -> Entries:
             yield "python", f"-m {name.removesuffix('.__main__')}", ""
 
 
+def _child_programs(root: Path) -> Entries:
+    files = {f"-m {name}": f"{name.replace('.', '/')}.py" for name in _CHILD_MODULES}
+    files |= {path: path for path in _CHILD_SCRIPTS}
+    for arguments, path in files.items():
+        file = root / path
+        if file.exists() and 'if __name__ == "__main__":' in file.read_text():
+            yield "python programs of a running node", arguments, ""
+
+
+def _pickled_classes() -> Entries:
+    """List the classes of the settings. A node pickles them for each new worker, which may run another release."""
+    found: set[type] = set()
+    pending = [_module("wampha.config.schema").Settings]
+    pending += [getattr(_module(module), name, None) for module, name in _STRING_CLASSES]
+    while pending:
+        annotation = pending.pop()
+        pending += get_args(annotation)
+        is_ours = isinstance(annotation, type) and annotation.__module__.startswith("wampha.")
+        if is_ours and annotation not in found:
+            found.add(annotation)
+            pending += [field.annotation for field in getattr(annotation, "model_fields", {}).values()]
+    for kind in found:
+        yield "python classes that a running node pickles", f"{kind.__module__}.{kind.__qualname__}", ""
+
+
 def _testing() -> Entries:
     """List the names that an application's tests use: classes, methods, parameters, attributes and fixtures."""
     fixtures = _module("wampha.testing.fixtures")
@@ -265,7 +295,8 @@ def main(root: Path) -> None:
     sys.path[0] = str(root)
     txaio.use_twisted()
     found: dict[str, dict[str, str]] = defaultdict(dict)
-    for entries in (_settings(root), _commands(), _labels(), _uris(root), _modules(), _testing(), _digests()):
+    python_names = (_modules(), _child_programs(root), _pickled_classes(), _testing())
+    for entries in (_settings(root), _commands(), _labels(), _uris(root), *python_names, _digests()):
         for heading, name, value in entries:
             found[heading][name] = value
     print(json.dumps(found))

@@ -50,9 +50,11 @@ DELAYS: Final = "delays"  # a standalone node that also has delayed and retried 
 MARKS: Final = "marks"  # a standalone node that also has an expiring job key, and jobs with a publisher's `_error`
 WITHHELD: Final = "withheld"  # a voter that has also withheld messages from a durable MQTT session
 LARGE: Final = "large"  # a voter that also has an event above 128 KiB in each kind of store
-KINDS: Final = (STANDALONE, VOTER, DURABLE, QUEUES, DELAYS, MARKS, WITHHELD, LARGE)
+MOVED: Final = "moved"  # a standalone node that was killed after its data directory had been moved
+KINDS: Final = (STANDALONE, VOTER, DURABLE, QUEUES, DELAYS, MARKS, WITHHELD, LARGE, MOVED)
 EXPECTED: Final = "expected.json"  # the browsers' cookies, and the answers of the nodes that wrote the sample
 HISTORY_FILE: Final = "status-history"
+FORWARDING_FILE: Final = "a.wampha-moved"  # a sample has it inside, but a node keeps it beside the configured path
 
 _PRINCIPALS: Final = json.loads(Path(__file__).with_name("principals.json").read_text())
 _PASSWORD: Final = "password"  # of all principals
@@ -61,7 +63,7 @@ _METHODS: Final = ("ticket", "wampcra", "scram", "wamp-scram", "cryptosign")  # 
 _SECTIONS: Final = {method: method.removeprefix("wamp-") for method in _METHODS}  # their keys in the configuration
 _COOKIE_S: Final = 315_360_000  # ten years, the maximum
 _SERIALIZERS: Final = ("json", "msgpack", "cbor")
-_ALONE: Final = (STANDALONE, DELAYS, MARKS)
+_ALONE: Final = (STANDALONE, DELAYS, MARKS, MOVED)
 _BATCHES: Final = ("first", "second")
 _CHALLENGE, _AUTHENTICATE = 4, 5
 _UNREADABLE: Final = re.compile(r".*(?:damaged|cannot read|cannot be read|Cannot store|incomplete write).*")
@@ -102,7 +104,7 @@ class Site:
     def __init__(self, kind: str, checkout: Checkout, folder: Path) -> None:
         folder.mkdir(exist_ok=True)
         self._kind: Final = kind
-        self.data: Final = folder / "a"
+        self.data = folder / "a"
         self.cluster: Final = Cluster(folder, 1 if kind in _ALONE else 3)
         self.node: Final[NodeProcess] = self.cluster["a"]
         self.monitoring, dynamic = free_ports(2)
@@ -123,6 +125,8 @@ class Site:
                 node.settings["realms"][0]["queues"] = [queues.job_queue(batch) for batch in _BATCHES]
             if kind in (DELAYS, MARKS):
                 node.settings["realms"][0]["queues"] = [queues.delay_queue(batch) for batch in _BATCHES]
+        if kind == MOVED:
+            self.node.settings["node"]["protect_data_dir"] = True
         if kind == WITHHELD:
             refusing = [{**role, "permissions": [*permissions, devices.REFUSAL]} for role in roles]
             self.node.settings["realms"][0]["roles"] = refusing
@@ -231,6 +235,28 @@ class Site:
             return devices.read_withheld(self.node.port, self.cluster["b"].port, batch)
         return large.read(self.node, batch) if self._kind == LARGE else {}
 
+    def move_data(self) -> None:
+        """Move the data directory of a running node, and kill the node once it has written its forwarding file."""
+        forwarding_file = self.data.with_name(FORWARDING_FILE)
+        self.node.settings["node"]["run_dir"] = None  # `running` has removed its directory
+        try:
+            self.cluster.start()
+            self.data = self.data.rename(self.data.with_name(MOVED))
+            with self.node.session() as session:  # the node notices the move when it stores this event
+                session.publish("after.move", [], retain=True)
+            eventually((self.data / ".wampha-forwarded").exists, START_S, "the mark of the moved directory")
+        finally:
+            self.node.kill()
+        shutil.copy(forwarding_file, self.data)
+
+    def forward_to_moved_data(self) -> None:
+        """Move a copy of a sample away from the configured path, and let its forwarding file name the new place."""
+        self.data = self.data.rename(self.data.with_name(MOVED))
+        stored = self.data / FORWARDING_FILE
+        head, _ = stored.read_bytes().splitlines()
+        self.data.with_name(FORWARDING_FILE).write_bytes(b"%b\n%b\n" % (head, bytes(self.data)))
+        stored.unlink()
+
     def shorten_key_lifetime(self) -> None:
         """Let the sample's expiring job keys, if it has any, expire soon after the next start."""
         if self._kind == MARKS:
@@ -264,8 +290,11 @@ def write_sample(kind: str, checkout: Checkout, folder: Path, sample: Path, *, q
                 site.add_history()
     refused = [login for login in cookies if answers[f"cookie of {login}"] is None]
     assert refused == [login for login in cookies if login.endswith("logged out")], refused
-    shutil.copytree(site.data, sample, ignore=shutil.ignore_patterns("lock"))
-    if kind not in (STANDALONE, VOTER):  # reading changes the queues, so it follows the copy
+    if kind == MOVED:
+        site.move_data()
+    # With a node's `.gitignore`, git would skip the sample.
+    shutil.copytree(site.data, sample, ignore=shutil.ignore_patterns("lock", ".gitignore"))
+    if kind not in (STANDALONE, VOTER, MOVED):  # reading changes the queues, so it follows the copy
         site.shorten_key_lifetime()
         with site.running():
             for batch in batches:
@@ -283,6 +312,8 @@ def check_sample(kind: str, checkout: Checkout, folder: Path, sample: Path) -> N
             shutil.copytree(sample, folder / name, ignore=shutil.ignore_patterns(EXPECTED, "*.voters", "status-*"))
             voter = folder / name / "voter.json"
             voter.write_text(json.dumps({**json.loads(voter.read_text()), "node": name}))
+    if kind == MOVED:
+        site.forward_to_moved_data()
     site.shorten_key_lifetime()
     with site.running():
         answers = site.answers(expected["cookies"])

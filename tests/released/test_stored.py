@@ -13,9 +13,11 @@ from tests.released.checkout import Checkout
 from tests.released.stored import (
     DELAYS,
     DURABLE,
+    FORWARDING_FILE,
     HISTORY_FILE,
     LARGE,
     MARKS,
+    MOVED,
     QUEUES,
     SAMPLES,
     STANDALONE,
@@ -26,6 +28,7 @@ from tests.released.stored import (
 )
 from tests.support import profiles
 from tests.support.releases import ROOT, commits_of, newest_profile
+from wampha.ledger.disk import forwarding_file
 from wampha.ledger.disk.journal_file import HEADS
 from wampha.ledger.disk.voter_files import VoterRecord
 from wampha.ledger.disk.voter_list_file import VoterListFile
@@ -56,6 +59,7 @@ def test_cookies_events_and_decoys_of_a_release_survive_an_upgrade(sample: str, 
         (DELAYS, "journal", newest_profile(LAST)),
         (LARGE, "journal", newest_profile(LAST)),
         (MARKS, "journal", newest_profile(LAST)),
+        (MOVED, FORWARDING_FILE, newest_profile(LAST)),
         (WITHHELD, "journal", newest_profile(LAST)),
     ],
 )
@@ -94,6 +98,13 @@ def test_the_last_list_of_voters_is_read_only_while_its_checksum_matches(tmp_pat
 
     (tmp_path / "a.voters").write_bytes(content.replace(b"127.0.0.1", b"127.0.0.2", 1))
     assert VoterListFile(tmp_path, "a", stored["cluster"]).loaded is None
+
+
+def test_the_last_forwarding_file_is_read_unchanged(tmp_path: Path) -> None:
+    """The other tests replace the place that it names."""
+    content = (SAMPLES / f"{LAST}-{MOVED}" / FORWARDING_FILE).read_bytes()
+    (tmp_path / FORWARDING_FILE).write_bytes(content)
+    assert content == b"wampha moved 1\n%b\n" % bytes(forwarding_file.read(tmp_path / "a").place)
 
 
 def test_the_samples_cover_both_journal_formats_and_the_last_release() -> None:

@@ -54,6 +54,8 @@ def test_real_edits_are_noticed(tmp_path: Path) -> None:
         "wampha/config/authentication.py": ('"cbtid"', '"session"'),
         "wampha/auth/ticket.py": ("\n    shown_salt:", "\n    note: str = ''\n    shown_salt:"),
         "wampha/testing/__init__.py": ("def pause(", "def freeze("),
+        "wampha/supervisor/guard.py": ('if __name__ == "__main__":', "if False:"),
+        "wampha/config/cluster.py": ("\nclass ClusterSet", '\nVoter.__module__ = "wampha.x"\nclass ClusterSet'),
         "helm/wampha/values.yaml": ("clusterDomain: cluster.local", "clusterDomain: example"),
     }
     for path, (old, new) in edits.items():
@@ -66,5 +68,7 @@ def test_real_edits_are_noticed(tmp_path: Path) -> None:
         ("config listeners[].auth.cookie", "name"),
         ("digests of static principals", "ticket plain"),
         ("python wampha.testing", "Cluster.pause"),
+        ("python programs of a running node", "wampha/supervisor/guard.py"),
+        ("python classes that a running node pickles", "wampha.config.cluster.Voter"),
         ("chart", "clusterDomain"),
     }

@@ -27,6 +27,7 @@ COMMITS: Final = {
     "0.11.0": "f1497095",
     "0.12.0": "ae6e7242",
     "0.13.0": "808cc482",
+    "0.14.0": "9f27cafc",
 }
 FIRST: Final = COMMITS["0.1.0"]  # docs/development/decisions.md, 30
 V0_2: Final = COMMITS["0.2.0"]  # the last one whose `wampha certs` made one CA for clients and nodes

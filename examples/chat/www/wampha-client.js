@@ -1,4 +1,4 @@
-/*! @wampha/client 0.14.0
+/*! @wampha/client 0.15.0
 
 MIT License
 

@@ -99,7 +99,7 @@ RUN tools/bin/pip install --quiet --no-index --no-deps --root /image/plugins --p
 
 FROM router AS plugins
 COPY --from=plugins-build /image/plugins/ /
-RUN ["/opt/wampha/bin/python3", "-c", "import wampha.plugins.plugin"]
+RUN ["/opt/wampha/bin/python3", "-c", "import wampha.extensions.plugins.plugin"]
 
 # The last stage is the default.
 FROM router

@@ -18,7 +18,7 @@ from bench.costs import mqtt_operations, stored_counts
 from bench.costs.operations import Operation, TurnedNode, operations
 from bench.costs.parts import Tracer
 from bench.rig.command import new_parser, run_program
-from wampha.mqtt import connection as mqtt_connection
+from wampha.extensions.mqtt import connection as mqtt_connection
 from wampha.observe.status import reactor_lag
 
 ROUNDS = 100  # the fastest round counts

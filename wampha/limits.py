@@ -1,4 +1,4 @@
-"""The configurable limits and their reasons. Each has a defined outcome, a counter (`metrics.py`) and a test."""
+"""The configurable limits and their reasons. Each has a defined outcome, a counter (`base/metrics.py`) and a test."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Any, Final, NamedTuple
 
 from pydantic import BaseModel, ConfigDict, Field, model_validator
 
-from wampha.marks import Added, Divided, Live, PerNode
+from wampha.base.key_marks import Added, Divided, Live, PerNode
 
 KIB = 1024
 MIB = 1024 * KIB
@@ -390,8 +390,8 @@ class Limits(BaseModel):
         ge=1 * KIB,
         le=1 * MIB,
         description="maximum size of a retained event, history event, job or queued MQTT message, in bytes. A value "
-        "above 131072 is the payload's size, and keeps nodes before release 0.14.0 out of the cluster. With a lower "
-        "one, topic and options count too, and a job has at most 65536",
+        "above 131072 is the payload's size, and keeps nodes of releases without such events out of the cluster. "
+        "With a lower one, topic and options count too, and a job has at most 65536",
     )
     standalone_event_bytes_max: Live[PerNode[int]] = Field(  # has no effect in a cluster
         4 * MIB,

@@ -24,7 +24,7 @@ from bench.rig.process import new_directory
 from tests.support import mqtt as packets
 from tests.support.rawclients import ws_frame
 from tests.support.wampclient import NO_MASK
-from wampha import certs
+from wampha.cli.configure import certs
 
 Steps = Generator[None, None, None]  # yields whenever the socket would block
 

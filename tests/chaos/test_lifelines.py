@@ -19,7 +19,7 @@ from tests.chaos.proxy import Proxy
 from tests.support.nodes import PATIENT_S, START_S, eventually
 from tests.support.releases import COMMITS, unpacked
 from tests.support.wampclient import ConnectionEndedError
-from wampha import certs
+from wampha.cli.configure import certs
 
 PROOF: Final = r"the process of (\S+) has exited"
 AS_PROCESS_1: Final = ("unshare", "--pid", "--kill-child", "--mount-proc")

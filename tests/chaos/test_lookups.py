@@ -12,14 +12,14 @@ from pathlib import Path
 import pytest
 
 from tests.chaos.namespaces import Host, Network
-from wampha.cluster.resolver import LOOKUP_TIMEOUT_S, LOOKUPS_MAX
+from wampha.links.resolver import LOOKUP_TIMEOUT_S, LOOKUPS_MAX
 
 ROOT = Path(__file__).parents[2]
 LOOK_UP = """
 import socket, threading, time
 from twisted.internet import reactor
-from wampha.cluster.resolver import limit_lookups
-from wampha.metrics import Counters
+from wampha.links.resolver import limit_lookups
+from wampha.base.metrics import Counters
 
 def ask():
     began = time.monotonic()

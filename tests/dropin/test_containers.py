@@ -14,8 +14,8 @@ from tests.dropin.projects import EVERYTHING, OPEN, Project, tcp
 from tests.dropin.running import running
 from tests.support.nodes import START_S, error_lines, eventually
 from tests.support.ports import free_ports
-from wampha.certs import CA, Authority, write
 from wampha.cli import main
+from wampha.cli.configure.certs import CA, Authority, write
 
 pytestmark = pytest.mark.integration
 

@@ -21,9 +21,9 @@ from tests.endurance.load import TOKEN_SECRET
 from tests.endurance.scenario import Setup
 from tests.support import profiles
 from tests.support.nodes import MEANT
-from wampha import certs
+from wampha.base.problems import ADVICE
+from wampha.cli.configure import certs
 from wampha.ledger.timing import Timing
-from wampha.problems import ADVICE
 
 MONITORING_PORT: Final = 9180
 WAMPHA: Final = str(Path(sys.executable).with_name("wampha"))

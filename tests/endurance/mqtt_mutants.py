@@ -7,10 +7,10 @@ import runpy
 import sys
 from typing import Any
 
-from wampha.guests import Guests
-from wampha.mqtt.moves import Moves
+from wampha.extensions.mqtt.moves import Moves
+from wampha.extensions.protocol_hooks import ProtocolClients
 
-_MUTANT, _arrival, _after_flush = os.environ["MUTANT"], Moves.arrival, Guests.after_flush
+_MUTANT, _arrival, _after_flush = os.environ["MUTANT"], Moves.arrival, ProtocolClients.after_flush
 
 
 async def arrival(self: Moves, holder: Any) -> None:
@@ -19,7 +19,7 @@ async def arrival(self: Moves, holder: Any) -> None:
         await _arrival(self, holder)
 
 
-def after_flush(self: Guests, callback: Any) -> None:
+def after_flush(self: ProtocolClients, callback: Any) -> None:
     if _MUTANT == "no-flush-before-copying" and sys._getframe(2).f_code.co_name == "_on_fetch":
         callback()
     else:
@@ -27,6 +27,6 @@ def after_flush(self: Guests, callback: Any) -> None:
 
 
 if __name__ == "__main__":
-    Moves.arrival, Guests.after_flush = arrival, after_flush  # type: ignore[method-assign]
+    Moves.arrival, ProtocolClients.after_flush = arrival, after_flush  # type: ignore[method-assign]
     sys.argv = sys.argv[1:]
     runpy.run_path(sys.argv[0], run_name="__main__")

@@ -47,7 +47,7 @@ GUIDES: Final = {  # targets that instrument only these modules; all would doubl
     },
     "proxy-header": {"wampha.transport.proxies.proxy_protocol", "wampha.transport.proxies.forwarded_client"},
     "forwarded": {"wampha.transport.proxies.forwarded", "wampha.transport.proxies.forwarded_client"},
-    "link-framing": {f"wampha.cluster.{name}" for name in ("channels", "frames", "link", "stream")},
+    "link-framing": {f"wampha.links.{name}" for name in ("channels", "frames", "link", "stream")},
 }
 FORMER_MAX: Final = 100_000  # inputs saved from before a failing one
 

@@ -29,12 +29,12 @@ from wampha.auth.principals import Principals
 from wampha.auth.scram import Scram, Verifier
 from wampha.auth.ticket import Ticket, TicketHolder
 from wampha.auth.wampcra import SecretHolder, WampCra
-from wampha.cluster.frames import encode_message
+from wampha.base.metrics import Counters
 from wampha.limits import Limits, RoleLimits
+from wampha.links.frames import encode_message
 from wampha.messages.model import NO_OPTIONS
 from wampha.messages.payload import Family
 from wampha.messages.relayed import CallEnd, Invoke, Query, QueryReply, Reply
-from wampha.metrics import Counters
 from wampha.routing.rules.client_features import UndeclaredFeaturePolicy
 from wampha.routing.rules.permissions import Authorizer, Permission, Permissions
 from wampha.routing.rules.realm_rules import ResumptionRules

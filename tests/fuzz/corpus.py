@@ -9,7 +9,7 @@ from types import FrameType
 from typing import Any, Final
 
 from tests.fuzz.targets import Target
-from wampha.collector import uncollected
+from wampha.base.gc_pause import uncollected
 
 KEPT_MAX: Final = 150  # inputs per target
 _FOLDER: Final = Path(__file__).with_name("corpus")

@@ -12,14 +12,15 @@ from twisted.internet.testing import StringTransport
 from tests.fuzz.chunks import chunks
 from tests.fuzz.framing import FITTING, HEAD, cut
 from tests.support.core import Cluster
-from tests.unit.cluster.harness import VOTERS, forward, member
-from wampha.cluster.channels import ControlCarrier, DataCarrier
-from wampha.cluster.frames import KEEP_ALIVE, Ack, Resume, encode_batch, encode_frame, framed
-from wampha.cluster.handshake import CHANNELS, Channel, Handshake, Membership, Refusal, refusal
-from wampha.cluster.link import Link, State
-from wampha.cluster.stream import Stream
+from tests.unit.links.harness import VOTERS, forward, member
+from wampha.base.metrics import Counters
 from wampha.errors import LinkRefused
 from wampha.limits import Limits
+from wampha.links.channels import ControlCarrier, DataCarrier
+from wampha.links.frames import KEEP_ALIVE, Ack, Resume, encode_batch, encode_frame, framed
+from wampha.links.handshake import CHANNELS, Channel, Handshake, Membership, Refusal, refusal
+from wampha.links.link import Link, State
+from wampha.links.stream import Stream
 from wampha.messages.model import NO_OPTIONS
 from wampha.messages.payload import Family, Payload
 from wampha.messages.relayed import (
@@ -34,7 +35,6 @@ from wampha.messages.relayed import (
     Reply,
     SessionsReported,
 )
-from wampha.metrics import Counters
 
 _INPUTS_MAX: Final = 1000  # per cluster
 _LIMITS: Final = Limits()

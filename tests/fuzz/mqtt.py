@@ -19,10 +19,10 @@ from tests.support.mqtt import Client, Message, Reply, connect_packet, field, pa
 from tests.support.mqtt_node import MqttNode
 from tests.support.wire import ENCODE, FAMILIES
 from wampha.config.defaults import NEWEST
+from wampha.extensions.mqtt.wire.packets import Violation
+from wampha.extensions.mqtt.wire.reading import read_packet, version_of
 from wampha.limits import KIB, Limits
 from wampha.messages.values import Family, dump
-from wampha.mqtt.wire.packets import Violation
-from wampha.mqtt.wire.reading import read_packet, version_of
 
 _VERSIONS: Final = (5, 4, 3, 5)
 _MAPPINGS: Final = (

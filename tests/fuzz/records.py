@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from tests.unit.ledger.sample_frames import EACH
+from wampha.base.metrics import Counters
 from wampha.ledger.frames import BadFrameError, decode, encode
-from wampha.metrics import Counters
 from wampha.state import commands as log_codec
 from wampha.state.commands import (
     FAILED_JOBS,

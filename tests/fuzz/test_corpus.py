@@ -18,7 +18,7 @@ from tests.fuzz.corpus import arcs, kept, least
 from tests.fuzz.mutation import mutations
 from tests.fuzz.records import recorded
 from tests.fuzz.targets import TARGETS, LoggedFailure, Target, Watch
-from wampha import collector
+from wampha.base import gc_pause
 from wampha.state.commands import Lead, encode
 
 MUTATIONS: Final = 250  # per target
@@ -83,7 +83,7 @@ def test_the_corpus_is_reduced_to_a_minimal_covering_set() -> None:
 
 
 def test_an_input_gets_no_credit_for_the_garbage_of_earlier_ones() -> None:
-    unfinished = collector.uncollected.__wrapped__()  # its finalizer runs lines of wampha
+    unfinished = gc_pause.uncollected.__wrapped__()  # its finalizer runs lines of wampha
     next(unfinished)
     gc.enable()
     cycle = [unfinished]

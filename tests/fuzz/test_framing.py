@@ -10,7 +10,7 @@ import pytest
 
 from tests.fuzz.mutation import mutations
 from tests.fuzz.targets import TARGETS
-from wampha.cluster.frames import FrameReader
+from wampha.links.frames import FrameReader
 from wampha.transport.connection import ClientConnection
 from wampha.transport.rawsocket import RawSocketConnection
 from wampha.transport.websocket import protocol as websocket

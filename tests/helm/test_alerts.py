@@ -15,9 +15,9 @@ from tests.helm.pods import of_kind
 from tests.helm.prometheus import check_alerts, check_rules, need_promtool, promtool
 from tests.support.promlint import complaints
 from tools.chart import generate
-from wampha.mqtt.extension import MqttExtension
+from wampha.base.problems import NOTES
+from wampha.extensions.mqtt.extension import MqttExtension
 from wampha.observe.prometheus import COUNTERS, GAUGES, HISTOGRAMS, LINK_HISTOGRAM, counter_families
-from wampha.problems import NOTES
 
 PAGE: Final = Path(__file__).parents[2] / "docs" / "reference" / "alerts.md"
 JOB: Final = "infra/router-wampha"

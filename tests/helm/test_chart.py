@@ -22,7 +22,7 @@ from tests.helm.pods import Object, configuration, environment, find, lay_out, o
 from tests.support.manual import blocks
 from tools.chart import generate
 from wampha import __version__
-from wampha.certs import Authority, write
+from wampha.cli.configure.certs import Authority, write
 from wampha.config import authorities
 from wampha.config.difference import differences
 from wampha.config.load import load

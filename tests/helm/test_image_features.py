@@ -43,7 +43,7 @@ from tests.support.wampclient import (
     Session,
     connect,
 )
-from wampha.certs import Authority, write
+from wampha.cli.configure.certs import Authority, write
 from wampha.config import components
 from wampha.config.paths import AnyPath
 

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from tests.helm.charts import NAMESPACE, RELEASE, Refused, render
 from tests.helm.lookups import OLDEST, cluster
 from tests.helm.pods import Object, configuration, find, of_kind
-from wampha.certs import Authority
+from wampha.cli.configure.certs import Authority
 
 ACCOUNT: Final[Object] = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}}
 

@@ -27,7 +27,7 @@ from tests.support.nodes import ALL_RIGHTS, Cluster, eventually
 from tests.support.pki import Issued, issue
 from tests.support.wampclient import ABORT, CALL, EVENT, HELLO, ROLES, ConnectionEndedError, Session, connect
 from tests.support.watched import Watched
-from wampha.certs import CA, Authority, write
+from wampha.cli.configure.certs import CA, Authority, write
 
 JOB: Final = "infra/router-wampha"  # the chart's job name for release `router` in namespace `infra`
 CHALLENGE, AUTHENTICATE = 4, 5

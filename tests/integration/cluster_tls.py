@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from tests.support.nodes import Cluster, NodeProcess, eventually
-from wampha.certs import CA
+from wampha.cli.configure.certs import CA
 
 TLS: Final = {"certificate": "{}.pem", "key": "{}.key", "ca": f"{CA}.pem"}
 

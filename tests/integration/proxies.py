@@ -17,7 +17,7 @@ import pytest
 from tests.support.ports import free_ports
 from tests.support.releases import ROOT
 from tests.support.wampclient import WAIT_S
-from wampha.certs import Authority, write
+from wampha.cli.configure.certs import Authority, write
 
 PAGE: Final = "".join(
     (ROOT / f"docs/{name}.md").read_text() for name in ("operate/load-balancers", "reference/proxies")

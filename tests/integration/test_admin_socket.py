@@ -18,11 +18,11 @@ from twisted.logger import Logger, LogPublisher
 from tests.support.nodes import STOP_S, eventually
 from tests.support.reactors import in_reactor, reactor
 from tests.support.web import ask
+from wampha.admin.http import admin as module
+from wampha.admin.http.admin import SOCKET, Admin
+from wampha.admin.http.server import text
+from wampha.base.metrics import Counters
 from wampha.errors import StartError
-from wampha.metrics import Counters
-from wampha.observe.http import admin as module
-from wampha.observe.http.admin import SOCKET, Admin
-from wampha.observe.http.server import text
 from wampha.observe.logs.logs import Logs
 from wampha.routing.ports import NO_AUDIT
 

@@ -39,7 +39,7 @@ from tests.support.wampclient import (
     Session,
     connect,
 )
-from wampha.certs import CA, Authority, write
+from wampha.cli.configure.certs import CA, Authority, write
 
 KINDS: Final = ("static", "dynamic")  # source of the principals: the configuration or an authenticator
 FAILED: Final = "wamp.error.authentication_failed"

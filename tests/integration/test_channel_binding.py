@@ -19,7 +19,7 @@ from tests.integration.logins import AUTH, NONCE
 from tests.support.nodes import ALL_RIGHTS, START_S, NodeProcess, eventually, free_ports
 from tests.support.scram import scram_keys
 from tests.support.wampclient import HELLO, ROLES, TRANSPORTS, Connection, RawSocketConnection, WebSocketConnection
-from wampha.certs import CA, Authority, write
+from wampha.cli.configure.certs import CA, Authority, write
 
 WELCOME, ABORT, CHALLENGE, AUTHENTICATE = 2, 3, 4, 5
 KINDS: Final = {"websocket": WebSocketConnection, "rawsocket": RawSocketConnection}

@@ -27,7 +27,7 @@ from tests.support.commands import WAMPHA, Commands, commands, environment
 from tests.support.nodes import ALL_RIGHTS, NodeProcess, free_ports
 from tests.support.proxies import CompanyProxy
 from tests.support.wampclient import INVOCATION, YIELD
-from wampha.certs import CA, Authority, write
+from wampha.cli.configure.certs import CA, Authority, write
 from wampha.cli.exit_status import Exit
 
 KEY: Final = Ed25519PrivateKey.from_private_bytes(b"1" * 32)

@@ -38,7 +38,7 @@ from tests.support.wampclient import (
 from tests.support.watched import Watched
 from tests.support.web import ask
 from wampha.auth.ticket import hashed
-from wampha.certs import Authority, write
+from wampha.cli.configure.certs import Authority, write
 
 OPERATOR_ROLE = {
     "name": "operator",

@@ -37,9 +37,9 @@ from tests.support.tlsoffers import (
     suites_of,
 )
 from tests.support.wampclient import EVENT
-from wampha.certs import CA, Authority, write
-from wampha.cluster.handshake import CHANNELS, Channel, Handshake, Membership, Refusal
+from wampha.cli.configure.certs import CA, Authority, write
 from wampha.limits import Limits
+from wampha.links.handshake import CHANNELS, Channel, Handshake, Membership, Refusal
 
 HOSTS: Final = count(2)  # the log shows each host and reason once a minute, so each outsider uses its own host
 

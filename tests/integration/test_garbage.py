@@ -53,7 +53,7 @@ from tests.support.wampclient import (
     Session,
     connect,
 )
-from wampha.certs import CA, Authority, write
+from wampha.cli.configure.certs import CA, Authority, write
 
 SHORT_S: Final = 0.3
 TIMES: Final = 3  # repetitions after a warm-up run, which may leave objects behind

@@ -31,7 +31,7 @@ NOT_RUN: Final = {
     "wampha plugin test shop.wasm check < order.json": "needs a module; is tests/integration/test_plugin_examples.py",
     "wampha plugin test shop.wasm check --set currency=EUR < order.json": "likewise",
     "wampha plugin test shop check -c config.yaml < order.json": "likewise",
-    "wampha token token.txt -c config.yaml": "needs a provider; is tests/unit/tokens/test_token_commands.py",
+    "wampha token token.txt -c config.yaml": "needs a provider; is tests/unit/extensions/tokens/test_token_commands.py",
     "wampha token -c config.yaml --realm shop < token.txt": "likewise",
     "wampha token -c config.yaml --sign alice > token.txt": "likewise",
     "wampha dev config.yaml": "is tests/integration/test_dev.py",

@@ -61,9 +61,9 @@ def test_the_wheel_holds_the_package_the_plugin_and_nothing_else(wheel: Path) ->
     with zipfile.ZipFile(wheel) as archive:
         names = {name for name in archive.namelist() if ".dist-info/" not in name}
     modules = {str(path.relative_to(ROOT)) for path in (ROOT / "wampha").rglob("*.py")}
-    page = {str(path.relative_to(ROOT)) for path in (ROOT / "wampha/observe/page").iterdir()}
-    data = {"wampha/py.typed", "wampha/config/schema.json", "wampha/plugins/kernel.wat", *page}
-    data |= {"wampha/plugins/json-schema.wasm", "wampha/plugins/json-schema.LICENSE.txt"}
+    page = {str(path.relative_to(ROOT)) for path in (ROOT / "wampha/admin/page").iterdir()}
+    data = {"wampha/py.typed", "wampha/config/schema.json", "wampha/extensions/plugins/kernel.wat", *page}
+    data |= {"wampha/extensions/plugins/json-schema.wasm", "wampha/extensions/plugins/json-schema.LICENSE.txt"}
     assert names == modules | data | {"twisted/plugins/wampha_plugin.py", "crossbar.py"}
 
 

@@ -21,8 +21,8 @@ import pytest
 
 from tests.support.nodes import START_S, Cluster, NodeProcess, eventually
 from tests.support.wampclient import CALL, EVENT, PUBLISH, Session
-from wampha.cluster.frames import framed
-from wampha.cluster.handshake import HANDSHAKE_FRAME_BYTES_MAX, Channel, Handshake, Membership
+from wampha.links.frames import framed
+from wampha.links.handshake import HANDSHAKE_FRAME_BYTES_MAX, Channel, Handshake, Membership
 
 POISON: Final = Path(__file__).parents[1] / "support/poison"
 KEPT: Final = bytes(60 * 1024)  # payload of an event that every node retains

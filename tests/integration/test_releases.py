@@ -40,7 +40,7 @@ from tests.support.ports import free_ports
 from tests.support.releases import LAST, V0_2, V0_7, V0_8, direct_upgrades, reported_version, since, unpacked
 from tests.support.wampclient import CALL, EVENT, GOODBYE, INVOCATION, YIELD, AnsweredError, Session
 from wampha import __version__
-from wampha.cluster.handshake import Refusal
+from wampha.links.handshake import Refusal
 
 ROAMING: Final = Path(__file__).parent / "clients" / "autobahn_python_roaming.py"
 CLIENTS: Final = 4

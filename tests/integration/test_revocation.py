@@ -24,8 +24,8 @@ from tests.support.nodes import START_S, Cluster, eventually, free_ports
 from tests.support.pki import IS_CA, Chain, crl, issue, pem, save
 from tests.support.wampclient import ABORT, GOODBYE, HELLO, ROLES, WELCOME, ConnectionEndedError, WebSocketConnection
 from wampha.cli.operate.admin_client import admin_request
+from wampha.extensions.tokens.fetch import tls_context
 from wampha.system.tls import ClientTls
-from wampha.tokens.fetch import tls_context
 
 ROOT: Final = issue("root", IS_CA)
 DEVICES, STAFF, LAPTOPS = (issue(name, IS_CA, by=ROOT) for name in ("devices", "staff", "laptops"))

@@ -12,7 +12,7 @@ import pytest
 from tests.integration.rolling_restart import READY_S, restart, restart_all, use_code
 from tests.support.nodes import Cluster, eventually
 from wampha import __version__
-from wampha.cluster.handshake import VERSIONS, Refusal
+from wampha.links.handshake import VERSIONS, Refusal
 
 ROOT = Path(__file__).parents[2]
 UNFINISHED = shutil.ignore_patterns("*.pyc.*", "dropin.cache*")  # other processes may be writing these
@@ -48,7 +48,7 @@ def another_release(folder: Path, version: str, speaks: tuple[int, int]) -> Path
     """Copy the current code as a release with this version, which speaks these versions of the link protocol."""
     for package in ("wampha", "twisted"):
         shutil.copytree(ROOT / package, folder / package, ignore=UNFINISHED)
-    for module, name, value in (("__init__", "__version__", repr(version)), ("cluster/handshake", "VERSIONS", speaks)):
+    for module, name, value in (("__init__", "__version__", repr(version)), ("links/handshake", "VERSIONS", speaks)):
         path = folder / "wampha" / f"{module}.py"
         text, count = re.subn(rf"^({name}\b.*?=) .*", rf"\1 {value}".replace('"', "'"), path.read_text(), flags=re.M)
         assert count == 1, path

@@ -10,9 +10,9 @@ import pytest
 
 from tests.support.nodes import SECRET, Cluster, NodeProcess, eventually
 from tests.support.wampclient import EVENT
-from wampha.cluster.frames import FrameReader
-from wampha.cluster.handshake import CHANNELS, Channel, Handshake, Membership, RefusedByPeer, Stage, configuration_hash
 from wampha.config.cluster import ClusterSettings
+from wampha.links.frames import FrameReader
+from wampha.links.handshake import CHANNELS, Channel, Handshake, Membership, RefusedByPeer, Stage, configuration_hash
 from wampha.node.cluster import _shared_times
 
 

@@ -49,7 +49,7 @@ from tests.support.wampclient import (
     RawSocketConnection,
     WebSocketConnection,
 )
-from wampha.certs import CA, Authority, write
+from wampha.cli.configure.certs import CA, Authority, write
 
 ECDHE_CBC: Final = {0xC009, 0xC00A, 0xC023, 0xC024}  # among Twisted's defaults: older ciphers with forward secrecy
 WELCOME, ABORT, CHALLENGE, AUTHENTICATE = 2, 3, 4, 5

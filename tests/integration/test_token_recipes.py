@@ -18,7 +18,7 @@ from tests.support.nodes import ALL_RIGHTS, eventually, free_ports
 from tests.support.provider import DISCOVERY, Provider
 from tests.support.wampclient import EVENT, HELLO, ROLES, WELCOME, Session
 from tests.support.wampclient import connect as connect_wamp
-from wampha.certs import Authority
+from wampha.cli.configure.certs import Authority
 
 GUIDE = (Path(__file__).parents[2] / "docs" / "reference" / "tokens.md").read_text()
 AUTHENTICATE = 5

@@ -15,8 +15,8 @@ import yaml
 
 from tests.support.manual import blocks
 from tests.support.systemd import boot, why_impossible
-from wampha.certs import CA, Authority, write
-from wampha.cluster.handshake import Refusal
+from wampha.cli.configure.certs import CA, Authority, write
+from wampha.links.handshake import Refusal
 
 ROOT: Final = Path(__file__).parents[2]
 UNIT: Final = ROOT / "packaging" / "systemd" / "wampha.service"

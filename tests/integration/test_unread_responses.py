@@ -15,7 +15,7 @@ import pytest
 
 from tests.support.nodes import NodeProcess, client_settings, eventually, free_ports
 from tests.support.web import ask
-from wampha.certs import Authority, write
+from wampha.cli.configure.certs import Authority, write
 from wampha.limits import MIB
 
 CONNECTIONS: Final = 200

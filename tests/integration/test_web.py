@@ -22,7 +22,7 @@ from tests.support.browser import HOW, browser, program
 from tests.support.nodes import ALL_RIGHTS, START_S, NodeProcess, eventually, free_ports
 from tests.support.rawclients import ws_frame
 from tests.support.transports import websocket_request
-from wampha.certs import Authority, write
+from wampha.cli.configure.certs import Authority, write
 
 BIG: Final = os.urandom(1 << 20) * 5
 PAGE: Final = """<!doctype html><link rel=icon href=data:,><title>wait</title><script>

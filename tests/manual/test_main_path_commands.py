@@ -197,7 +197,7 @@ RUN_BY: Final = {
 
 @cache
 def monitoring_routes() -> list[str]:
-    return re.findall(r'"(/\w+)": ', read("wampha/observe/monitor.py"))
+    return re.findall(r'"(/\w+)": ', read("wampha/admin/monitor.py"))
 
 
 def check(line: str, page: str) -> None:

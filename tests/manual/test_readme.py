@@ -31,7 +31,7 @@ DOCUMENTS = [
         ROOT / "docs/index.md",
         *sorted((ROOT / "docs").glob("*/*.md")),
         *(ROOT / f"{folder}/README.md" for folder in ("bench", "helm/wampha", "tests")),
-        *sorted(ROOT.glob("wampha/*/README.md")),
+        *sorted(ROOT.glob("wampha/**/README.md")),
     )
 ]
 LINES = [

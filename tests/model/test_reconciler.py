@@ -12,8 +12,16 @@ from hypothesis import strategies as st
 
 from tests.support.core import FakeClock, FakeLedger, Log
 from tests.support.rows import rows_on
-from wampha.metrics import Counters
-from wampha.routing.reconciler import NOTHING, REGISTRATIONS, ROUTES, SUBSCRIBERS, RegistrationTerms, RowKey, Want
+from wampha.base.metrics import Counters
+from wampha.routing.proposals.reconciler import (
+    NOTHING,
+    REGISTRATIONS,
+    ROUTES,
+    SUBSCRIBERS,
+    RegistrationTerms,
+    RowKey,
+    Want,
+)
 from wampha.state.commands import AddRegistration, Command, Incarnation, Outcome, RemoveRegistration, Up
 
 OWN, OTHER = Incarnation("a", 1), Incarnation("b", 2)

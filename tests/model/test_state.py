@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from wampha.metrics import Counters
+from wampha.base.metrics import Counters
 from wampha.state import snapshot
 from wampha.state.commands import (
     VERSION,

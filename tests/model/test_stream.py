@@ -11,13 +11,13 @@ import itertools
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from wampha.cluster.channels import DataCarrier
-from wampha.cluster.frames import FrameReader
-from wampha.cluster.stream import Loss, State, Stream
+from wampha.base.metrics import Counters
+from wampha.links.channels import DataCarrier
+from wampha.links.frames import FrameReader
+from wampha.links.stream import Loss, State, Stream
 from wampha.messages.model import NO_OPTIONS
 from wampha.messages.payload import NOTHING
 from wampha.messages.relayed import CallEnd, Reply
-from wampha.metrics import Counters
 from wampha.state.commands import Incarnation
 
 _NAMES = itertools.count(1)

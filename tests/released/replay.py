@@ -3,8 +3,8 @@
 import sys
 
 import msgspec
+from wampha.metrics import Counters  # the path in 0.14.0, whose code runs this script
 
-from wampha.metrics import Counters
 from wampha.state.machine import Machine
 
 

@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from tests.support import releases
-from wampha.metrics import Counters
+from wampha.base.metrics import Counters
 from wampha.state import apply_histories, commands
 from wampha.state.commands import FAILED_JOBS, JOB_KEYS, JOBS, ExtendedHistorySpec, Incarnation
 from wampha.state.event_table import Archive, EventTable

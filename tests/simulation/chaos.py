@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from tests.simulation.world import Host, World, registration, route
-from wampha.routing.reconciler import RowKey
+from wampha.routing.proposals.reconciler import RowKey
 
 MEMORY_S = 5.0  # recovery time if a majority of the voters has kept its state
 FOUNDING_S = 12.0  # otherwise: the grace period, founding a cluster, and the expiry of old leases

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from wampha.ledger.timing import RHO, Timing
-from wampha.routing.reconciler import REGISTRATIONS, ROUTES, RowKey
+from wampha.routing.proposals.reconciler import REGISTRATIONS, ROUTES, RowKey
 from wampha.state.commands import (
     AddRegistration,
     AddRoute,

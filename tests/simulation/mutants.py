@@ -44,7 +44,7 @@ from wampha.ledger.member import RaftMember
 from wampha.ledger.peers import Peers
 from wampha.ledger.raft import RaftLedger
 from wampha.ledger.timing import Timing
-from wampha.routing.reconciler import REGISTRATIONS, TABLES, Rows
+from wampha.routing.proposals.reconciler import REGISTRATIONS, TABLES, Rows
 from wampha.routing.rpc.call_history import CallHistory
 from wampha.routing.rpc.choice.invocation_policy import RoundRobin
 from wampha.routing.rpc.dealer import Dealer

@@ -25,6 +25,7 @@ from tests.simulation import defaults
 from tests.simulation.disk_mutants import MUTANTS
 from tests.simulation.disks import Disk, SimulatedDirectory
 from tests.simulation.world import REALM, Host, World
+from wampha.base.metrics import Counters
 from wampha.ledger.disk.journal import Journal
 from wampha.ledger.disk.journal_file import FILE, FrameReader
 from wampha.ledger.disk.journal_load import read_format
@@ -32,7 +33,6 @@ from wampha.ledger.disk.journal_replay import Replay
 from wampha.ledger.disk.stored_data import StoredData, generation_of
 from wampha.ledger.disk.voter_files import VoterRecord
 from wampha.ledger.founding import bootstrap
-from wampha.metrics import Counters
 from wampha.state import snapshot
 from wampha.state.commands import Clear, EventToStore, HistorySpec, KeptEvent, Outcome, StoreBatch
 from wampha.state.machine import Machine

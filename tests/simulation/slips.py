@@ -31,6 +31,8 @@ from tests.simulation.power_failures import (
 )
 from tests.simulation.voter_changes import FIVE, THREE, change, in_effect
 from tests.simulation.world import REALM, Host, SimulatedVoterStore
+from wampha.base.metrics import Counters
+from wampha.base.problems import Problem
 from wampha.ledger.disk.journal import Journal
 from wampha.ledger.disk.journal_file import FILE
 from wampha.ledger.disk.kept_journals import UNUSED
@@ -38,8 +40,6 @@ from wampha.ledger.disk.lineage import Lineage, Version
 from wampha.ledger.disk.restore import restore
 from wampha.ledger.disk.stored_data import next_generation
 from wampha.ledger.disk.voter_files import RESTORED, VOTER_FILE, VoterRecord
-from wampha.metrics import Counters
-from wampha.problems import Problem
 from wampha.state import snapshot
 from wampha.state.commands import EventToStore, Incarnation, KeptEvent, Outcome, StoreBatch, Up
 from wampha.state.machine import Machine

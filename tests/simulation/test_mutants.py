@@ -25,7 +25,7 @@ from tests.unit.ledger.consensus import test_election as election
 from tests.unit.ledger.consensus import test_engine as engine
 from tests.unit.ledger.founding import test_bootstrap as bootstrap
 from tests.unit.routing import test_cluster as routing
-from tests.unit.routing import test_reconciler as rows
+from tests.unit.routing.proposals import test_reconciler as rows
 from tests.unit.routing.rpc import test_shared as shared
 from tests.unit.transport import test_lease_gate as lease_gate
 from wampha.ledger.timing import Timing

@@ -11,8 +11,8 @@ import pytest
 
 from tests.simulation.mqtt_site import KEPT, Site
 from tests.support import mqtt
-from wampha.cluster.link import Channel
-from wampha.cluster.links import Links
+from wampha.links.link import Channel
+from wampha.links.links import Links
 
 
 class MemorySite(Site):

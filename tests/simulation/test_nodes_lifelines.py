@@ -16,13 +16,13 @@ from tests.simulation.marks import RECORDED, slow
 from tests.simulation.nodes.run import Setting, run
 from tests.simulation.nodes.sockets import Socket
 from tests.support.wampclient import CALL, EVENT, INVOCATION, PUBLISH, ConnectionEndedError
-from wampha.cluster.lifelines import Lifeline
 from wampha.config.schema import Settings
-from wampha.jobs.queue_locks import MAIN_LOCK
+from wampha.extensions.jobs.queue_locks import MAIN_LOCK
+from wampha.links.lifelines import Lifeline
 from wampha.node import crash_forecast
+from wampha.routing.proposals.singletons import Singletons
 from wampha.routing.relay import Relay
 from wampha.routing.resume.takeover import Takeovers
-from wampha.routing.singletons import Singletons
 from wampha.system import sealed_sockets
 
 AT_ONCE_S = 0.4  # with an election

@@ -9,8 +9,8 @@ from itertools import chain, repeat
 import pytest
 
 from tests.simulation.mqtt_site import KEPT, Site
+from wampha.extensions.mqtt import durable, withheld
 from wampha.limits import KIB, MIB
-from wampha.mqtt import durable, withheld
 from wampha.routing.access.policy_reload import PolicyReload
 from wampha.routing.runtime.work import SLICE_S
 

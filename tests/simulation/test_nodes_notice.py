@@ -15,9 +15,9 @@ import pytest
 from tests.simulation.marks import RECORDED
 from tests.simulation.nodes import faults
 from tests.simulation.nodes.run import Setting, first_found
-from wampha.cluster.streams import Streams
 from wampha.ledger.lease import LeaseBook
 from wampha.ledger.raft import RaftLedger
+from wampha.links.streams import Streams
 from wampha.messages.relayed import Forward
 from wampha.routing.meta import testaments
 from wampha.routing.meta.sessions import SessionApi

@@ -23,7 +23,7 @@ from wampha.node.lifecycle import Lifecycle
 from wampha.routing.access.policy_reload import CLOSE_REALM, PolicyReload, _ended
 from wampha.routing.clients.client_handler import ClientHandler
 from wampha.routing.clients.drain import SessionDrain
-from wampha.routing.config_check import ConfigurationCheck
+from wampha.routing.queries.config_check import ConfigurationCheck
 from wampha.routing.realms.realm import Realm
 from wampha.routing.realms.realms import Realms
 from wampha.routing.rules.rate_limit import RateLimiter

@@ -24,7 +24,7 @@ from tests.support.wampclient import (
     SUBSCRIBED,
     YIELD,
 )
-from wampha.mqtt import publisher
+from wampha.extensions.mqtt import publisher
 
 STORED = {"acknowledge": True, "retain": True}
 

@@ -14,13 +14,13 @@ from tests.simulation.marks import slow
 from tests.simulation.moves.cluster import Machine
 from tests.simulation.nodes.run import Setting, run
 from tests.simulation.rebalance.cluster import HOST, BalancedCluster
-from wampha.observe.actions.rebalance import run as coordinator
-from wampha.observe.actions.rebalance.participant import SILENCE_S, Participant
-from wampha.observe.actions.rebalance.questions import CountSessions, MoveSessions
-from wampha.observe.actions.rebalance.report import HOSTS_MAX, Report
-from wampha.observe.actions.rebalance.run import Run
+from wampha.admin.actions.rebalance import run as coordinator
+from wampha.admin.actions.rebalance.participant import SILENCE_S, Participant
+from wampha.admin.actions.rebalance.questions import CountSessions, MoveSessions
+from wampha.admin.actions.rebalance.report import HOSTS_MAX, Report
+from wampha.admin.actions.rebalance.run import Run
 from wampha.routing.clients.moves import STEP_S
-from wampha.routing.cluster_queries import ClusterQueries
+from wampha.routing.queries.cluster_queries import ClusterQueries
 
 Start = Callable[..., BalancedCluster]
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from tests.simulation.nodes.world import World
-from wampha.cluster.handshake import Refusal
+from wampha.links.handshake import Refusal
 from wampha.observe.status.health import checks
 
 OTHER_SECRET = {"secret": "another secret of the simulation"}

@@ -9,7 +9,7 @@ import pytest
 
 from tests.simulation.marks import slow
 from tests.simulation.nodes.run import Setting, first_found, run
-from wampha.routing.order.turns import EarlyEventWaits
+from wampha.routing.order.early_events import EarlyEventWaits
 from wampha.state.commands import Incarnation
 
 SICK_LINKS = Setting(sick_links=True)

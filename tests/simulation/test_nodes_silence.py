@@ -10,7 +10,7 @@ import pytest
 from tests.simulation.marks import slow
 from tests.simulation.moves.cluster import ORDERED, Machine, MovingCluster
 from tests.simulation.nodes.world import World
-from wampha.components.extension import singleton_grace_s
+from wampha.extensions.components.extension import singleton_grace_s
 from wampha.names.workers import node_of, worker_name
 
 

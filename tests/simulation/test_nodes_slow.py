@@ -11,9 +11,9 @@ from tests.simulation.liveness.cluster import Cluster, LaneNetwork
 from tests.simulation.nodes.client import Client
 from tests.simulation.nodes.network import LAN_S, Path
 from tests.simulation.nodes.sockets import Socket
+from wampha.base.status import ClusterReport
 from wampha.names.workers import node_of
 from wampha.observe.status.health import cluster_notes, cluster_problems
-from wampha.status import ClusterReport
 
 Findings = set[tuple[str, str]]  # (node, cause)
 

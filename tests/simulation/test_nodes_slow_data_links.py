@@ -11,10 +11,10 @@ import pytest
 from tests.simulation.liveness.cluster import ORDERED, Cluster
 from tests.simulation.nodes.client import Client
 from tests.simulation.nodes.network import DATA, links_of
+from wampha.base.status import ClusterReport
 from wampha.observe.prometheus import Reading
 from wampha.observe.status.disruption_notes import with_disruption_notes
 from wampha.observe.status.health import cluster_notes
-from wampha.status import ClusterReport
 
 NARROW_BYTES_PER_S = 50_000  # half of a feed
 

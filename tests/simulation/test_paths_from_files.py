@@ -12,8 +12,8 @@ from twisted.internet.defer import Deferred
 
 from tests.simulation.file_site import LISTENER, FileSite
 from tests.support.wampclient import AnsweredError, ConnectionEndedError, Session
+from wampha.extensions.web.child.programs import Program, Programs
 from wampha.system.threads import Threads
-from wampha.web.child.programs import Program, Programs
 
 PAGE = b"<!DOCTYPE html><title>A page</title>"
 FILES = {"app.html": PAGE, "about": PAGE, "data.own": b"data", "app.js.gz": b"packed"}

@@ -20,14 +20,14 @@ from tests.simulation.nodes.editions import PLAIN
 from tests.simulation.silences import Silences
 from tests.support import profiles
 from tests.support.rows import rows_on
+from wampha.base.metrics import Counters
 from wampha.ledger.consensus.pysyncobj_adapter import Options
 from wampha.ledger.disk.journal import Journal
 from wampha.ledger.frames import VoterList
 from wampha.ledger.raft import RaftLedger
 from wampha.ledger.timing import Timing
 from wampha.limits import Limits
-from wampha.metrics import Counters
-from wampha.routing.reconciler import REGISTRATIONS, ROUTES, SUBSCRIBERS, RegistrationTerms, RowKey
+from wampha.routing.proposals.reconciler import REGISTRATIONS, ROUTES, SUBSCRIBERS, RegistrationTerms, RowKey
 from wampha.state.changes import NodeGone
 from wampha.state.commands import Incarnation, Outcome
 from wampha.state.machine import Machine

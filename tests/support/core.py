@@ -17,6 +17,7 @@ from wampha.auth.anonymous import Anonymous
 from wampha.auth.digests import DigestMatcher
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.steps import Proved, RandomSource, no_channel
+from wampha.base.metrics import Counters
 from wampha.ledger.cluster_time import ClusterTime
 from wampha.limits import Limits, RoleLimits
 from wampha.messages.model import (
@@ -33,7 +34,6 @@ from wampha.messages.model import (
     Yield,
 )
 from wampha.messages.payload import NOTHING, Payload
-from wampha.metrics import Counters
 from wampha.names.peer import ClientAddress
 from wampha.names.uri import Ids
 from wampha.routing.failures import RecentFailures
@@ -44,7 +44,7 @@ from wampha.routing.rules.permissions import ACTIONS, Authorizer, Permission, Pe
 from wampha.routing.rules.realm_rules import RealmRules, ResumptionRules
 from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.routing.runtime.work import SLICE_S, Work
-from wampha.routing.storage.stores import Stores
+from wampha.routing.storage_settings.stores import Stores
 from wampha.state.commands import (
     VERSION,
     Command,
@@ -695,7 +695,7 @@ class Node:
                 _open_realm("realm2"),
                 *realms,
             ],
-            workers=AtOnce(),
+            threads=AtOnce(),
             random_source=RandomSource(random.Random(name).randbytes, lambda: "2026-01-01T00:00:00.000+00:00"),
             listener_auths=self.listener_auths,
             agent="wampha-test",

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from wampha.disruptions import Share
-from wampha.metrics import Counters
+from wampha.base.disruptions import Share
+from wampha.base.metrics import Counters
 
 
 def disruption_counts(counters: Counters) -> dict[str, int]:

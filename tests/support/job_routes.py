@@ -6,11 +6,11 @@ import json
 from typing import Any
 
 from tests.support.jobs import World
-from wampha.observe.actions.job_changes import JobChanges
-from wampha.observe.http.server import HttpRequest, HttpResponse
-from wampha.observe.job_queues import JobQueues
-from wampha.observe.lists.job_list import JobList
-from wampha.observe.lists.shared_answers import SharedAnswers
+from wampha.admin.actions.job_changes import JobChanges
+from wampha.admin.http.server import HttpRequest, HttpResponse
+from wampha.admin.job_queues import JobQueues
+from wampha.admin.lists.job_list import JobList
+from wampha.admin.lists.shared_answers import SharedAnswers
 
 
 def request(

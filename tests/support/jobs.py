@@ -9,13 +9,13 @@ from typing import Any
 
 from tests.support import presence
 from tests.support.core import Peer
+from wampha.admin.job_queues import JobQueues
 from wampha.auth.steps import RandomSource
 from wampha.config.rules import rules_of
-from wampha.jobs.extension import JobsExtension
-from wampha.jobs.view import QueueView
+from wampha.extensions.jobs.extension import JobsExtension
+from wampha.extensions.jobs.view import QueueView
 from wampha.messages.model import Error, Invocation, Published
 from wampha.messages.payload import Payload
-from wampha.observe.job_queues import JobQueues
 from wampha.state.commands import JOBS, MoveJobs
 
 QUEUE = {"name": "mail", "uri": "jobs.mail.*", "call": "mail.send", "attempts": 3, "failed": "dead.mail"}

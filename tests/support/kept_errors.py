@@ -6,7 +6,7 @@ import gc
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from wampha.collector import uncollected
+from wampha.base.gc_pause import uncollected
 from wampha.errors import WamphaError
 
 

@@ -19,9 +19,9 @@ from tests.support.profiles import settings_from
 from tests.support.transports import websocket_request
 from tests.support.wire import FAMILIES, Wire
 from wampha.auth.steps import RandomSource
+from wampha.base.metrics import Counters
+from wampha.extensions.mqtt.extension import MqttExtension
 from wampha.limits import Limits
-from wampha.metrics import Counters
-from wampha.mqtt.extension import MqttExtension
 from wampha.system.clock import ReactorClock
 from wampha.transport.backpressure import LeaseGate
 from wampha.transport.listener_context import Service

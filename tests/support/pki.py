@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from wampha.certs import in_days, write
+from wampha.cli.configure.certs import in_days, write
 
 IS_CA: Final = x509.BasicConstraints(ca=True, path_length=None)
 

@@ -13,8 +13,8 @@ from wampha.auth.anonymous import Anonymous
 from wampha.auth.steps import Grant, LoginRequest, RandomSource, Steps
 from wampha.config.rules import rules_of
 from wampha.config.schema import Settings
+from wampha.extensions.presence.extension import PresenceExtension
 from wampha.messages.model import Event
-from wampha.presence.extension import PresenceExtension
 from wampha.state.commands import VERSION, Down, Incarnation, Up
 
 FEED = "wampha.presence."

@@ -6,9 +6,9 @@ from tests.support.core import FakeLocalNode
 from wampha.limits import Limits
 from wampha.names.uri import Ids
 from wampha.routing.ports import Ports
-from wampha.routing.reconciler import Rows
+from wampha.routing.proposals.reconciler import Rows
 from wampha.routing.runtime.work import Work
-from wampha.routing.storage.stores import Stores
+from wampha.routing.storage_settings.stores import Stores
 
 _LIMITS = Limits()
 

@@ -7,7 +7,7 @@ from typing import Any
 
 
 class InlineThreads:
-    """A `Workers` pool that runs each task at once. While `hangs` is set, it queues them, as behind a hanging disk."""
+    """A `ThreadPool` that runs each task at once. While `hangs` is set, it queues them, as behind a hanging disk."""
 
     def __init__(self) -> None:
         self.hangs = False
@@ -26,7 +26,7 @@ class InlineThreads:
             done(work())
 
 
-class ManualWorkers:
+class ManualThreads:
     """A thread pool that runs its jobs when the test says so."""
 
     def __init__(self, room: bool = True) -> None:

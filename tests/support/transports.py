@@ -14,9 +14,9 @@ from twisted.python.failure import Failure
 
 from tests.support.core import RecordedAudit
 from tests.support.fakerouter import LISTENER_AUTH, FakeRouter, JsonStandIn, MsgpackStandIn
+from wampha.base.metrics import Counters
 from wampha.config import proxies as settings
 from wampha.limits import Limits
-from wampha.metrics import Counters
 from wampha.system.clock import ReactorClock
 from wampha.transport.backpressure import LeaseGate
 from wampha.transport.browsers import BrowserCookies

@@ -44,8 +44,9 @@ _TWISTD: Final = (
 _NODE: Final = (
     *_TWISTD,
     *("wampha.node", "wampha.node.node", "wampha.node.runner", "wampha.node.workers.service"),
-    *("wampha.components.components", "wampha.config.crossbar.load", "wampha.web.server", "wampha.cli.launch.start"),
-    *("wampha.cluster.resolver", "wampha.cli.launch.run", "twisted.cred.strcred", "encodings.idna"),
+    *("wampha.extensions.components.components", "wampha.extensions.web.server"),
+    *("wampha.config.crossbar.load", "wampha.cli.launch.start"),
+    *("wampha.links.resolver", "wampha.cli.launch.run", "twisted.cred.strcred", "encodings.idna"),
 )
 TWISTED_CLIENTS: Final = ("autobahn.twisted.component", "twisted.internet.epollreactor", "xconn.async_client")
 ASYNCIO_CLIENTS: Final = ("autobahn.asyncio.component", "swampyer", "xconn.async_client")

@@ -12,11 +12,11 @@ from tests.support.core import Node
 from tests.support.transports import Bench, RecordingTransport
 from wampha.config.listeners import ListenerSettings
 from wampha.config.private_files import PrivateFiles
+from wampha.extensions.web.longpoll_sessions import LongPollSessions
+from wampha.extensions.web.server import WebServer
 from wampha.node.access_points import AccessPoints
 from wampha.transport.connection_limits import DescriptorReserve
 from wampha.transport.listener import hand_over
-from wampha.web.longpoll_sessions import LongPollSessions
-from wampha.web.server import WebServer
 
 
 class HttpAnswer(NamedTuple):

@@ -12,11 +12,11 @@ import txaio
 
 txaio.use_twisted()
 
+from wampha.base.metrics import Counters  # noqa: E402  Autobahn needs the choice above first
 from wampha.limits import Limits  # noqa: E402  likewise
 from wampha.messages.model import InvalidPayload  # noqa: E402  likewise
 from wampha.messages.payload import Family  # noqa: E402  likewise
 from wampha.messages.serializers import Serializer, serializers  # noqa: E402  likewise
-from wampha.metrics import Counters  # noqa: E402  Autobahn needs the choice above first
 
 FAMILIES: Final = tuple(Family)
 

@@ -12,7 +12,7 @@ import pytest
 from tests.support import jobs, presence
 from tests.support.core import ALL, MEANT, Cluster, Node
 from tests.support.profile_rules import procedure_with
-from tests.unit.mqtt.durable import KEPT, durable, successor
+from tests.unit.extensions.mqtt.durable import KEPT, durable, successor
 from tests.unit.routing.authenticators import Guest
 from tests.unit.routing.order import stored
 from tests.unit.routing.resuming import GRACE_S, RULES, arrived, back, joined

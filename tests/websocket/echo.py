@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any, Final
 
 from tests.support.fakerouter import LISTENER_AUTH, FakeConversation, FakeRouter
+from wampha.base.metrics import Counters
 from wampha.errors import ProtocolViolation
 from wampha.limits import Limits
-from wampha.metrics import Counters
 from wampha.transport.backpressure import LeaseGate
 from wampha.transport.connection_limits import ConnectionLimit, DescriptorReserve
 from wampha.transport.listener import WEBSOCKET, Listener

@@ -10,8 +10,8 @@ from importlib import import_module
 from pathlib import Path
 from typing import Final
 
-from wampha.disruptions import Reason
-from wampha.problems import ADVICE, NOTES, SEPARATE_NOTES
+from wampha.base.disruptions import Reason
+from wampha.base.problems import ADVICE, NOTES, SEPARATE_NOTES
 
 ROOT: Final = Path(__file__).parents[2]
 PAGE: Final = ROOT / "docs" / "reference" / "problem-kinds.md"

@@ -26,8 +26,8 @@ _MARK: Final = re.compile(r"^[a-z0-9]", re.M)
 
 # file -> the libraries that it contains, each as package URL and license
 BUNDLED: Final = {
-    "wampha/observe/page/uPlot.iife.min.js": {"pkg:npm/uplot@1.6.32": "MIT"},
-    "wampha/plugins/json-schema.wasm": {
+    "wampha/admin/page/uPlot.iife.min.js": {"pkg:npm/uplot@1.6.32": "MIT"},
+    "wampha/extensions/plugins/json-schema.wasm": {
         "pkg:deb/debian/libvalijson-dev@1.0%2Brepack-2": "BSD-2-Clause",
         "pkg:deb/debian/rapidjson-dev@1.1.0%2Bdfsg2-7.1": "MIT",
         "pkg:deb/debian/wasi-libc@0.0~git20220510.9886d3d-2": "MIT AND BSD-2-Clause",

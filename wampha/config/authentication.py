@@ -9,8 +9,8 @@ from pydantic import AfterValidator, Field, model_validator
 
 from wampha.auth.principals import ITERATIONS_MAX
 from wampha.auth.scram import in_base64
+from wampha.base.key_marks import Added, Live
 from wampha.config.section import Authid, Name, RealmName, RoleName, Section, Uri, fitting
-from wampha.marks import Added, Live
 
 HASH_MEMORY_KIB_MAX: Final = 256 * 1024  # per argon2id hash; two may be computed at once
 HASH_ITERATIONS_MAX: Final = 100

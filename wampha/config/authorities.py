@@ -1,4 +1,4 @@
-"""Check that the settings keep the certificates of clients and nodes apart. `cluster/authorities.py` says why."""
+"""Check that the settings keep the certificates of clients and nodes apart. `links/authorities.py` says why."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from typing import Final
 
 from cryptography import x509
 
-from wampha.cluster.authorities import CLIENT_CA, NODE_CA, Admission, any_signed, name_of
 from wampha.config.schema import Settings
+from wampha.links.authorities import CLIENT_CA, NODE_CA, Admission, any_signed, name_of
 from wampha.names.hosts import canonical_host
 from wampha.system.tls import files_of, read_certificates
 

@@ -6,9 +6,9 @@ from typing import Annotated, Any, Final
 
 from pydantic import BeforeValidator, Field, ValidationInfo, field_validator
 
+from wampha.base.key_marks import Live, PerNode
 from wampha.config.section import Address, Endpoint, Name, Section
 from wampha.config.tls import ClusterTls
-from wampha.marks import Live, PerNode
 
 SECRET_LENGTH_MIN: Final = 16  # characters; a shorter secret can be brute-forced from a recorded handshake
 SECRETS_MAX: Final = 4  # in a `cluster.secret` list; a link's handshake carries a proof for each

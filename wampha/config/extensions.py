@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from wampha.config.schema import Settings
 
 if TYPE_CHECKING:
-    from wampha.extension import Extension
+    from wampha.extensions.interface import Extension
 
 
 class Entry(NamedTuple):
@@ -25,26 +25,30 @@ class Entry(NamedTuple):
 
 
 EXTENSIONS: Final[Mapping[str, Entry]] = {
-    "components": Entry("wampha.components.extension:ComponentsExtension", lambda settings: settings.components),
-    "web": Entry("wampha.web.extension:WebExtension", lambda settings: any(each.paths for each in settings.listeners)),
-    "plugins": Entry("wampha.plugins.extension:PluginsExtension", lambda settings: settings.plugins),
-    "tokens": Entry("wampha.tokens.extension:TokensExtension", lambda settings: settings.tokens),
+    "components": Entry(
+        "wampha.extensions.components.extension:ComponentsExtension", lambda settings: settings.components
+    ),
+    "web": Entry(
+        "wampha.extensions.web.extension:WebExtension", lambda settings: any(each.paths for each in settings.listeners)
+    ),
+    "plugins": Entry("wampha.extensions.plugins.extension:PluginsExtension", lambda settings: settings.plugins),
+    "tokens": Entry("wampha.extensions.tokens.extension:TokensExtension", lambda settings: settings.tokens),
     "dashboard": Entry(
-        "wampha.dashboard.extension:DashboardExtension",
+        "wampha.extensions.dashboard.extension:DashboardExtension",
         lambda settings: settings.monitoring and settings.monitoring.auth,
         has_check=False,
     ),
     "mqtt": Entry(
-        "wampha.mqtt.extension:MqttExtension",
+        "wampha.extensions.mqtt.extension:MqttExtension",
         lambda settings: any("mqtt" in each.protocols for each in settings.listeners),
     ),
     "presence": Entry(
-        "wampha.presence.extension:PresenceExtension",
+        "wampha.extensions.presence.extension:PresenceExtension",
         lambda settings: any(realm.presence for realm in (*settings.realms, *settings.realm_templates)),
         has_check=False,
     ),
     "jobs": Entry(
-        "wampha.jobs.extension:JobsExtension",
+        "wampha.extensions.jobs.extension:JobsExtension",
         lambda settings: any(realm.queues for realm in (*settings.realms, *settings.realm_templates)),
     ),
 }

@@ -7,9 +7,9 @@ from typing import Annotated
 
 from pydantic import AfterValidator, Field, field_validator, model_validator
 
+from wampha.base.key_marks import Added
 from wampha.config.section import Name, Uri, UriEntry
 from wampha.limits import JOB_DELAY_MAX_S, KIB, MIB
-from wampha.marks import Added
 from wampha.names.patterns import matcher
 from wampha.names.uri import is_reserved
 

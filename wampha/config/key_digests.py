@@ -18,10 +18,10 @@ from typing import Any, Final
 
 from pydantic import BaseModel
 
+from wampha.base.key_marks import Mark
 from wampha.config.difference import parts
 from wampha.config.schema import Settings
-from wampha.marks import Mark
-from wampha.routing.config_keys import Digests, KeyDigests
+from wampha.routing.queries.config_keys import Digests, KeyDigests
 
 _BYTES: Final = 8  # per digest
 _to_json: Final = json.JSONEncoder(sort_keys=True, default=str).encode

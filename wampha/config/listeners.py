@@ -6,6 +6,7 @@ from typing import Literal, Self
 
 from pydantic import Field, model_validator
 
+from wampha.base.key_marks import Live, PerNode
 from wampha.config.authentication import Auth
 from wampha.config.mqtt import MQTT, MqttSettings
 from wampha.config.paths import AnyPath, GetStatus
@@ -13,7 +14,6 @@ from wampha.config.proxies import PROXY_PROTOCOL, UNIX, TrustedProxies
 from wampha.config.section import Endpoint, Origin, Section
 from wampha.config.tls import Tls
 from wampha.limits import ConnectionLimits
-from wampha.marks import Live, PerNode
 from wampha.transport.browsers import SAME_HOST
 from wampha.transport.http.responses import PATHS
 

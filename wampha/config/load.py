@@ -12,8 +12,7 @@ from typing import Any, Final, NamedTuple
 from pydantic import ValidationError
 from pydantic_core import ErrorDetails
 
-from wampha.cluster.encryption import handshake_error, link_context
-from wampha.collector import uncollected
+from wampha.base.gc_pause import uncollected
 from wampha.config import (
     access_warnings,
     authorities,
@@ -38,6 +37,7 @@ from wampha.config.schema import Settings
 from wampha.config.tls import ClusterTls, Tls
 from wampha.config.yaml_document import Document, PathInFile, is_world_readable, parse_scalar, read
 from wampha.errors import ConfigError
+from wampha.links.encryption import handshake_error, link_context
 from wampha.system.tls import CertificateError, files_of, has_signed, out_of_date, read_certificates
 from wampha.transport.tls import Certificates
 

@@ -6,10 +6,10 @@ from typing import Final, Literal, Self
 
 from pydantic import Field, field_validator, model_validator
 
+from wampha.base.key_marks import Divided
 from wampha.config.authentication import Auth
 from wampha.config.section import RealmName, Section, Uri, UriEntry, with_stars
 from wampha.limits import KIB, MIB
-from wampha.marks import Divided
 
 MQTT: Final = "mqtt"  # in a listener's `protocols`
 METHODS: Final = ("tls", "ticket", "anonymous")  # the authentication methods that MQTT clients can use

@@ -6,8 +6,8 @@ from typing import Annotated, Any, Final, Literal
 
 from pydantic import BeforeValidator, Field
 
+from wampha.base.key_marks import Live
 from wampha.config.section import Name, Section
-from wampha.marks import Live
 
 WORKERS_MAX: Final = 32  # each worker has links to all others, and to the cluster's leader
 

@@ -7,10 +7,10 @@ from typing import Final, Literal, Self
 
 from pydantic import Field, model_validator
 
+from wampha.base.key_marks import Live, Restart
 from wampha.config.authentication import Auth, TicketHash, TicketPrincipal
 from wampha.config.proxies import PROXY_PROTOCOL, TrustedProxies
 from wampha.config.section import Authid, Name, RealmName, RoleName, Section
-from wampha.marks import Live, Restart
 
 DEV_OPERATOR: Final = "wampha-dev"  # the name and role of the operator that `wampha dev` adds
 DEV_VARIABLE: Final = "WAMPHA_DEV"  # in a node's environment, it lets local requests act as that operator

@@ -8,11 +8,11 @@ from typing import Annotated, Any, Final, Literal, Self
 
 from pydantic import AfterValidator, ConfigDict, Field, model_validator
 
+from wampha.base.key_marks import Divided, Live, PerNode
 from wampha.config.authentication import Auth
 from wampha.config.components import DIRECTORY, ENVIRONMENT, INHERIT, PYTHON_PATH, ClassName
 from wampha.config.section import Origin, RealmName, RoleName, Section, Uri, fitting
 from wampha.limits import MIB, ConnectionLimits
-from wampha.marks import Divided, Live, PerNode
 
 _FORBIDDEN: Final = re.compile(r"[?#%\\\x00-\x20\x7f]")
 _URL: Final = r"(https?://[^\s/?#\x00-\x20\x7f]+|/|\.\.?/)[\x21-\x7e]*"
@@ -387,7 +387,7 @@ class ResourcePath(ProgramPath):
         return (("class", self.class_),)
 
 
-# Add a new type here and to the table in `wampha/web/resources.py`.
+# Add a new type here and to the table in `wampha/extensions/web/resources.py`.
 AnyPath = Annotated[
     WebSocketPath
     | LongPollPath

@@ -8,8 +8,8 @@ from typing import Annotated, Final, Literal
 
 from pydantic import AfterValidator, Field
 
+from wampha.base.key_marks import Live, PerNode
 from wampha.config.section import Section
-from wampha.marks import Live, PerNode
 
 UNIX: Final = "unix"
 PROXY_PROTOCOL: Final = "proxy-protocol"

@@ -6,11 +6,11 @@ from typing import Literal
 
 from pydantic import Field
 
+from wampha.base.key_marks import Added, Divided
 from wampha.config.jobs import Queues
 from wampha.config.presence import PresenceEntries
 from wampha.config.section import RealmName, RealmPattern, RoleName, Section, Uri, UriEntry, UriPattern, parse_stars
 from wampha.limits import CALL_WAIT_LIMIT_S, KIB, MIB, RoleLimits
-from wampha.marks import Added, Divided
 
 
 class Allow(Section):

@@ -23,7 +23,7 @@ from wampha.routing.rules.permissions import ACTIONS, REST, Authorizer, Permissi
 from wampha.routing.rules.procedure_rules import ProcedureRule
 from wampha.routing.rules.realm_rules import RealmRules, RealmTemplate, ResumptionRules
 from wampha.routing.rules.slow_policy import SlowPolicy
-from wampha.routing.storage.store_settings import EventLimit, QueueRule
+from wampha.routing.storage_settings.store_settings import EventLimit, QueueRule
 from wampha.state.commands import ExtendedHistorySpec, HistorySpec
 
 _TIMEOUT_UNITS_S: Final[Mapping[str, float | None]] = {"ms": 0.001, "s": 1.0, "library": None}

@@ -10,6 +10,7 @@ from typing import Annotated, Final, Literal
 
 from pydantic import Field
 
+from wampha.base.key_marks import Live, Noted, PerNode
 from wampha.config.authentication import Auth
 from wampha.config.cluster import ClusterSettings
 from wampha.config.components import ComponentSettings
@@ -23,7 +24,6 @@ from wampha.config.realms import Realm, RealmTemplate
 from wampha.config.section import Endpoint, Name, Section, fitting
 from wampha.config.tokens import TokenIssuer
 from wampha.limits import Limits
-from wampha.marks import Live, Noted, PerNode
 
 _HOST_PATTERN: Final = fitting(
     "[A-Za-z0-9*._-]+", "should be a host name without scheme and port, such as status.example.com or *.example.com"

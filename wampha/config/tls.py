@@ -6,8 +6,8 @@ from typing import Annotated, Literal, Self
 
 from pydantic import Field, model_validator
 
+from wampha.base.key_marks import Added, Live, PerNode
 from wampha.config.section import Section
-from wampha.marks import Added, Live, PerNode
 
 _File = Annotated[str, Field(min_length=1)]
 

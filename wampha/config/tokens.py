@@ -7,9 +7,9 @@ from urllib.parse import urlsplit
 
 from pydantic import BeforeValidator, Field, model_validator
 
+from wampha.base.key_marks import Noted, PerNode
 from wampha.config.endpoints import is_loopback
 from wampha.config.section import RealmName, RoleName, Section
-from wampha.marks import Noted, PerNode
 
 SECRET_BYTES_MIN: Final = 32  # the size of HS256's hash (RFC 7518, section 3.2)
 _TOKEN_SECRETS_MAX: Final = 4

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from wampha.metrics import Counters
+from wampha.base.metrics import Counters
 
 
 class ApplyLag:

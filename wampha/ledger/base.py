@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol
 
+from wampha.base.status import NodeStatus
 from wampha.ledger.cluster_time import ClusterTime
 from wampha.routing.ports import Ledger
-from wampha.status import NodeStatus
 
 
 class NodeLedger(Ledger, Protocol):

@@ -9,10 +9,10 @@ from __future__ import annotations
 import math
 from typing import Final
 
+from wampha.base.clock import Cancellable
 from wampha.ledger.context import LedgerContext
 from wampha.ledger.founding.cluster_identity import ClusterIdentity
 from wampha.ledger.frames import Claim
-from wampha.routing.ports import Cancellable
 
 CLAIM_PERIOD_S: Final = 0.01  # between two claims to a node that has not forwarded a command within a ping period
 

@@ -8,13 +8,13 @@ from typing import Protocol
 
 import attrs
 
+from wampha.base.clock import Clock
+from wampha.base.metrics import Counters
 from wampha.ledger.cluster_time import ClusterTime
 from wampha.ledger.consensus.pysyncobj_adapter import Options
 from wampha.ledger.frames import RaftBody
 from wampha.ledger.timing import Timing
 from wampha.limits import Limits
-from wampha.metrics import Counters
-from wampha.routing.ports import Clock
 
 
 @attrs.frozen(eq=False, kw_only=True)

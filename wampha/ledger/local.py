@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from wampha.base.clock import Cancellable, Clock
+from wampha.base.status import NodeStatus
 from wampha.ledger.base import NodeLedger
 from wampha.ledger.cluster_time import ClusterTime
 from wampha.ledger.disk.journal import HURRY_S, Journal
 from wampha.ledger.disk.seal import seal_of
-from wampha.routing.ports import Cancellable, Clock, LedgerEvents
+from wampha.routing.ports import LedgerEvents
 from wampha.state.commands import (
     KEYS_SINCE,
     AddRegistration,
@@ -25,7 +27,6 @@ from wampha.state.commands import (
     Up,
 )
 from wampha.state.machine import Machine
-from wampha.status import NodeStatus
 from wampha.system.logger import Logger
 
 RECONCILE_S: Final = 0.05  # tick interval, the same as in a cluster

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 import attrs
 
+from wampha.base.metrics import Counters
 from wampha.ledger.cluster_time import PRECISION_S
 from wampha.ledger.consensus.election import Election
 from wampha.ledger.consensus.engine import SUCCESS, Engine
@@ -20,7 +21,6 @@ from wampha.ledger.context import LedgerContext, RaftSender
 from wampha.ledger.frames import Ping, PreVote, PreVoted, RaftBody, Reply, RequestVote, TimeoutNow
 from wampha.ledger.lease import LeaseBook
 from wampha.ledger.older_voters import OlderVoters
-from wampha.metrics import Counters
 from wampha.state.commands import Command, Incarnation, Lead, Outcome, Up, decode_readable, encode, version_of
 from wampha.state.machine import Machine
 from wampha.state.tables import Tables

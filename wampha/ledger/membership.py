@@ -7,7 +7,8 @@ from typing import Protocol
 
 import attrs
 
-from wampha.routing.ports import Cancellable, Clock, Time
+from wampha.base.clock import Cancellable, Clock
+from wampha.routing.ports import Time
 from wampha.state.commands import KEYS_SINCE, Command, Down, Incarnation, Leave, Outcome, SetTime, Up
 from wampha.state.tables import Tables
 

@@ -23,6 +23,10 @@ from functools import partial
 from random import Random
 from typing import Any, Final
 
+from wampha.base.clock import Clock
+from wampha.base.metrics import Counters
+from wampha.base.problems import Problem
+from wampha.base.status import NodeStatus
 from wampha.ledger.apply_lag import ApplyLag
 from wampha.ledger.cluster_time import ClusterTime
 from wampha.ledger.consensus.leadership_transfer import LeadershipTransfers
@@ -46,14 +50,11 @@ from wampha.ledger.roster import Roster, VoterListStore
 from wampha.ledger.suspension import Suspension
 from wampha.ledger.timing import Timing
 from wampha.limits import Limits
-from wampha.metrics import Counters
 from wampha.names.workers import nodes_in
-from wampha.problems import Problem
-from wampha.routing.ports import Clock, LedgerEvents
+from wampha.routing.ports import LedgerEvents
 from wampha.state.commands import Command, Incarnation, Outcome, decode_readable, oldest_release
 from wampha.state.machine import Machine
 from wampha.state.tables import Tables
-from wampha.status import NodeStatus
 from wampha.system.clock import PostponedTimer
 from wampha.system.logger import Logger
 

@@ -1,7 +1,7 @@
 """The fast reader for CBOR messages: it scans the header byte by byte, and keeps the rest as the payload.
 
 It handles what encoders normally write: lists, maps and strings of definite length, and no tags (RFC 8949, section 3).
-For anything else it raises, and the fallback reader takes over (`unusual.py`).
+For anything else it raises, and the fallback reader takes over (`fallback_reader.py`).
 """
 
 from __future__ import annotations

@@ -127,7 +127,10 @@ class Published(Hot, frozen=True):
 
 
 class NotRetained(Published, frozen=True):
-    """The answer for an event that was delivered but not retained. Only guests get it (`publisher_retains_if_room`)."""
+    """The answer for an event that was delivered but not retained.
+
+    Only protocol clients get it (`publisher_retains_if_room`).
+    """
 
 
 class Subscribed(Hot, frozen=True):

@@ -100,7 +100,7 @@ class InvokeMore(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
 
 class Query(msgspec.Struct, frozen=True, array_like=True, tag=6):
-    """A question that one node asks another (`routing/cluster_queries.py`). A `QueryReply` answers it."""
+    """A question that one node asks another (`routing/queries/cluster_queries.py`). A `QueryReply` answers it."""
 
     number: int
     question: bytes  # MessagePack; opaque to the link, because releases know different requests

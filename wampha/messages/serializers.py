@@ -11,18 +11,18 @@ from typing import Any, ClassVar, Final
 
 from autobahn.wamp import serializer as autobahn_serializer
 
+from wampha.base.metrics import Counters
 from wampha.errors import ProtocolViolation
 from wampha.limits import KIB, Limits
 from wampha.messages import validation
 from wampha.messages.cbor_reading import CborReader
+from wampha.messages.fallback_reader import FORMAT_NAMES, FallbackReader, TooManyElements
 from wampha.messages.loading import check_libraries
-from wampha.messages.openings import is_impersonal
 from wampha.messages.options import BadOptions, OptionsReader, TooDeep
 from wampha.messages.payload import Family, Transcoder
 from wampha.messages.reading import ElementLimitExceeded, JsonReader, MsgpackReader
-from wampha.messages.unusual import FORMAT_NAMES, FallbackReader, TooManyElements
+from wampha.messages.session_messages import is_impersonal
 from wampha.messages.writing import CborWriter, JsonWriter, MsgpackWriter, Writer
-from wampha.metrics import Counters
 
 _READERS: Final[Mapping[Family, Any]] = {
     Family.JSON: JsonReader,

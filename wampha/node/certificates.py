@@ -11,11 +11,11 @@ from typing import Final
 
 import attrs
 
-from wampha.cluster.encryption import Encryption
+from wampha.base.clock import Cancellable, Clock
 from wampha.config.schema import Settings
+from wampha.links.encryption import Encryption
 from wampha.node.access_points import AccessPoints
 from wampha.node.compared_settings import LoadedTrust
-from wampha.routing.ports import Cancellable, Clock
 from wampha.system.logger import Logger
 from wampha.system.tls import Expiry, TlsFiles, digests
 

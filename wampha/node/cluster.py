@@ -13,12 +13,8 @@ from typing import Any, Final, NamedTuple, Protocol
 import attrs
 
 from wampha import __version__
-from wampha.cluster.channels import StreamLink
-from wampha.cluster.dialer import TcpEndpoints
-from wampha.cluster.encryption import Encryption
-from wampha.cluster.handshake import SharedSettings
-from wampha.cluster.links import LinkOwner, Links
-from wampha.cluster.streams import Gap
+from wampha.base.clock import Clock
+from wampha.base.metrics import Counters
 from wampha.config.authorities import admission_of
 from wampha.config.cluster import ClusterSettings
 from wampha.config.schema import Settings
@@ -36,12 +32,17 @@ from wampha.ledger.raft import RaftLedger
 from wampha.ledger.roster import first_list
 from wampha.ledger.timing import Timing
 from wampha.limits import Limits
+from wampha.links.channels import StreamLink
+from wampha.links.dialer import TcpEndpoints
+from wampha.links.encryption import Encryption
+from wampha.links.handshake import SharedSettings
+from wampha.links.links import LinkOwner, Links
+from wampha.links.streams import Gap
 from wampha.messages.relayed import Relayed
-from wampha.metrics import Counters
 from wampha.names.workers import has_workers, node_of
 from wampha.node.lifecycle import Lifecycle
 from wampha.routing.meta import death_notices
-from wampha.routing.ports import Clock, LedgerEvents
+from wampha.routing.ports import LedgerEvents
 from wampha.routing.router import Router
 from wampha.state.changes import Change, LeaderChanged, NodeGone, NodeUp
 from wampha.state.commands import Incarnation

@@ -13,7 +13,7 @@ from wampha.config.key_digests import key_digests
 from wampha.config.listeners import ListenerSettings
 from wampha.config.operators import DEV_VARIABLE, NODE_LIST
 from wampha.config.schema import Settings
-from wampha.routing.config_check import Configuration
+from wampha.routing.queries.config_check import Configuration
 from wampha.transport.tls import Trust
 
 _Section = TypeVar("_Section", ClusterSettings, ListenerSettings)

@@ -27,12 +27,12 @@ from typing import Final
 import msgspec
 from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
+from wampha.base.clock import Clock, ThreadPool
 from wampha.config.authentication import Auth
 from wampha.config.schema import Settings
 from wampha.ledger.disk.forwarding_file import place_at_start
 from wampha.node.access_points import access_settings
 from wampha.routing.access.decoy_exchange import AdoptableKey, DecoyExchange
-from wampha.routing.ports import Clock, Workers
 from wampha.system.logger import Logger
 
 FILE: Final = "decoy.key"
@@ -50,7 +50,7 @@ class DecoyKey:
 
     _log = Logger(namespace="wampha.node")
 
-    def __init__(self, initial: bytes, clock: Clock, workers: Workers) -> None:
+    def __init__(self, initial: bytes, clock: Clock, threads: ThreadPool) -> None:
         """Use `initial`, 32 random bytes, as the key until `prepare` finds another.
 
         If `prepare` has to create the key file, it writes `initial` there.
@@ -58,7 +58,7 @@ class DecoyKey:
         self.value: Final = bytearray(initial)  # changes in place, so that all listeners follow
         self._clock: Final = clock
         self._initial: Final = initial
-        self._workers: Final = workers
+        self._threads: Final = threads
         self._secret = b""  # the cluster secret behind `value`, if any
         self._dated: bytes | None = None  # creation time and key; used if there is no cluster secret
         self._path: Path | None = None
@@ -120,7 +120,7 @@ class DecoyKey:
         self._dated = dated
         if not self._secret:
             self.value[:] = dated[_DATE_BYTES:]
-        self._workers.run(self.store, lambda _: None)
+        self._threads.run(self.store, lambda _: None)
 
     def store(self) -> None:
         """Write the key file, after this node has adopted another key or has lost the file. Runs in a thread.

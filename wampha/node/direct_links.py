@@ -6,9 +6,9 @@ from typing import Final
 
 import attrs
 
-from wampha.cluster.links import Links
+from wampha.base.clock import Cancellable, Clock
 from wampha.ledger.base import NodeLedger
-from wampha.routing.ports import Cancellable, Clock
+from wampha.links.links import Links
 from wampha.system.logger import Logger
 
 WAIT_S: Final = 45.0  # DNS on Kubernetes can return a pod's former address for 30 s

@@ -25,8 +25,8 @@ from wampha.routing.rules.realm_rules import RealmRules, sections_of
 from wampha.routing.runtime.work import Steps, Task, in_steps
 from wampha.routing.sessions.session import Session
 from wampha.routing.storage.history_limits import count_deletions
-from wampha.routing.storage.store_settings import Section
-from wampha.routing.storage.stores import Stores
+from wampha.routing.storage_settings.store_settings import Section
+from wampha.routing.storage_settings.stores import Stores
 from wampha.state.commands import JOBS
 from wampha.state.inbox_table import Inbox, InboxTable
 from wampha.state.route_index import Route

@@ -8,10 +8,10 @@ from typing import Any, Final, cast
 
 from twisted.internet import defer
 
+from wampha.base.status import NodeStatus, gauge_summaries
 from wampha.config.extensions import used_by
 from wampha.config.schema import Settings
-from wampha.extension import Extension, Host
-from wampha.status import NodeStatus, gauge_summaries
+from wampha.extensions.interface import Extension, Host
 from wampha.system.logger import Logger
 
 

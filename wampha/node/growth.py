@@ -11,15 +11,15 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final, Protocol
 
+from wampha.base.metrics import Counters
+from wampha.base.problems import Problem
 from wampha.config.cluster import ClusterSettings
 from wampha.config.schema import Settings
 from wampha.errors import StartError
 from wampha.ledger.disk.voter_files import VoterRecord
 from wampha.ledger.founding.growth import StandaloneHandOver
 from wampha.ledger.local import LocalLedger
-from wampha.metrics import Counters
 from wampha.node.cluster import ClusterFiles, ClusterLayer
-from wampha.problems import Problem
 from wampha.system.logger import Logger
 from wampha.transport.listeners import now
 

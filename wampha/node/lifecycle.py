@@ -7,20 +7,20 @@ from typing import Any, Final
 import attrs
 from twisted.internet import defer
 
-from wampha.cluster.links import Links
+from wampha.base.clock import Cancellable, Clock
+from wampha.base.metrics import Counters
+from wampha.base.node_stages import Event, Stage, after
+from wampha.base.stall_tolerant_timer import StallTolerantTimer
+from wampha.base.status import NodeStatus
 from wampha.config.node import Drain
 from wampha.ledger.base import NodeLedger
-from wampha.metrics import Counters
+from wampha.links.links import Links
 from wampha.node.direct_links import DirectLinksWait
 from wampha.node.extensions import Extensions
 from wampha.observe.status.recent_events import RecentEvents
-from wampha.routing.ports import Cancellable, Clock
 from wampha.routing.router import Router
-from wampha.routing.stall_tolerant_timer import StallTolerantTimer
-from wampha.stages import Event, Stage, after
 from wampha.state.changes import LeaderChanged, NodeGone, NodeUp
 from wampha.state.commands import Incarnation
-from wampha.status import NodeStatus
 from wampha.system.logger import Logger
 from wampha.transport.backpressure import LeaseGate
 from wampha.transport.listeners import Listeners

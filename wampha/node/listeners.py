@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from wampha.auth.listener_methods import ListenerAuth
+from wampha.base.status import NodeStatus
 from wampha.config.authentication import Auth
 from wampha.config.listeners import ListenerSettings
 from wampha.config.proxies import TrustedProxies as ProxySettings
@@ -17,7 +18,6 @@ from wampha.config.schema import Settings
 from wampha.messages.serializers import serializers
 from wampha.node.access_points import AccessPoint, AccessPoints
 from wampha.routing.router import Router
-from wampha.status import NodeStatus
 from wampha.system.cgroups import memory_limits
 from wampha.system.logger import Logger
 from wampha.transport.browsers import BrowserCookies

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from wampha.base.problems import Problem
 from wampha.config.mqtt import MQTT, MqttSettings
 from wampha.config.schema import Settings
-from wampha.problems import Problem
 
 
 def memory_only_notes(settings: Settings) -> list[Problem]:

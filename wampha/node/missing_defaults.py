@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from wampha.base.problems import Problem
 from wampha.config.profiles import RECOMMENDED
 from wampha.config.schema import Settings
-from wampha.problems import Problem
 
 
 def missing_defaults_notes(settings: Settings) -> list[Problem]:

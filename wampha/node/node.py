@@ -17,19 +17,29 @@ from typing import Any, Final
 from twisted.internet import defer
 
 from wampha import __version__
+from wampha.admin.actions.backups import Backups, Membership
+from wampha.admin.actions.drains import DrainState
+from wampha.admin.actions.rebalance.participant import Availability
+from wampha.admin.http.server import Routes
+from wampha.admin.lists.failure_list import RefusalRecorder
+from wampha.admin.monitor import Monitor
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.steps import RandomSource
-from wampha.cluster.dialer import TcpEndpoints
+from wampha.base.clock import Clock
+from wampha.base.metrics import Counters
+from wampha.base.node_stages import Stage
+from wampha.base.problems import Problem, separate_kinds
+from wampha.base.status import ClusterReport, NodeStatus
 from wampha.config.cluster import ClusterSettings
 from wampha.config.load import ConfigFile
 from wampha.config.private_files import PrivateFiles
 from wampha.config.rules import rules_of
 from wampha.config.schema import Settings
 from wampha.errors import StartError
-from wampha.extension import Host
+from wampha.extensions.interface import Host
 from wampha.ledger.consensus.pysyncobj_adapter import Options
 from wampha.limits import LiveLimits
-from wampha.metrics import Counters
+from wampha.links.dialer import TcpEndpoints
 from wampha.names.uri import Ids
 from wampha.names.workers import node_of
 from wampha.node.access_points import AccessPoints
@@ -51,29 +61,20 @@ from wampha.node.reload import LogLevelPart, Reloader, ReloadResult, prepare_rea
 from wampha.node.shown_settings import shown_settings
 from wampha.node.shutdown import Shutdown
 from wampha.node.store_size import memory_per_worker, store_notes
-from wampha.observe.actions.backups import Backups, Membership
-from wampha.observe.actions.drains import DrainState
-from wampha.observe.actions.rebalance.participant import Availability
-from wampha.observe.http.server import Routes
-from wampha.observe.lists.failure_list import RefusalRecorder
 from wampha.observe.logs.logs import Audit, Logs
-from wampha.observe.monitor import Monitor
 from wampha.observe.status.reactor_lag import ReactorLag
 from wampha.observe.status.recent_events import RecentEvents
 from wampha.observe.status.status import StatusReport, process_usage, table_sizes
-from wampha.problems import Problem, separate_kinds
 from wampha.routing.access.decoy_exchange import DecoyExchange
-from wampha.routing.config_check import Configuration
 from wampha.routing.failures import RecentFailures
-from wampha.routing.ports import Clock, Differing, Ports
+from wampha.routing.ports import Differing, Ports
+from wampha.routing.queries.config_check import Configuration
 from wampha.routing.router import Router
 from wampha.routing.runtime.work import Work
 from wampha.routing.storage.excess_data import ExcessData
-from wampha.routing.storage.stores import Stores
-from wampha.stages import Stage
+from wampha.routing.storage_settings.stores import Stores
 from wampha.state.commands import Incarnation
 from wampha.state.machine import Machine
-from wampha.status import ClusterReport, NodeStatus
 from wampha.system.cgroups import all_memory_limits
 from wampha.system.clock import MonotonicClock, ReactorClock
 from wampha.system.logger import Logger
@@ -467,7 +468,7 @@ class Node:
             ports,
             realms=realms,
             templates=templates,
-            workers=self._threads,
+            threads=self._threads,
             random_source=random_source,
             listener_auths=self._access_points.listener_auths,
             agent=AGENT,
@@ -551,7 +552,7 @@ class Node:
             ),
             certificates=self._certificates,
             dry_run=DryRun(ports=ports, access_points=self._access_points, router=self.router),
-            workers=self._threads,
+            threads=self._threads,
             counters=self.counters,
             audit=self.audit,
             reports=self._reports,

@@ -13,6 +13,9 @@ from typing import Any, Final, NamedTuple, TypeVar
 import attrs
 from twisted.internet import defer
 
+from wampha.base.clock import ThreadPool
+from wampha.base.metrics import Counters
+from wampha.base.status import NodeStatus
 from wampha.config.difference import Difference
 from wampha.config.load import ConfigFile
 from wampha.config.node import NodeSettings
@@ -20,15 +23,13 @@ from wampha.config.reload_plan import ReloadPlan, plan_reload
 from wampha.config.rules import rules_of
 from wampha.config.schema import Settings
 from wampha.errors import ConfigError, StartError
-from wampha.metrics import Counters
 from wampha.node.certificates import NodeCertificates
 from wampha.node.dry_run import DryRun, Losses, Preview
 from wampha.node.growth import ClusterGrowth
 from wampha.observe.logs.logs import Logs
-from wampha.routing.ports import Audit, Workers
+from wampha.routing.ports import Audit
 from wampha.routing.router import Router
 from wampha.routing.runtime.work import NEW_RULES, Work
-from wampha.status import NodeStatus
 from wampha.system.logger import Logger
 from wampha.system.tls import CertificateError
 
@@ -89,7 +90,7 @@ class Reloader:
     _parts: Sequence[Part]  # applied in this order
     _certificates: NodeCertificates
     _dry_run: DryRun
-    _workers: Workers
+    _threads: ThreadPool
     _work: Work
     _counters: Counters
     _audit: Audit
@@ -145,7 +146,7 @@ class Reloader:
     def _start_dry_run(self) -> None:
         waiters = self._dry_waiters
         self._dry_waiters = []
-        self._reading = self._workers.run(partial(_or_error, self._preview), partial(self._finish_dry_run, waiters))
+        self._reading = self._threads.run(partial(_or_error, self._preview), partial(self._finish_dry_run, waiters))
         if not self._reading:
             self._notify(waiters, ReloadResult(problems=(_BUSY,)))
 
@@ -174,7 +175,7 @@ class Reloader:
         if self._file is None:
             self._notify(waiters, self._reject([NO_FILE]))
             return
-        self._reading = self._workers.run(partial(_or_error, self._prepare), partial(self._finish, waiters))
+        self._reading = self._threads.run(partial(_or_error, self._prepare), partial(self._finish, waiters))
         if not self._reading:
             self._notify(waiters, self._reject([_BUSY], own=True))
 

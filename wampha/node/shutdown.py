@@ -25,15 +25,15 @@ from typing import Any, Final
 import attrs
 from twisted.internet import defer
 
-from wampha.cluster.links import Links
+from wampha.base.clock import Clock
 from wampha.config.checks.limits import DRAIN_END_S
 from wampha.config.node import Drain
 from wampha.ledger.base import NodeLedger
+from wampha.links.links import Links
 from wampha.names.workers import node_of, nodes_in
 from wampha.node.extensions import Extensions
 from wampha.node.lifecycle import Lifecycle
 from wampha.routing.clients.drain import BEAT_S, await_running_calls
-from wampha.routing.ports import Clock
 from wampha.routing.router import Router
 from wampha.routing.runtime.work import ENDS, Work
 from wampha.system.logger import Logger

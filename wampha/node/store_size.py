@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import math
 
+from wampha.base.problems import Problem
 from wampha.config.schema import Settings
 from wampha.limits import MEMORY_PER_STORED_BYTE, MIB
 from wampha.names.workers import processes
 from wampha.node.cores import BYTES_EACH, cores
-from wampha.problems import Problem
 from wampha.system.cgroups import all_memory_limits
 
 

@@ -17,7 +17,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 from twisted.internet import defer
 
-from wampha.routing.ports import Cancellable, Clock
+from wampha.base.clock import Cancellable, Clock
 from wampha.system.logger import Logger
 
 _Result = TypeVar("_Result")

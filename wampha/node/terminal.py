@@ -11,7 +11,7 @@ import select
 import signal
 from typing import Final
 
-from wampha.routing.ports import Clock
+from wampha.base.clock import Clock
 
 POLL_S: Final = 1.0
 # The shell forwards SIGHUP at once. A later SIGHUP, to a node that outlived its terminal, means a reload.

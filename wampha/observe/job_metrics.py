@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
-from wampha.routing.job_reports import OUTCOMES
+from wampha.routing.queries.job_reports import OUTCOMES
 
 if TYPE_CHECKING:
     from wampha.routing.ports import Ledger

@@ -17,13 +17,13 @@ import attrs
 from prometheus_client import CONTENT_TYPE_PLAIN_0_0_4, generate_latest, make_wsgi_app
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 
-from wampha.metrics import CATALOGUE, MEASURES, Counters, Distribution
+from wampha.base.clock import Clock
+from wampha.base.metrics import CATALOGUE, MEASURES, Counters, Distribution
+from wampha.base.node_stages import Stage
+from wampha.base.status import NodeStatus
 from wampha.observe import job_metrics
 from wampha.observe.status.disruption_notes import disruption_notes
 from wampha.observe.status.health import node_problems
-from wampha.routing.ports import Clock
-from wampha.stages import Stage
-from wampha.status import NodeStatus
 
 if TYPE_CHECKING:
     from wampha.routing.router import Router

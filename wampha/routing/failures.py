@@ -10,10 +10,10 @@ from typing import Final, Protocol
 
 import msgspec
 
-from wampha.disruptions import Identity
+from wampha.base.disruptions import Identity
+from wampha.base.problems import Problems
 from wampha.errors import WampError
 from wampha.names.redaction import shown_peer, without_tokens
-from wampha.problems import Problems
 from wampha.routing.refusal_reasons import reason_for_refusal
 from wampha.state.commands import EventToStore
 

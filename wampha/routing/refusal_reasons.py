@@ -1,4 +1,4 @@
-"""Gives each request that the router refuses a reason for the status (`wampha/disruptions.py`).
+"""Gives each request that the router refuses a reason for the status (`wampha/base/disruptions.py`).
 
 An error that this module does not list counts as `REQUESTS_REFUSED`, so a new one cannot stay unseen.
 """
@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from wampha import errors
-from wampha.disruptions import Reason
+from wampha.base.disruptions import Reason
 from wampha.names.uri import SESSION_FLUSH, SESSION_MOVE, SESSION_STAY
 
 REQUESTS_REFUSED: Final = Reason(

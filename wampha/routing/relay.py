@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final
 
+from wampha.base.clock import Cancellable
 from wampha.limits import KIB
 from wampha.messages.payload import NOTHING
 from wampha.messages.relayed import (
@@ -21,17 +22,17 @@ from wampha.messages.relayed import (
     Reply,
     SessionsReported,
 )
-from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.meta.wiring import MetaApis
 from wampha.routing.order.link_order import asks_for_arrival, marked_position
 from wampha.routing.order.parts import OrderParts
-from wampha.routing.ports import Cancellable, Ports
+from wampha.routing.ports import Ports
+from wampha.routing.queries.cluster_queries import ClusterQueries
 from wampha.routing.realms.realms import Realms
 from wampha.routing.rpc.call_history import NotTaken
 from wampha.routing.rpc.call_states import PIN, Running
 from wampha.routing.rpc.parts import CallParts
 from wampha.routing.rpc.waiting.for_lease import not_delivered
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.state.commands import Incarnation
 
 _DELAYED_BYTES_MAX: Final = 1024 * KIB  # per link; above this, the node stops reading from the link

@@ -10,8 +10,6 @@ from wampha.routing.access.local_procedures import LocalProcedures
 from wampha.routing.clients.former_sessions import FormerSessions
 from wampha.routing.clients.history_upkeep import HistoryUpkeep
 from wampha.routing.clients.session_manager import SessionManager
-from wampha.routing.cluster_queries import ClusterQueries
-from wampha.routing.config_check import ConfigurationCheck
 from wampha.routing.inboxes.inboxes import Inboxes
 from wampha.routing.meta.flush import Flushes
 from wampha.routing.meta.ordered_testaments import OrderedTestaments
@@ -20,12 +18,14 @@ from wampha.routing.meta.testaments import TestamentApi
 from wampha.routing.meta.wiring import MetaApis
 from wampha.routing.order.parts import OrderParts
 from wampha.routing.ports import Ports
+from wampha.routing.queries.cluster_queries import ClusterQueries
+from wampha.routing.queries.config_check import ConfigurationCheck
 from wampha.routing.realms.realm import RealmServices
 from wampha.routing.realms.realms import RealmHost, Realms
 from wampha.routing.relay import Relay
-from wampha.routing.rpc.holders import BlockingCalleeCheck
+from wampha.routing.rpc.blocking_callees import BlockingCalleeCheck
 from wampha.routing.rpc.parts import CallParts
-from wampha.routing.runtime.parts import Group
+from wampha.routing.runtime.life_cycle import Group
 from wampha.routing.sessions.announcements import MetaEventWaits
 from wampha.routing.sessions.kill import SessionKiller
 from wampha.routing.sessions.payload_checks import PayloadChecks
@@ -34,7 +34,7 @@ from wampha.routing.sessions.readindex import ReadIndex
 from wampha.routing.storage.job_reserves import JobReserves
 from wampha.routing.storage.parts import StoreParts
 from wampha.routing.storage.store_users import StoreUsageByUser
-from wampha.routing.traffic_meter import TrafficMeter
+from wampha.routing.tracing.traffic_meter import TrafficMeter
 
 
 class SessionParts(Group):

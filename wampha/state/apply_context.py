@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from typing import Any, Final, Protocol
 
-from wampha.metrics import Counters
+from wampha.base.metrics import Counters
 from wampha.state.changes import Change
 from wampha.state.commands import Command, Incarnation, Outcome, StoreBatch
 from wampha.state.snapshot import Encoder

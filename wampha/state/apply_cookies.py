@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from wampha.metrics import Cut
+from wampha.base.metrics import Cut
 from wampha.state.apply_context import ApplyContext, Handler
 from wampha.state.changes import CookieForgotten
 from wampha.state.commands import Command, EndPeriod, ForgetCookie, Incarnation, Outcome, RememberCookie

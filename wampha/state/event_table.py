@@ -13,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from wampha.metrics import Cut
+from wampha.base.metrics import Cut
 from wampha.names.uri import MATCHES
 from wampha.state.archive_index import ArchiveIndex, EmptyHistory, Summary
 from wampha.state.batch_notes import DropOldestLarge

@@ -10,7 +10,7 @@ import hashlib
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from wampha.metrics import Counters
+from wampha.base.metrics import Counters
 from wampha.state import snapshot
 from wampha.state.apply_context import ApplyContext, Handler
 from wampha.state.apply_cookies import CookieRules

@@ -15,7 +15,7 @@ from twisted.internet.error import ProcessDone
 from twisted.internet.protocol import ProcessProtocol
 from twisted.python.failure import Failure
 
-from wampha.routing.ports import Cancellable, Clock
+from wampha.base.clock import Cancellable, Clock
 from wampha.supervisor.guard import HEARTBEAT_TIMEOUT_S
 from wampha.supervisor.launch import OPEN_FILES, SEARCH_PATH
 from wampha.supervisor.output import Output

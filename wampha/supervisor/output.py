@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from wampha.routing.ports import Clock
+from wampha.base.clock import Clock
 from wampha.system.logger import Logger
 
 # A chained traceback has a few hundred lines. Much more output than that would drown the rest of the log.

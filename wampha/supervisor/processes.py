@@ -23,8 +23,8 @@ import attrs
 from twisted.internet import defer
 from twisted.python.failure import Failure
 
+from wampha.base.clock import Cancellable
 from wampha.errors import StartError
-from wampha.routing.ports import Cancellable
 from wampha.supervisor.child_process import ALL_OPEN_FILES, SUCCESS, Launcher, Lease, ProcessRun, Variables
 from wampha.supervisor.output import Output, OutputLog
 from wampha.system.clock import ReactorClock

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import attrs
 
-from wampha.routing.ports import Cancellable, Clock, Workers
+from wampha.base.clock import Cancellable, Clock, ThreadPool
 
 SETTLE_S: Final = 1.0
 
@@ -30,7 +30,7 @@ class FileWatch:
     _changed: Callable[[], Any]
     _every_s: float
     _clock: Clock
-    _workers: Workers
+    _threads: ThreadPool
     _known: Fingerprints = attrs.Factory(dict)  # taken before the files were last read; may lack some files
     _unconfirmed: Fingerprints | None = None  # result of the previous poll, if it differed from `_known`
     _next: Cancellable | None = None
@@ -61,7 +61,7 @@ class FileWatch:
     def _poll(self) -> None:
         self._next = None
         files = tuple(self._files())
-        if not self._workers.run(lambda: self.fingerprints(files), self._compare):
+        if not self._threads.run(lambda: self.fingerprints(files), self._compare):
             self._poll_later(self._every_s)  # the thread pool is full
 
     def _compare(self, current: Fingerprints) -> None:

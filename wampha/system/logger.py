@@ -8,7 +8,7 @@ from twisted.internet.error import ConnectError
 from twisted.python.failure import Failure
 
 from twisted import logger
-from wampha.routing.ports import Clock
+from wampha.base.clock import Clock
 
 
 class Logger(logger.Logger):

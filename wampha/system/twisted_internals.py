@@ -1,7 +1,7 @@
 """Patch Twisted's reactor, ports and socket transports. Check this file whenever you upgrade Twisted.
 
 The code here replaces Twisted's methods or uses its private names. The HTTP server's subclasses do so too
-(`transport/http/`, `web/`). This module never imports the reactor, because that would install the default
+(`transport/http/`, `extensions/web/`). This module never imports the reactor, because that would install the default
 one: callers pass it in.
 """
 

@@ -21,7 +21,7 @@ from itertools import chain
 from typing import Final, NamedTuple
 from zipfile import ZIP_DEFLATED, ZIP_STORED, BadZipFile, ZipFile, ZipInfo
 
-from wampha.collector import uncollected
+from wampha.base.gc_pause import uncollected
 from wampha.limits import KIB, MIB
 
 _LIST_BYTES_MAX: Final = 4 * MIB  # about 40,000 files, which take 35 MB and half a second to parse

@@ -9,8 +9,8 @@ from collections.abc import Callable, Hashable
 from itertools import islice
 from typing import Any, Final, Protocol
 
+from wampha.base.metrics import Counters
 from wampha.limits import KIB
-from wampha.metrics import Counters
 from wampha.transport.pause_counts import PauseCounts, PausedClient
 
 # Limits per event-loop iteration: connections that are resumed, and their bytes that are handled.

@@ -9,13 +9,13 @@ from typing import Any, ClassVar, Final, cast
 from twisted.python.failure import Failure
 
 from wampha.auth.steps import BrowserCookie, Certificate
-from wampha.collector import uncollected
-from wampha.disruptions import UNKNOWN_USER, Identity, Reason
+from wampha.base.disruptions import UNKNOWN_USER, Identity, Reason
+from wampha.base.gc_pause import uncollected
 from wampha.errors import InvalidArgument, PayloadSizeExceeded, ProtocolViolation, RetryLater, WamphaError
+from wampha.messages.fallback_reader import OPENING_BYTES, opening_bytes_max
 from wampha.messages.headers import Unwanted, message_type
 from wampha.messages.model import Abort, Challenge, Error, Event, Invocation, Result, Welcome
 from wampha.messages.payload import NOTHING, Payload
-from wampha.messages.unusual import OPENING_BYTES, opening_bytes_max
 from wampha.messages.validation import SESSION_FORMS
 from wampha.routing.replies import CALL, INVOCATION
 from wampha.routing.rules.slow_policy import SlowPolicy

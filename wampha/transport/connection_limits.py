@@ -15,9 +15,9 @@ from weakref import WeakSet
 from twisted.internet.address import IPv4Address, IPv6Address
 
 from wampha.auth.throttle import SharedCounts, Unshared, rate_limit_key
-from wampha.disruptions import Reason, User
+from wampha.base.disruptions import Reason, User
+from wampha.base.metrics import Counters
 from wampha.limits import KIB, MIB, Limits
-from wampha.metrics import Counters
 from wampha.routing.ports import NO_AUDIT, Audit
 from wampha.system.cgroups import Memory
 from wampha.system.logger import Logger

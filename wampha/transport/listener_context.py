@@ -10,9 +10,9 @@ import attrs
 from twisted.internet.protocol import Protocol as TwistedProtocol
 
 from wampha.auth.listener_methods import ListenerAuth
+from wampha.base.metrics import Counters
 from wampha.errors import ProtocolViolation
 from wampha.limits import Limits
-from wampha.metrics import Counters
 from wampha.routing.ports import NO_AUDIT, Audit
 from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.routing.sessions.end_reasons import Ending

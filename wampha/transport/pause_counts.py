@@ -1,4 +1,4 @@
-"""Counts the paused clients once a second, for the notes of the status (`wampha/disruptions.py`).
+"""Counts the paused clients once a second, for the notes of the status (`wampha/base/disruptions.py`).
 
 Samples cost a message nothing, and they find one long pause as well as an endless series of short ones.
 """
@@ -10,11 +10,11 @@ from collections.abc import Hashable, Mapping
 from itertools import islice
 from typing import Final, Protocol, TypeVar
 
-from wampha.disruptions import Identity, Reason
-from wampha.metrics import Counters
-from wampha.routing.decision import PendingDecision
+from wampha.base.disruptions import Identity, Reason
+from wampha.base.metrics import Counters
 from wampha.routing.order.pipeline import Pipeline
 from wampha.routing.rules.rate_limit import RateLimiter
+from wampha.routing.sessions.pending_decision import PendingDecision
 from wampha.routing.sessions.session import Session
 from wampha.state.commands import Incarnation
 

@@ -27,8 +27,8 @@ from wampha.auth.steps import (
     binding_unavailable,
     check_binding,
 )
-from wampha.metrics import Counters
-from wampha.routing.ports import Clock
+from wampha.base.clock import Clock
+from wampha.base.metrics import Counters
 from wampha.system import tls as files
 from wampha.system.logger import Logger, LogRateLimit
 from wampha.system.sockets import over_tls

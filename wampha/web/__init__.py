@@ -1,1 +1,5 @@
-"""The web server for a listener's `paths`, built on twisted.web. A node without paths never imports it."""
+"""The former name of `extensions/web/`. This directory remains only for the script `child/main.py`."""
+
+from wampha.compat_modules import forward
+
+forward(__name__)

@@ -22,7 +22,7 @@ from tests.endurance.trial import Phase, Stage, Trial, Watching
 from tests.integration import proxies
 from tests.support import warm
 from tests.support.nodes import REALM, START_S, eventually
-from wampha import certs
+from wampha.cli.configure import certs
 
 HAPROXY: Final = "HAProxy"
 RANDOM: Final = "random"  # like a Kubernetes Service

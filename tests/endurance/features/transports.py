@@ -17,7 +17,7 @@ from tests.endurance.records import IN_FLIGHT_S, OWN, Message, Run
 from tests.endurance.streams import UNACKNOWLEDGED
 from tests.endurance.verdict import Excuse, Verdict
 from tests.support import wampclient as wamp
-from wampha import certs
+from wampha.cli.configure import certs
 
 PREFIX: Final = "mixed."
 _EVENT, _KEPT, _SEALED = f"{PREFIX}event", f"{PREFIX}kept", "sealed"

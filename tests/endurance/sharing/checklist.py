@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from tests.chaos.nodes import HostNode
 from tests.endurance.cluster import FeatureCluster
 from tools.docs.commands import command_at
-from wampha import certs
+from wampha.cli.configure import certs
 
 REALM: Final = "app"
 PASSWORD: Final = "0123456789abcdef"

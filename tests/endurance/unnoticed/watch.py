@@ -23,7 +23,7 @@ from tests.support.browser import browser
 from tests.support.nodes import REALM, START_S
 from tests.support.releases import ROOT
 from tests.support.wampclient import EVENT, Session
-from wampha import certs
+from wampha.cli.configure import certs
 
 _HERE: Final = Path(__file__).parent
 _DIST: Final = ROOT / "clients/js/dist"

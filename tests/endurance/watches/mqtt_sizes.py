@@ -21,7 +21,7 @@ from tests.support.mqtt import Client, Message, connect_packet, field, packet
 from tests.support.mqtt_cluster import accept_many, address_of, cpu_s
 from tests.support.mqtt_packets import publish, subscribe, unsubscribe
 from tests.support.nodes import NodeProcess
-from wampha.mqtt.wire.packets import FAILURE
+from wampha.extensions.mqtt.wire.packets import FAILURE
 
 _LEASE_S: Final = 0.5
 _PATIENCE_S: Final = 240.0

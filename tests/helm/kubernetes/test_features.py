@@ -18,7 +18,7 @@ from tests.support import mqtt
 from tests.support.chat import CHAT, PASSWORDS
 from tests.support.plugins import rules
 from tests.support.wampclient import CALL, HELLO, RESULT, ROLES, WELCOME, AnsweredError, Connection, Session, connect
-from wampha.certs import Authority, write
+from wampha.cli.configure.certs import Authority, write
 
 pytestmark = pytest.mark.long("make test-kubernetes")
 

@@ -18,7 +18,7 @@ from paho.mqtt import client as paho
 from tests.helm.balancer import Balancer, Target
 from tests.support.mqtt import accept_mqtt
 from tests.support.nodes import ALL_RIGHTS, Cluster, NodeProcess, free_ports
-from wampha.certs import Authority, write
+from wampha.cli.configure.certs import Authority, write
 
 JS = Path(__file__).parents[1] / "js"
 USER, PASSWORD = "device", "a password, ünusual"

@@ -15,7 +15,7 @@ from tests.support.mqtt import PUBACK, Message, connect, publish_packet
 from tests.support.nodes import ALL_RIGHTS, NodeProcess, free_ports
 from tests.support.plugins import rules
 from tests.support.wampclient import ERROR, EVENT, INVOCATION, Session
-from wampha.certs import CA, Authority, write
+from wampha.cli.configure.certs import CA, Authority, write
 
 BOTH = {"publish": True, "subscribe": True}
 SECRET = "a secret that is long enough for HS256"

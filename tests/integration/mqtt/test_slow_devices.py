@@ -19,7 +19,7 @@ from tests.support import mqtt
 from tests.support.mqtt import CONNACK, Client, Message, connect, connect_packet, publish_packet
 from tests.support.nodes import START_S, eventually, free_ports
 from tests.support.transports import websocket_request
-from wampha.certs import Authority, write
+from wampha.cli.configure.certs import Authority, write
 
 OLD_CIPHERS = ("ECDHE-RSA-AES128-SHA", "ECDHE-RSA-AES128-SHA256", "AES128-GCM-SHA256", "AES128-SHA256", "AES128-SHA")
 

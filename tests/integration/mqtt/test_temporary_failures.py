@@ -19,7 +19,7 @@ from tests.support.mqtt_cluster import accept_many
 from tests.support.mqtt_packets import publish, subscribe
 from tests.support.nodes import ALL_RIGHTS, eventually, free_ports
 from tests.support.wampclient import ERROR, INVOCATION, YIELD
-from wampha.certs import Authority, write
+from wampha.cli.configure.certs import Authority, write
 
 PASSWORD = "only for this test"
 KEPT = {"clean": False, "session_expiry": 600}

@@ -18,7 +18,7 @@ from tests.support import mqtt
 from tests.support.nodes import REALM, START_S, NodeProcess
 from tests.support.ports import free_ports
 from tests.support.releases import ROOT
-from wampha.mqtt.topics import Naming
+from wampha.extensions.mqtt.topics import Naming
 from wampha_client import Call, Event, mqtt_component
 
 HERE: Final = Path(__file__).parent

@@ -33,12 +33,12 @@ from tests.support.rawclients import (
 )
 from tests.support.reactors import in_reactor, reactor
 from tests.support.transports import waiting_bytes
+from wampha.base.metrics import Counters
 from wampha.config import proxies as settings
 from wampha.errors import StartError
 from wampha.limits import Limits
 from wampha.messages.model import Event
 from wampha.messages.payload import Family, Payload
-from wampha.metrics import Counters
 from wampha.system.clock import ReactorClock
 from wampha.transport.backpressure import LeaseGate
 from wampha.transport.connection_limits import ConnectionLimit, DescriptorReserve

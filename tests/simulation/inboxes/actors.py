@@ -16,7 +16,7 @@ from wampha.auth.steps import Grant
 from wampha.errors import NotAuthorized, RetryLater, WampError
 from wampha.messages.model import Error, Published
 from wampha.messages.payload import Payload
-from wampha.routing.inboxes.owned import OwnedInbox
+from wampha.routing.inboxes.owned_inbox import OwnedInbox
 from wampha.routing.storage.retention import payload_of
 from wampha.state.commands import KeptEvent
 from wampha.state.inbox_requests import Filter

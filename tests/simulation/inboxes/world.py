@@ -16,12 +16,12 @@ from tests.simulation.defaults import profile_sets
 from tests.simulation.inboxes.actors import JOBS, Client, Message, Session
 from tests.support.core import ALL, Cluster, FakeClock, Log, Node
 from tests.unit.ledger.storing import soon
+from wampha.base.metrics import Counters
 from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.journal import Journal
 from wampha.ledger.disk.journal_file import COMMAND, HEADS, FrameReader, pack
 from wampha.ledger.disk.stored_data import persistent_part
 from wampha.limits import Limits
-from wampha.metrics import Counters
 from wampha.names.filters import matches
 from wampha.routing.rules.inbox_limits import EXTENDED
 from wampha.state.commands import (

@@ -11,7 +11,7 @@ from tests.simulation.liveness.cluster import Cluster
 from tests.simulation.nodes.client import REALM
 from tests.simulation.nodes.network import Network
 from tests.simulation.nodes.world import World
-from wampha.jobs.queue_locks import MAIN_LOCK
+from wampha.extensions.jobs.queue_locks import MAIN_LOCK
 
 DRAIN = {"spread_s": 1, "deadline_s": 8}  # many long jobs outlast a stop
 REPORTS = "reports"  # the queue of the events about failed jobs; it has no worker

@@ -6,13 +6,13 @@ from functools import cache
 from typing import Any
 
 from tests.simulation.outdated.mutants import Mutant
-from wampha.jobs import backlog, endings
-from wampha.jobs.dispatcher import Dispatcher
-from wampha.jobs.extension import JobsExtension
-from wampha.jobs.failed_jobs import FailedJobs
-from wampha.jobs.job import Job
-from wampha.jobs.keeper import Keeper
-from wampha.jobs.outcomes import Outcomes
+from wampha.extensions.jobs import backlog, endings
+from wampha.extensions.jobs.adopted_jobs import AdoptedJobs
+from wampha.extensions.jobs.dispatcher import Dispatcher
+from wampha.extensions.jobs.extension import JobsExtension
+from wampha.extensions.jobs.failed_jobs import FailedJobs
+from wampha.extensions.jobs.job import Job
+from wampha.extensions.jobs.outcomes import Outcomes
 from wampha.routing.rpc.pinned import named_runs
 from wampha.state.apply_jobs import job_at
 from wampha.state.commands import FAILED_JOBS, Outcome
@@ -56,6 +56,6 @@ MUTANTS = {
     "failure-has-no-event": Mutant(FailedJobs, "add", _skips_the_event, ("unreported",)),
     "stop-forgets-pauses": Mutant(Dispatcher, "hand_over", _forgets_pauses, ("attempts", "early")),
     "paused-job-still-runs": Mutant(Job, "pause", lambda *_: None, ("transition",)),
-    "no-node-adopts": Mutant(Keeper, "_adopt", lambda *_: False, ("repeated", "concurrency", "attempts")),
+    "no-node-adopts": Mutant(AdoptedJobs, "_adopt", lambda *_: False, ("repeated", "concurrency", "attempts")),
     "named-runs-are-ignored": Mutant(named_runs, "marks_in", lambda _: [], ("repeated", "failed early")),
 }

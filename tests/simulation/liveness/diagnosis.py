@@ -8,9 +8,9 @@ from typing import Any
 
 from tests.simulation.liveness.cluster import Cluster
 from tests.simulation.liveness.lasting import Lasting
+from wampha.base.status import ClusterReport
 from wampha.names.workers import node_of
 from wampha.observe.status.health import cluster_notes, cluster_problems, with_problems
-from wampha.status import ClusterReport
 
 _LINK_KINDS = ("link_down", "link_faulty", "link_detour")
 _UNRESPONSIVE = "callee_unresponsive"

@@ -9,10 +9,10 @@ from typing import Any, NamedTuple
 import pytest
 
 from tests.simulation.liveness.run import Setting
-from wampha.cluster.detours import Detours
-from wampha.cluster.dialer import Contacts
-from wampha.cluster.handshake import Channel
 from wampha.ledger.lease import LeaseBook
+from wampha.links.detours import Detours
+from wampha.links.dialer import Contacts
+from wampha.links.handshake import Channel
 from wampha.observe.status import cluster_status
 from wampha.routing.rpc.choice.away_callees import AwayCallees
 from wampha.routing.rpc.choice.callee_health import CalleeHealth

@@ -1,4 +1,4 @@
-"""Check that calls and jobs make only legal transitions (`routing/rpc/call_states.py`, `jobs/job.py`)."""
+"""Check that calls and jobs make only legal transitions (`routing/rpc/call_states.py`, `extensions/jobs/job.py`)."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from typing import Any
 from unittest.mock import patch
 
-from wampha.jobs.job import Job
+from wampha.extensions.jobs.job import Job
 from wampha.routing.rpc.call_states import BaseCall
 
 # class -> state -> the states that may follow it

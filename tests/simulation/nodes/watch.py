@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any
 from tests.checkers import history as h
 from tests.checkers.kept import StoredEvent
 from tests.support.transports import waiting_bytes
+from wampha.base.metrics import Counters
 from wampha.messages.payload import Payload
 from wampha.messages.values import Family
-from wampha.metrics import Counters
 from wampha.routing.storage.retention import payload_of
 from wampha.state.changes import EventsStored, NodeGone
 from wampha.state.commands import EventToStore, Incarnation, Outcome, StoreBatch, decode

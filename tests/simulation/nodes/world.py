@@ -39,15 +39,15 @@ from tests.simulation.nodes.wire import SPEECHES
 from tests.simulation.silences import Silences
 from tests.support import profiles
 from tests.support.core import StepClock
-from wampha.cluster.lifelines import Lifeline
+from wampha.admin import monitor
 from wampha.config.load import ConfigFile, Loaded
 from wampha.config.schema import Settings
 from wampha.ledger.consensus.pysyncobj_adapter import Options
 from wampha.ledger.disk import incarnation_lock, voter_list_file
 from wampha.ledger.timing import RHO
+from wampha.links.lifelines import Lifeline
 from wampha.node import cluster as cluster_layer
 from wampha.node.node import Node
-from wampha.observe import monitor
 from wampha.routing.meta import death_notices
 from wampha.routing.rpc.waiting import absent_callees
 from wampha.system import sealed_sockets

@@ -6,9 +6,10 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from wampha.mqtt.durable import Durable
-from wampha.routing.storage import settings_exchange, stores
-from wampha.routing.storage.stores import RealmStores, Stores
+from wampha.extensions.mqtt.durable import Durable
+from wampha.routing.storage import settings_exchange
+from wampha.routing.storage_settings import stores
+from wampha.routing.storage_settings.stores import RealmStores, Stores
 
 _wider = stores._wider
 _leaves_message = Durable._leaves_message

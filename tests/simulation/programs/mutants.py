@@ -12,10 +12,10 @@ from tests.simulation.programs.program import CHANGES
 from wampha.routing.clients.session_manager import SessionManager
 from wampha.routing.meta.wiring import MetaApis
 from wampha.routing.order import kinds
+from wampha.routing.order.early_events import EarlyEventWaits
 from wampha.routing.order.gates import MetaEventGates
 from wampha.routing.order.link_order import LinkOrder
 from wampha.routing.order.pipeline import Step
-from wampha.routing.order.turns import EarlyEventWaits
 from wampha.routing.realms.realm import Realm
 from wampha.routing.rpc import registrations
 from wampha.routing.sessions.announcements import MetaEventWaits

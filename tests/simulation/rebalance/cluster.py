@@ -10,8 +10,8 @@ import msgspec
 from tests.simulation.moves.cluster import Machine, MovingCluster
 from tests.simulation.nodes.reactor import SimReactor
 from tests.simulation.nodes.timeline import Process
-from wampha.observe.actions.rebalance.report import RUNNING, Report
-from wampha.observe.http.server import HttpRequest, HttpResponse
+from wampha.admin.actions.rebalance.report import RUNNING, Report
+from wampha.admin.http.server import HttpRequest, HttpResponse
 
 BALANCER = "balancer"
 HOST = f"{BALANCER}:8080"

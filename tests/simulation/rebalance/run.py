@@ -9,7 +9,7 @@ from typing import NamedTuple
 from tests.simulation.moves.application import PARTS, Backend, User
 from tests.simulation.moves.cluster import STEPS
 from tests.simulation.rebalance.cluster import BalancedCluster
-from wampha.observe.actions.rebalance.report import ABORTED, EVEN
+from wampha.admin.actions.rebalance.report import ABORTED, EVEN
 
 HARMLESS = ("none", "rival", "cancel", "drain", "stop")
 FAULTS = (*HARMLESS, "kill", "freeze", "reset")

@@ -12,9 +12,9 @@ from msgspec.structs import replace
 from tests.simulation.stored.run import Setting
 from wampha.messages.model import Event
 from wampha.routing.meta.history_resume import ResumeApi
+from wampha.routing.order.early_events import EarlyEventWaits
 from wampha.routing.order.link_order import LinkOrder
 from wampha.routing.order.log_delivery import LogDelivery
-from wampha.routing.order.turns import EarlyEventWaits
 from wampha.routing.pubsub.broker import Broker
 from wampha.routing.pubsub.subscription import Subscription
 from wampha.routing.realms import skipped_events

@@ -10,7 +10,7 @@ import pytest
 from tests.unit.config.changes import BEFORE, changed
 from wampha.config.difference import fingerprint
 from wampha.config.schema import Settings
-from wampha.routing.config_check import SECRETS, public_digest
+from wampha.routing.queries.config_check import SECRETS, public_digest
 
 SETTINGS = Settings.model_validate(BEFORE)
 MINE = fingerprint(SETTINGS)
@@ -86,7 +86,7 @@ def test_the_same_file_matches_the_fingerprints_of_earlier_releases(
     more: dict[str, Any], theirs: dict[str, str]
 ) -> None:
     made = fingerprint(Settings.model_validate({**BEFORE, **more}))
-    hint = "Mark a new key as Added (wampha/marks.py)."
+    hint = "Mark a new key as Added (wampha/base/key_marks.py)."
     assert made == {**theirs, SECRETS: "0140e62d99d8d9bf"}, hint
     used = changed(("realms", 0, "session_details"), "crossbar")
     assert differing(used) == ["realms"], "who does not use the new key treats clients differently"
@@ -123,7 +123,7 @@ EVERY_SECTION = {
 def test_no_compared_section_has_a_new_key_without_its_mark() -> None:
     """The digest is that of release 0.6.0."""
     made = public_digest(fingerprint(Settings.model_validate(EVERY_SECTION)))
-    assert made == "b209fe1af56aacd7", "Mark a new key as Added (wampha/marks.py)."
+    assert made == "b209fe1af56aacd7", "Mark a new key as Added (wampha/base/key_marks.py)."
 
 
 LATER_SECTIONS = {
@@ -136,4 +136,4 @@ LATER_SECTIONS = {
 def test_no_later_section_has_a_new_key_without_its_mark() -> None:
     """The digest is that of release 0.10.0."""
     made = public_digest(fingerprint(Settings.model_validate(LATER_SECTIONS)))
-    assert made == "874880a461e78e06", "Mark a new key as Added (wampha/marks.py)."
+    assert made == "874880a461e78e06", "Mark a new key as Added (wampha/base/key_marks.py)."

@@ -19,7 +19,7 @@ from wampha.config.cluster import ClusterSettings
 from wampha.config.key_digests import key_digests
 from wampha.config.schema import Settings
 from wampha.node.compared_settings import LoadedTrust, configuration_of
-from wampha.routing.config_keys import KeyDigests, differing_keys
+from wampha.routing.queries.config_keys import KeyDigests, differing_keys
 from wampha.transport.tls import Trust
 
 SETTINGS = Settings.model_validate(BEFORE)

@@ -10,7 +10,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from tests.unit.config.files import Files
-from wampha.certs import CA, Authority, write
+from wampha.cli.configure.certs import CA, Authority, write
 from wampha.config.load import ConfigFile, development, examine, load
 from wampha.config.schema import Settings
 from wampha.config.yaml_document import DEPTH_MAX, FILE_BYTES_MAX, Position, ReferencedValue, parse_scalar, read

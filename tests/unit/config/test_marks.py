@@ -9,12 +9,12 @@ import pytest
 from pydantic import BaseModel, Field
 
 from tests.unit.config.changes import BEFORE
+from wampha.base.key_marks import Divided, Live, Mark, PerNode
 from wampha.config.difference import _live_paths, differences, fingerprint, merged
 from wampha.config.schema import Settings
 from wampha.config.section import Section
-from wampha.marks import Divided, Live, Mark, PerNode
 from wampha.node.workers.limits import divided
-from wampha.routing.config_check import SECRETS
+from wampha.routing.queries.config_check import SECRETS
 
 
 class Toy(Section):

@@ -10,11 +10,11 @@ import pytest
 from click.testing import CliRunner
 from cryptography import x509
 
-from wampha.certs import Authority, write
 from wampha.cli import main
-from wampha.cluster.authorities import CLIENT_CA, NODE_CA
+from wampha.cli.configure.certs import Authority, write
 from wampha.config.authorities import admission_of
 from wampha.config.load import Loaded, examine
+from wampha.links.authorities import CLIENT_CA, NODE_CA
 
 CAS: Final = {
     "node": NODE_CA,

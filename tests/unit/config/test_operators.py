@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from tests.unit.config.files import Files
+from wampha.admin.http.server import Operator
 from wampha.config.load import examine, load
-from wampha.dashboard.extension import login_rules
+from wampha.extensions.dashboard.extension import login_rules
 from wampha.node.page_address import page_hosts
-from wampha.observe.http.server import Operator
 
 CONFIG = """\
 realms: [{name: realm1, roles: [{name: staff}, {name: guest}]}]

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from wampha.certs import Authority, write
+from wampha.cli.configure.certs import Authority, write
 from wampha.cli.configure.check import schema_text
 from wampha.config import schema
 from wampha.config.endpoints import BindAddress, bind_address, check_address, is_loopback

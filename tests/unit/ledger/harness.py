@@ -6,13 +6,13 @@ import random
 from collections.abc import Callable
 from typing import Any
 
+from wampha.base.metrics import Counters
 from wampha.ledger.cluster_time import ClusterTime
 from wampha.ledger.consensus.engine import COMMAND, Engine
 from wampha.ledger.consensus.pysyncobj_adapter import REPAIRS, Options
 from wampha.ledger.context import LedgerContext
 from wampha.ledger.frames import Append, Piece, RaftBody, Vote
 from wampha.ledger.timing import Timing
-from wampha.metrics import Counters
 
 VOTERS = ("a", "b", "c")
 

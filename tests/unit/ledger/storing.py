@@ -8,12 +8,12 @@ from pathlib import Path
 from typing import Any
 
 from tests.support.nodes import eventually
+from wampha.base.metrics import Counters
 from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.journal import Journal
 from wampha.ledger.disk.storage import Storage
 from wampha.ledger.disk.voter_files import VoterRecord
 from wampha.ledger.founding.initial_data import initial_data
-from wampha.metrics import Counters
 from wampha.state.commands import (
     Clear,
     Command,

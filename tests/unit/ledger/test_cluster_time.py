@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.core import FakeClock
 from tests.support.mqtt_node import MqttNode, VirtualClock
-from tests.unit.mqtt.durable import ON, inboxes, publish, returned, subscriber
+from tests.unit.extensions.mqtt.durable import ON, inboxes, publish, returned, subscriber
 from tests.unit.routing.meta.ordered import POSITION, Place, docs
 from wampha.ledger.cluster_time import LOWS_MAX, SETTLE_S, ClusterTime
 from wampha.observe.status.health import cluster_notes, cluster_problems

@@ -15,7 +15,8 @@ from twisted.logger import capturedLogs
 
 from tests.unit.ledger.backups import origin
 from tests.unit.ledger.harness import Bench, Pieces
-from wampha.collector import uncollected
+from wampha.base.gc_pause import uncollected
+from wampha.base.metrics import Counters
 from wampha.ledger.consensus import snapshots
 from wampha.ledger.consensus.replication import BATCHES_MAX
 from wampha.ledger.consensus.snapshots import WINDOW_BYTES, Snapshot, SnapshotSender
@@ -29,7 +30,6 @@ from wampha.ledger.founding.initial_data import InitialDataReceiver, InitialData
 from wampha.ledger.frames import Answer, Append, Piece
 from wampha.ledger.lease import LeaseBook
 from wampha.ledger.timing import Timing
-from wampha.metrics import Counters
 from wampha.state import snapshot
 from wampha.state.commands import VERSION, Incarnation, KeptEvent
 from wampha.state.machine import Machine

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from tests.simulation.clock import VirtualClock
+from wampha.base.metrics import Counters
 from wampha.ledger.local import LocalLedger
-from wampha.metrics import Counters
 from wampha.state.commands import AddRegistration, AddRoute, Incarnation, Outcome, Up
 from wampha.state.machine import Machine
 

@@ -8,9 +8,9 @@ from types import SimpleNamespace
 import pytest
 
 from tests.simulation.clock import VirtualClock
+from wampha.base.metrics import Counters
 from wampha.ledger.member import Proposals
 from wampha.ledger.membership import MembershipProposals
-from wampha.metrics import Counters
 from wampha.state.commands import KEYS_SINCE, Command, Down, Incarnation, Leave, Outcome, SetTime, Up
 from wampha.state.tables import Tables
 

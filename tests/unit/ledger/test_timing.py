@@ -6,8 +6,8 @@ import dataclasses
 
 import pytest
 
-from wampha.components.extension import singleton_grace_s
 from wampha.config.cluster import ClusterSettings
+from wampha.extensions.components.extension import singleton_grace_s
 from wampha.ledger.timing import RHO, ROUND_TRIP_S, Timing
 
 

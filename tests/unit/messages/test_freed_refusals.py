@@ -9,7 +9,7 @@ import cbor2
 import pytest
 
 from tests.support.wire import Wire
-from wampha.collector import uncollected
+from wampha.base.gc_pause import uncollected
 from wampha.messages.model import InvalidPayload
 from wampha.messages.payload import Family
 

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from twisted.logger import capturedLogs, formatEvent
 
 from tests.support.core import FakeClock
-from wampha.certs import Authority, write
+from wampha.cli.configure.certs import Authority, write
 from wampha.node.certificates import CHECK_S, REPEAT_S, ExpiryWatch
 from wampha.system.tls import Expiry, expires
 

@@ -7,7 +7,7 @@ from typing import Any, cast
 
 import pytest
 
-from wampha.cluster.streams import Gap
+from wampha.links.streams import Gap
 from wampha.node.cluster import LedgerEventDispatcher, LinkMessageDispatcher
 from wampha.state.commands import Incarnation
 

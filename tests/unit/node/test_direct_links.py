@@ -9,7 +9,7 @@ import pytest
 from twisted.internet.task import Clock
 
 from tests.support.core import FakeClock
-from tests.unit.cluster.harness import Network, Peer, settle
+from tests.unit.links.harness import Network, Peer, settle
 from wampha.node.direct_links import DirectLinksWait
 from wampha.state.commands import Incarnation
 

@@ -17,12 +17,12 @@ from twisted.logger import capturedLogs
 from tests.support.core import Cluster
 from tests.unit.node.workers.support import FIRST, SECOND, Process, total
 from tests.unit.observe.readings import cluster, node
+from wampha.base.metrics import Counters
 from wampha.cli.operate.status import lines
 from wampha.config import extensions as table
 from wampha.config.extensions import EXTENSIONS, Entry
 from wampha.errors import ConfigError
-from wampha.extension import Extension
-from wampha.metrics import Counters
+from wampha.extensions.interface import Extension
 from wampha.node.extensions import Extensions
 from wampha.observe.prometheus import counter_families
 
@@ -198,7 +198,7 @@ def test_the_table_skips_no_check() -> None:
 
 
 def test_the_code_for_components_is_imported_before_the_event_loop_needs_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    name = "wampha.components.components"
+    name = "wampha.extensions.components.components"
     monkeypatch.setattr(name, import_module(name))  # restores the package's attribute afterwards
     monkeypatch.delitem(sys.modules, name)
     unused: Any = None

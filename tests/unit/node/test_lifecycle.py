@@ -8,7 +8,7 @@ from typing import Any, cast
 import pytest
 
 from tests.support.core import FakeClock
-from wampha.metrics import Counters
+from wampha.base.metrics import Counters
 from wampha.node.lifecycle import NEW_CLIENTS_WAIT_S, WARNING_INTERVAL_S, Lifecycle
 from wampha.observe.status.recent_events import RecentEvents
 from wampha.state.changes import LeaderChanged, NodeGone, NodeUp

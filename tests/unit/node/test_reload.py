@@ -11,11 +11,11 @@ from twisted.internet.testing import MemoryReactorClock
 from twisted.logger import capturedLogs
 
 from tests.support.core import FakeClock, RecordedAudit
+from wampha.base.metrics import Counters
 from wampha.config.cluster import ClusterSettings
 from wampha.config.load import ConfigFile, Loaded
 from wampha.config.schema import Settings
 from wampha.errors import ConfigError
-from wampha.metrics import Counters
 from wampha.node.node import Node
 from wampha.node.reload import NO_FILE, Reloader, ReloadResult
 from wampha.observe.status.health import cluster_notes
@@ -57,7 +57,7 @@ class Bench:
     def __init__(self, settings: Settings | None = None, *, file: bool = True) -> None:
         self.settings = settings or settings_of()
         self.file: Loaded | Exception = Loaded(self.settings)
-        self.workers = ManualThreads()
+        self.threads = ManualThreads()
         self.counters = Counters()
         self.audit = RecordedAudit()
         self.steps: list[str] = []
@@ -76,7 +76,7 @@ class Bench:
             parts=(self._first, self._second),
             certificates=SimpleNamespace(encryption=None, digests=self.certificates.copy),
             dry_run=None,
-            workers=self.workers,
+            threads=self.threads,
             counters=self.counters,
             audit=self.audit,
         )
@@ -112,8 +112,8 @@ class Bench:
         results: list[ReloadResult] = []
         with capturedLogs() as events:
             self.reloader.reload().addCallback(results.append)
-            if self.workers.waiting:
-                self.workers.work()
+            if self.threads.waiting:
+                self.threads.work()
         (reloaded,) = results
         return reloaded, [event["log_format"].format(**event) for event in events]
 
@@ -128,7 +128,7 @@ def test_parts_are_prepared_in_a_thread_and_applied_in_the_reactor() -> None:
     bench = Bench()
     bench.file = Loaded(settings_of("debug"))
     bench.reloader.reload()
-    ((work, done),) = bench.workers.waiting
+    ((work, done),) = bench.threads.waiting
     read = work()
     assert (bench.prepared, bench.steps) == (1, [])
     done(read)
@@ -249,14 +249,14 @@ def test_a_request_during_a_reload_gets_the_next_result() -> None:
     bench.reloader.reload().addCallback(lambda reloaded: results.append((1, reloaded)))
     for number in (2, 3):
         bench.reloader.reload().addCallback(lambda reloaded, n=number: results.append((n, reloaded)))
-    assert len(bench.workers.waiting) == 1
-    bench.workers.work()
+    assert len(bench.threads.waiting) == 1
+    bench.threads.work()
     assert results == [(1, ReloadResult())]
     bench.file = Loaded(settings_of("debug"))
-    bench.workers.work()
+    bench.threads.work()
     changed = ReloadResult(changed=("log.level",))
     assert results[1:] == [(2, changed), (3, changed)]
-    assert not bench.workers.waiting
+    assert not bench.threads.waiting
 
 
 def test_without_a_file_there_is_nothing_to_read() -> None:
@@ -266,10 +266,10 @@ def test_without_a_file_there_is_nothing_to_read() -> None:
 
 def test_a_busy_node_refuses_a_reload_and_accepts_a_retry() -> None:
     bench = Bench()
-    bench.workers.full = True
+    bench.threads.full = True
     reloaded, _ = bench.reload()
     assert "try again" in reloaded.problems[0] and not reloaded.was_read
-    bench.workers.full = False
+    bench.threads.full = False
     reloaded, _ = bench.reload()
     assert reloaded.done and reloaded.was_read
 
@@ -337,7 +337,7 @@ def test_a_reload_reports_its_result_once_all_sessions_have_the_new_rules() -> N
     bench, results = Bench(), list[ReloadResult]()
     bench.reloader.reload().addCallback(results.append)
     bench.work.begin(NEW_RULES, iter([SLICE_S] * 3))
-    bench.workers.work()
+    bench.threads.work()
     assert not results
     bench.clock.advance(1)
     assert results[0].done
@@ -349,6 +349,6 @@ def test_a_reload_and_a_dry_run_read_the_file_in_turn(requests: tuple[str, str])
     bench.file = ConfigError(["invalid"])
     results = [getattr(bench.reloader, name)() for name in requests]
     for result in results:
-        assert len(bench.workers.waiting) == 1
-        bench.workers.work()
+        assert len(bench.threads.waiting) == 1
+        bench.threads.work()
         assert result.called

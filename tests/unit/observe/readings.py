@@ -6,8 +6,8 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from tests.support.core import Node
-from wampha.metrics import Counters, Distribution
-from wampha.observe import monitor
+from wampha.admin import monitor
+from wampha.base.metrics import Counters, Distribution
 from wampha.observe.prometheus import Exposition, Reading
 from wampha.observe.status.reactor_lag import ReactorLag
 

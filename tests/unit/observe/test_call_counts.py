@@ -12,13 +12,13 @@ from tests.support.profile_rules import rules_with
 from tests.support.promlint import complaints, families
 from tests.unit.observe.readings import READY, monitor_of, reading, text
 from tests.unit.routing.backends import Shop
-from wampha.observe.http.lifetime import Lifetime
-from wampha.observe.http.server import HttpRequest
+from wampha.admin.http.lifetime import Lifetime
+from wampha.admin.http.server import HttpRequest
+from wampha.base.status import NodeStatus, merged
 from wampha.observe.status.health import cluster_notes, cluster_problems
 from wampha.routing.rpc import call_counts
 from wampha.routing.rules.permissions import Permissions
 from wampha.routing.rules.realm_rules import RealmTemplate
-from wampha.status import NodeStatus, merged
 
 
 class WatchedShop(Shop):

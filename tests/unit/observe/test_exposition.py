@@ -6,7 +6,7 @@ import pytest
 
 from tests.support.promlint import complaints, families, value
 from tests.unit.observe.readings import reading, text
-from wampha.metrics import CATALOGUE, Counters
+from wampha.base.metrics import CATALOGUE, Counters
 from wampha.observe.prometheus import COUNTERS, GAUGES, HISTOGRAMS, LINK_HISTOGRAM, Exposition
 
 OPENMETRICS = "application/openmetrics-text;version=1.0.0,text/plain;version=0.0.4;q=0.5,*/*;q=0.1"

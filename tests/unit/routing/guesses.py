@@ -10,7 +10,7 @@ from typing import Any
 from autobahn.wamp import message as autobahn
 
 from tests.support.core import Node, Reconnect, RecorderClient, hello
-from tests.support.threads import ManualWorkers
+from tests.support.threads import ManualThreads
 from wampha.auth.anonymous import Anonymous
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.principals import Principals
@@ -91,12 +91,12 @@ def states(devices: Iterable[Device]) -> Counter[str]:
     return Counter(device.state for device in devices)
 
 
-def threads(node: Node) -> ManualWorkers:
-    later = node.router.session_manager.authentication.workers = ManualWorkers()  # type: ignore[misc]
+def threads(node: Node) -> ManualThreads:
+    later = node.router.session_manager.authentication.threads = ManualThreads()  # type: ignore[misc]
     return later
 
 
-def calculate(node: Node, later: ManualWorkers) -> None:
+def calculate(node: Node, later: ManualThreads) -> None:
     """Run the pending hashes."""
     jobs, later.jobs = later.jobs, []
     for work, done in jobs:

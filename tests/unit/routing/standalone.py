@@ -14,8 +14,8 @@ from tests.support.core import (
 )
 from tests.support.profile_rules import limits_with, rules_with
 from wampha.auth.steps import RandomSource
+from wampha.base.metrics import Counters
 from wampha.ledger.local import LocalLedger
-from wampha.metrics import Counters
 from wampha.names.uri import Ids
 from wampha.node.cluster import LedgerEventDispatcher
 from wampha.node.lifecycle import Lifecycle
@@ -23,7 +23,7 @@ from wampha.routing.ports import Ports
 from wampha.routing.router import Router
 from wampha.routing.rules.permissions import Permissions
 from wampha.routing.runtime.work import Work
-from wampha.routing.storage.stores import Stores
+from wampha.routing.storage_settings.stores import Stores
 from wampha.state.commands import HistorySpec, Incarnation
 from wampha.state.machine import Machine
 
@@ -57,7 +57,7 @@ class Alone:
                 standalone=True,
             ),
             realms=[rules_with("realm1", {"user": Permissions([ALL])}, histories=histories)],
-            workers=AtOnce(),
+            threads=AtOnce(),
             random_source=RandomSource(random.Random(1).randbytes, lambda: ""),
             listener_auths=(),
             agent="wampha-test",

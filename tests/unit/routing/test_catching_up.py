@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.support.core import Cluster
-from wampha.routing.cluster_queries import QueryResult
 from wampha.routing.order.link_order import Passed, marked_position
+from wampha.routing.queries.cluster_queries import QueryResult
 from wampha.state.commands import Incarnation
 
 NEW = Incarnation("new", 77)

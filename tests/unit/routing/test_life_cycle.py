@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.core import Node
 from wampha.routing.router import Router
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 
 EVENTS = {
     "ticked": lambda router: router.ticked(),

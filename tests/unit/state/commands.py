@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from tests.unit.ledger.storing import Process, event
-from wampha.metrics import Counters
+from wampha.base.metrics import Counters
 from wampha.state.commands import Command, InboxStoreBatch, Incarnation, Outcome, Posted, Up, encode
 from wampha.state.inbox_requests import InboxLimits
 from wampha.state.machine import Machine

@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from wampha.metrics import Counters
+from wampha.base.metrics import Counters
 from wampha.state import route_index, tables
 from wampha.state.changes import RouteRemoved, RoutesRemoved
 from wampha.state.commands import AddRoute, Command, Incarnation, Leave, RemoveRoute, Report, Up

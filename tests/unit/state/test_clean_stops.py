@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from wampha.metrics import Counters
+from wampha.base.metrics import Counters
 from wampha.state.commands import Down, Incarnation, Lead, Leave, Up, encode
 from wampha.state.machine import Machine
 

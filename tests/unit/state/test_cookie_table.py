@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from wampha.metrics import Counters
+from wampha.base.metrics import Counters
 from wampha.state import snapshot
 from wampha.state.changes import CookieForgotten
 from wampha.state.commands import (

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from wampha.metrics import Counters
+from wampha.base.metrics import Counters
 from wampha.names.patterns import matcher
 from wampha.state import apply_histories, history, losses, sorted_events
 from wampha.state.commands import (

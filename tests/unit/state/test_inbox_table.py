@@ -16,10 +16,10 @@ import pytest
 
 from tests.unit.ledger.storing import Process, event
 from tests.unit.state.commands import ANN, LIMITS, posted, write
+from wampha.base.metrics import Counters
 from wampha.ledger.disk.journal_file import HEADS, PIECE, FrameReader, pack
 from wampha.ledger.disk.stored_data import STORED_VERSION, has_events, persistent_part
 from wampha.messages.payload import Payload
-from wampha.metrics import Counters
 from wampha.state import inbox_requests, snapshot
 from wampha.state.apply_inboxes import cost_of
 from wampha.state.commands import (

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from tests.unit.state.commands import A, B, Log, up
-from wampha.metrics import Counters
+from wampha.base.metrics import Counters
 from wampha.state import commands
 from wampha.state.apply_registrations import MOVED
 from wampha.state.changes import (
@@ -469,7 +469,7 @@ def test_values_that_this_release_does_not_know_are_refused(log: Log, command: C
 
 
 _TABLES_OF_A_LOG = """
-from wampha.metrics import Counters
+from wampha.base.metrics import Counters
 from wampha.state.commands import encode
 from wampha.state.commands import *
 from wampha.state.machine import Machine

@@ -8,8 +8,8 @@ from types import SimpleNamespace
 import pytest
 
 from tests.unit.state.commands import join, kill
+from wampha.base.metrics import Counters
 from wampha.messages.payload import Payload
-from wampha.metrics import Counters
 from wampha.node.node import Node
 from wampha.state.changes import EventsStored
 from wampha.state.commands import (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from wampha.metrics import Counters
+from wampha.base.metrics import Counters
 from wampha.state import snapshot
 from wampha.state.commands import Down, EventToStore, HistorySpec, Incarnation, KeptEvent, Lead, Outcome, StoreBatch, Up
 from wampha.state.event_table import RESTRICTED_MAX, Archive

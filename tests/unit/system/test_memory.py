@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from wampha.collector import uncollected
+from wampha.base.gc_pause import uncollected
 
 MIB = 1024 * 1024
 # Allocates and frees six blocks repeatedly. Prints if the tuning applied, the page faults, and the memory still held.

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from twisted.logger import capturedLogs, formatEvent
 
-from wampha.metrics import Counters
+from wampha.base.metrics import Counters
 from wampha.system.threads import END_S, THREADS_MAX, WAITING_MAX, Threads, stop_all
 
 
@@ -115,7 +115,7 @@ def test_a_thread_has_time_to_end_after_a_late_interruption(monkeypatch: pytest.
 def test_a_hanging_task_blocks_neither_stop_nor_exit() -> None:
     program = """
 import threading
-from wampha.metrics import Counters
+from wampha.base.metrics import Counters
 from wampha.system.threads import Threads
 
 threads = Threads(reactor=None, counters=Counters())
@@ -135,7 +135,7 @@ def test_a_long_calculation_ends_with_the_node() -> None:
 import threading
 from unittest.mock import Mock
 from pydantic import BaseModel, field_validator
-from wampha.metrics import Counters
+from wampha.base.metrics import Counters
 from wampha.system.threads import Threads
 
 class Section(BaseModel):

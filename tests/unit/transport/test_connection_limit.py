@@ -10,8 +10,8 @@ from twisted.logger import capturedLogs, formatEvent
 
 from tests.support.core import RecordedAudit
 from tests.support.transports import Bench, websocket_request
+from wampha.base.metrics import Counters
 from wampha.limits import Limits, LiveLimits
-from wampha.metrics import Counters
 from wampha.transport import connection_limits as module
 from wampha.transport.connection_limits import CROWDED, FULL, ConnectionLimit
 

@@ -7,8 +7,8 @@ import resource
 import pytest
 from twisted.logger import capturedLogs, formatEvent
 
+from wampha.base.metrics import Counters
 from wampha.limits import Limits
-from wampha.metrics import Counters
 from wampha.transport.connection_limits import DescriptorReserve, descriptors, raise_descriptor_limit
 
 

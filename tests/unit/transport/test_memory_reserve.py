@@ -10,8 +10,8 @@ import pytest
 from twisted.internet.address import UNIXAddress
 from twisted.logger import capturedLogs
 
+from wampha.base.metrics import Counters
 from wampha.limits import KIB, MIB, Limits
-from wampha.metrics import Counters
 from wampha.system.cgroups import Memory, memory_limits
 from wampha.transport.connection_limits import FULL, ConnectionLimit, MemoryReserve
 

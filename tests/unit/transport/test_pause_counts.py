@@ -7,8 +7,8 @@ from typing import NamedTuple
 import pytest
 
 from tests.support.disruptions import disruption_counts
-from wampha.disruptions import User
-from wampha.metrics import Counters
+from wampha.base.disruptions import User
+from wampha.base.metrics import Counters
 from wampha.transport.pause_counts import SAMPLED_CLIENTS_MAX, PauseCounts
 
 

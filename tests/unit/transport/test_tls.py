@@ -16,10 +16,10 @@ from OpenSSL import SSL, crypto
 from twisted.internet.task import Clock
 from twisted.logger import LogEvent, globalLogPublisher
 
-from wampha.certs import CA, Authority, write
-from wampha.cluster.authorities import CLIENT_CA
+from wampha.base.metrics import Counters
+from wampha.cli.configure.certs import CA, Authority, write
 from wampha.config.tls import Tls
-from wampha.metrics import Counters
+from wampha.links.authorities import CLIENT_CA
 from wampha.system.clock import ReactorClock
 from wampha.system.logger import LogRateLimit
 from wampha.system.tls import CertificateError, common_name, digests, expires

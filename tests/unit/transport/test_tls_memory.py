@@ -13,7 +13,7 @@ from twisted.internet.protocol import Factory, Protocol
 from twisted.internet.task import Clock
 from twisted.internet.testing import StringTransport
 
-from wampha import certs
+from wampha.cli.configure import certs
 from wampha.config.tls import Tls
 from wampha.limits import KIB
 from wampha.transport.tls import Certificates, TlsFactory

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from wampha.admin.http.hosts import ANY_HOST
 from wampha.cli.configuration import configuration
 from wampha.cli.configure.check_calls import call_notes
 from wampha.cli.configure.check_defaults import defaults_notes
@@ -32,7 +33,6 @@ from wampha.node.libraries import exit_if_too_old, version_warnings
 from wampha.node.memory_only import keeping_mqtt, memory_only_notes
 from wampha.node.page_address import page_hosts
 from wampha.node.store_size import store_notes
-from wampha.observe.http.hosts import ANY_HOST
 
 _COMMON_NAMES = (
     'note: auth.tls joins several common names of a certificate, as in "Users,ann". Use that authid in permissions '

@@ -11,7 +11,7 @@ from typing import Final
 import click
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from wampha.certs import Authority, in_days, write, write_new
+from wampha.cli.configure.certs import Authority, in_days, write, write_new
 
 _SECRET_BYTES: Final = 32
 _NAME: Final = re.compile(r"(?:\*\.)?[A-Za-z0-9_][A-Za-z0-9_.@*-]*")  # also allows user@host and wildcard domains

@@ -22,10 +22,10 @@ from wampha.config.schema import Settings
 from wampha.config.section import parse_stars, with_stars
 from wampha.config.yaml_document import Document, PathInFile, read
 from wampha.errors import ConfigError, InvalidUri, NotAuthorized
+from wampha.extensions.mqtt.topics import Naming, name_in_uris
+from wampha.extensions.mqtt.wire.packets import Violation
+from wampha.extensions.mqtt.wire.strings import check_filter, check_topic
 from wampha.limits import Limits
-from wampha.mqtt.topics import Naming, name_in_uris
-from wampha.mqtt.wire.packets import Violation
-from wampha.mqtt.wire.strings import check_filter, check_topic
 from wampha.names.authids import CLIENT_ID, PLACEHOLDER, has_placeholder, uri_component
 from wampha.names.patterns import PatternIndex
 from wampha.names.uri import EXACT, MATCHES, OPEN_PROCEDURES, PRESENCE_LIST, UriRules, is_reserved

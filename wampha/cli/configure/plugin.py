@@ -16,9 +16,9 @@ from wampha.config.load import examine
 from wampha.config.plugins import PluginSettings
 from wampha.config.text import decoded
 from wampha.errors import ConfigError
+from wampha.extensions.plugins.extension import load, missing_function
+from wampha.extensions.plugins.values import PluginFailed
 from wampha.limits import Limits
-from wampha.plugins.extension import load, missing_function
-from wampha.plugins.values import PluginFailed
 
 
 @click.group()

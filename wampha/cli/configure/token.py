@@ -20,10 +20,10 @@ from wampha.config.text import decoded
 from wampha.config.tokens import TokenIssuer, listed
 from wampha.config.yaml_document import PathInFile
 from wampha.errors import ConfigError, SessionRefused
-from wampha.tokens.checker import FixedKeys, TokenChecker, issuer_lists
-from wampha.tokens.fetch import Source, fetch
-from wampha.tokens.keys import KeysUnusable, keys_of
-from wampha.tokens.token import TOKEN_BYTES_MAX, Token, looks_like_token, parse, shown
+from wampha.extensions.tokens.checker import FixedKeys, TokenChecker, issuer_lists
+from wampha.extensions.tokens.fetch import Source, fetch
+from wampha.extensions.tokens.keys import KeysUnusable, keys_of
+from wampha.extensions.tokens.token import TOKEN_BYTES_MAX, Token, looks_like_token, parse, shown
 
 
 @click.command()

@@ -18,6 +18,7 @@ import click
 import msgspec
 from click.core import ParameterSource
 
+from wampha.admin.actions.rebalance.report import CANCELED, EVEN, OBSTACLES, REASONS, RUNNING, SURVEY, Report
 from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.operate.admin import JSON_OPTION, node_options
 from wampha.cli.operate.admin_client import fetch_list
@@ -26,7 +27,6 @@ from wampha.cli.operate.table import table
 from wampha.cli.values import Printer, is_terminal, print_note, to_json
 from wampha.names.hosts import url_host
 from wampha.names.urls import shown_url
-from wampha.observe.actions.rebalance.report import CANCELED, EVEN, OBSTACLES, REASONS, RUNNING, SURVEY, Report
 
 _POLL_S: Final = 0.25  # the node learns of new moves this often
 _TERMINAL_PROGRESS_S: Final = 1.0  # between two lines, for a person who waits

@@ -14,13 +14,13 @@ import click
 import msgspec
 from click.core import ParameterSource
 
+from wampha.base.status import ClusterReport, NodeStatus
 from wampha.cli.escapes import escape_controls
 from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.operate.admin_client import admin_request, fetch_status
 from wampha.cli.operate.operator_login import OperatorLogin
 from wampha.cli.operate.status import reading_response
 from wampha.cli.values import Printer, is_terminal, print_note, to_json
-from wampha.status import ClusterReport, NodeStatus
 
 Json = Mapping[str, Any]
 

@@ -8,11 +8,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from wampha.base.problems import Problem
 from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.journal_file import FILE
 from wampha.ledger.disk.kept_journals import DAMAGED, UNUSED, kept_journals
 from wampha.limits import MIB
-from wampha.problems import Problem
 
 _RESERVE_BYTES: Final = 32 * MIB  # for the commands between two rewrites; at most a tenth of the disk
 _UNUSED: Final = (

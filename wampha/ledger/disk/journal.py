@@ -16,6 +16,8 @@ from typing import IO, Any, Final, NamedTuple
 
 import msgspec
 
+from wampha.base.metrics import Counters
+from wampha.base.problems import Problem
 from wampha.errors import StartError
 from wampha.ledger.disk import displacement, voter_files
 from wampha.ledger.disk.data_directory import DataDirectory
@@ -39,8 +41,6 @@ from wampha.ledger.disk.stored_data import (
 from wampha.ledger.disk.sync_requests import SyncRequests
 from wampha.ledger.disk.voter_files import LINEAGE_FILE, RESTORED, VOTER_FILE, LineageRecord, VoterRecord, read_voter
 from wampha.limits import MIB
-from wampha.metrics import Counters
-from wampha.problems import Problem
 from wampha.state.commands import (
     Command,
     Delete,

@@ -8,6 +8,7 @@ from functools import partial
 from queue import Empty, SimpleQueue
 from typing import IO, Final
 
+from wampha.base.metrics import Counters
 from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.disk_survey import DiskSurvey, survey
 from wampha.ledger.disk.displacement import CHANGED
@@ -16,7 +17,6 @@ from wampha.ledger.disk.kept_journals import FORMER, keep_unused
 from wampha.ledger.disk.sync_times import SyncTimes
 from wampha.ledger.disk.voter_files import INCOMPLETE, RESTORED, VOTER_FILE
 from wampha.limits import MIB
-from wampha.metrics import Counters
 
 _NEW: Final = f"{FILE}.new"
 _SYNC_S: Final = 1.0  # maximum time between a write and its fdatasync

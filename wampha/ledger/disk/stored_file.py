@@ -8,13 +8,13 @@ from typing import IO, Final, cast
 import attrs
 import msgspec
 
-from wampha.collector import uncollected
+from wampha.base.gc_pause import uncollected
+from wampha.base.metrics import Counters
 from wampha.ledger.disk import backup_file, journal_file
 from wampha.ledger.disk.backup_file import TRAILER_BYTES, Origin, TrailerCheck
 from wampha.ledger.disk.journal_file import FrameReader
 from wampha.ledger.disk.journal_replay import Replay
 from wampha.ledger.disk.stored_data import Position, StoredData
-from wampha.metrics import Counters
 from wampha.state.commands import UnreadableError
 from wampha.state.machine import Machine
 

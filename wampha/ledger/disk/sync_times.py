@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import IO, Final
 
-from wampha.metrics import Counters
+from wampha.base.metrics import Counters
 
 RECENT_S: Final = 30.0  # an older sync says nothing about an idle disk
 

@@ -19,6 +19,7 @@ from typing import Final
 
 import msgspec
 
+from wampha.base.problems import Problem
 from wampha.ledger.context import LedgerContext
 from wampha.ledger.disk.lineage import UNKNOWN, Lineage
 from wampha.ledger.disk.storage import Storage
@@ -34,7 +35,6 @@ from wampha.ledger.founding.regained_votes import RegainedVotes
 from wampha.ledger.founding.voter_reports import VoterReports
 from wampha.ledger.founding.voter_states import Free, Replaced, VoterState, Voting
 from wampha.ledger.frames import LOADING, Found, Go, Piece, State, Taken, VoteTime
-from wampha.problems import Problem
 from wampha.system.logger import Logger
 
 LONG_WAIT_S: Final = 60.0  # W: after this time without a leader, a majority stops waiting for the other voters

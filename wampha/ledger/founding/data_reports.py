@@ -10,11 +10,11 @@ from typing import Final
 
 import msgspec
 
+from wampha.base.problems import Problem
 from wampha.ledger.disk.lineage import UNKNOWN, Lineage, Version
 from wampha.ledger.disk.stored_data import NO_DATA, Position, generation_of
 from wampha.ledger.founding.data_choice import States, is_majority
 from wampha.ledger.frames import LOADING, State
-from wampha.problems import Problem
 
 GIVE_WAY_S: Final = 600  # a cluster with data gives way to a restore only for this long after its founding
 _RESTORE_WAITS: Final = (

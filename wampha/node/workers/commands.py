@@ -10,11 +10,12 @@ import attrs
 from twisted.internet import defer
 from twisted.logger import InvalidLogLevelError
 
+from wampha.base.clock import Clock, ThreadPool
 from wampha.errors import Unavailable
 from wampha.node.workers.plan import other_workers
 from wampha.observe.logs.logs import Logs
-from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
-from wampha.routing.ports import Clock, Ledger, Workers
+from wampha.routing.ports import Ledger
+from wampha.routing.queries.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.system.filewatch import Fingerprints, stat_fingerprints
 
 _POLL_S: Final = 0.5  # between checks whether this worker has joined
@@ -106,7 +107,7 @@ class WorkerCommands:
 
 
 def reload_if_missed(
-    read: Fingerprints, *, ledger: Ledger, reload: Callable[[], object], clock: Clock, disk: Workers
+    read: Fingerprints, *, ledger: Ledger, reload: Callable[[], object], clock: Clock, disk: ThreadPool
 ) -> None:
     """Once this worker has joined, reload if the configuration files have changed since their state in `read`.
 

@@ -14,13 +14,14 @@ from typing import Any, Final
 from pydantic import BaseModel
 
 from wampha.auth.throttle import SharedCounts
+from wampha.base.clock import Clock
+from wampha.base.key_marks import Mark
 from wampha.config.schema import Settings
 from wampha.errors import Unavailable
-from wampha.marks import Mark
 from wampha.node.workers.plan import other_workers
 from wampha.routing.access.login_limits import LoginLimits
-from wampha.routing.cluster_queries import ClusterQueries, Question
-from wampha.routing.ports import Clock, Ledger
+from wampha.routing.ports import Ledger
+from wampha.routing.queries.cluster_queries import ClusterQueries, Question
 from wampha.transport.connection_limits import ConnectionLimit
 
 REPORT_S: Final = 0.1

@@ -11,7 +11,7 @@ import attrs
 from twisted.internet import defer
 from twisted.internet.endpoints import UNIXClientEndpoint, UNIXServerEndpoint
 
-from wampha.cluster.dialer import CONNECT_TIMEOUT_S, TcpEndpoints
+from wampha.links.dialer import CONNECT_TIMEOUT_S, TcpEndpoints
 from wampha.system.twisted_internals import stop_listening
 
 _MODE: Final = 0o600

@@ -12,18 +12,19 @@ from typing import Any, Final, cast
 
 import msgspec
 
+from wampha.admin.monitor import Monitor
+from wampha.base.clock import Clock
+from wampha.base.metrics import MEASURES, Counters, Distribution
+from wampha.base.status import NodeStatus
 from wampha.errors import Unavailable
-from wampha.metrics import MEASURES, Counters, Distribution
 from wampha.names.workers import node_of
 from wampha.node.workers.plan import other_workers
 from wampha.observe.job_metrics import QueueLoad
-from wampha.observe.monitor import Monitor
 from wampha.observe.prometheus import Kind, Reading
 from wampha.observe.status.workers import node_status
-from wampha.routing.cluster_queries import ClusterQueries, Question
-from wampha.routing.ports import Clock, Ledger
+from wampha.routing.ports import Ledger
+from wampha.routing.queries.cluster_queries import ClusterQueries, Question
 from wampha.state.commands import Incarnation
-from wampha.status import NodeStatus
 
 _POLL_S: Final = 1.0  # between checks for new workers
 _TOGETHER_S: Final = 10.0  # workers that start within this time count as started together

@@ -11,8 +11,8 @@ from typing import Any, Final, Protocol
 from twisted.internet.interfaces import IReadDescriptor
 from zope.interface import implementer
 
+from wampha.base.clock import Clock, ThreadPool
 from wampha.observe.logs.logs import Logs
-from wampha.routing.ports import Clock, Workers
 from wampha.system.logger import Logger
 
 SILENCE_S: Final = 30  # watchdog timeout for a worker, like WatchdogSec in the systemd unit
@@ -47,7 +47,7 @@ class WorkerReports:
 
     _log = Logger(namespace="wampha.node")
 
-    def __init__(self, path: str, supervisor: Supervisor, *, logs: Logs, clock: Clock, disk: Workers) -> None:
+    def __init__(self, path: str, supervisor: Supervisor, *, logs: Logs, clock: Clock, disk: ThreadPool) -> None:
         """`logs` is the parent's log. It adopts the log levels that an operator sets in the worker."""
         self._path: Final = path
         self._supervisor: Final = supervisor

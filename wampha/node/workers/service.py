@@ -24,9 +24,9 @@ from typing import Any, Final
 from twisted.application.service import Service
 from twisted.internet import defer
 
+from wampha.base.metrics import Counters
 from wampha.config.load import Loaded
 from wampha.errors import StartError
-from wampha.metrics import Counters
 from wampha.names.workers import processes, worker_name
 from wampha.node.orphans import reap_orphans
 from wampha.node.run_dir import make_run_dir

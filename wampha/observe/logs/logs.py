@@ -33,9 +33,9 @@ from twisted.logger import (
     formatEvent,
 )
 
+from wampha.base.clock import Cancellable, Clock
 from wampha.names.redaction import without_tokens
 from wampha.observe.logs.queue import nonblocking
-from wampha.routing.ports import Cancellable, Clock
 
 LINES_MAX: Final = 100  # lines with the same namespace, level and format string, per period
 PERIOD_S: Final = 10.0

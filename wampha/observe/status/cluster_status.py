@@ -5,15 +5,16 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple, Protocol
 
+from wampha.base.clock import Cancellable, Clock
+from wampha.base.status import ClusterReport, DelaysStatus, NodeStatus, SlowNode
 from wampha.errors import Unavailable
 from wampha.names.workers import has_workers
 from wampha.observe.status.disruption_notes import without_tallies
 from wampha.observe.status.slow_nodes import delays_in, slow_nodes
 from wampha.observe.status.workers import merge_cluster_status
-from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
-from wampha.routing.ports import Cancellable, Clock, Ledger
+from wampha.routing.ports import Ledger
+from wampha.routing.queries.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.state.commands import Incarnation
-from wampha.status import ClusterReport, DelaysStatus, NodeStatus, SlowNode
 
 TIMEOUT_S: Final = 1.0  # nodes that have not answered by then are listed as missing
 NODES_MAX: Final = 100  # nodes that are queried; the rest are listed as missing

@@ -11,10 +11,10 @@ from collections.abc import Iterable
 from itertools import cycle
 from typing import Final
 
-from wampha.metrics import Counters, Distribution
+from wampha.base.clock import Cancellable, Clock
+from wampha.base.metrics import Counters, Distribution
+from wampha.base.status import DelaysStatus
 from wampha.observe.status.status import StatusSource
-from wampha.routing.ports import Cancellable, Clock
-from wampha.status import DelaysStatus
 
 _SAMPLES: Final = 20
 # A constant interval could always end between the pauses of a process that is throttled periodically.

@@ -6,8 +6,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
-from wampha.problems import PROBLEMS_MAX, Problem
-from wampha.status import NodeStatus
+from wampha.base.problems import PROBLEMS_MAX, Problem
+from wampha.base.status import NodeStatus
 
 _NAMED_MAX: Final = 10  # keys in a note, groups in a note, and nodes in a group
 

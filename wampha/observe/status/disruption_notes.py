@@ -1,4 +1,4 @@
-"""Turns the disruptions that processes have counted (`wampha/disruptions.py`) into the notes of the status.
+"""Turns the disruptions that processes have counted (`wampha/base/disruptions.py`) into the notes of the status.
 
 A process's tallies name users. They go only to nodes that ask for them, and never into `/status` as they are.
 """
@@ -9,9 +9,9 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
-from wampha.disruptions import DISRUPTION_TEXT_MAX, FRESH_MINUTES, Disruptions, Share
+from wampha.base.disruptions import DISRUPTION_TEXT_MAX, FRESH_MINUTES, Disruptions, Share
+from wampha.base.status import ClusterReport, NodeStatus, ShareStatus, TallyStatus
 from wampha.routing.failures import shortened
-from wampha.status import ClusterReport, NodeStatus, ShareStatus, TallyStatus
 
 _REPORTED_SHARES: Final = 3  # for each reason and process
 _NAMED_NODES: Final = 3

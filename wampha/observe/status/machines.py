@@ -10,8 +10,8 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-from wampha.problems import Problem
-from wampha.status import ClusterReport, NodeStatus
+from wampha.base.problems import Problem
+from wampha.base.status import ClusterReport, NodeStatus
 
 VARIABLE: Final = "WAMPHA_MACHINE"  # not a setting: all nodes share one file, which an earlier release must accept too
 _BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")

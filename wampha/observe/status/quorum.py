@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from wampha.status import ClusterReport
+from wampha.base.status import ClusterReport
 
 
 def absent_nodes(status: ClusterReport) -> list[str]:

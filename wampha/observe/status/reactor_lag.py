@@ -15,8 +15,8 @@ from bisect import bisect_left
 from itertools import pairwise
 from typing import Any, Final
 
-from wampha.metrics import Counters, Distribution
-from wampha.status import TurnsStatus
+from wampha.base.metrics import Counters, Distribution
+from wampha.base.status import TurnsStatus
 from wampha.system.logger import Logger
 from wampha.system.twisted_internals import watch_select
 

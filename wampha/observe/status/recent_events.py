@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from wampha.routing.ports import Clock
+from wampha.base.clock import Clock
 
 EVENTS_MAX: Final = 40
 

@@ -1,4 +1,4 @@
-"""Finds the slow data links of a cluster, and the node to drain, in the reports of `cluster/link_delays.py`.
+"""Finds the slow data links of a cluster, and the node to drain, in the reports of `links/link_delays.py`.
 
 Either end of a link can cause its delay. So a node is blamed only if it is an end of every slow link, and the links
 between the other nodes are known to be prompt.
@@ -10,12 +10,12 @@ from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
+from wampha.base.problems import Problem
+from wampha.base.status import SlowDataLinks
 from wampha.names.workers import node_of
-from wampha.problems import Problem
-from wampha.status import SlowDataLinks
 
 if TYPE_CHECKING:  # `wampha status` imports this module, and must start without the router's code
-    from wampha.cluster.frames import LateLink
+    from wampha.links.frames import LateLink
 
 _SLOW_S: Final = 2.5  # reports begin a second earlier, so equally busy links are all known before one is slow
 _NEGLIGIBLE_SHARE: Final = 0.5  # of the longest wait; a shorter wait elsewhere does not excuse a node

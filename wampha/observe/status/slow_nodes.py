@@ -10,9 +10,9 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
+from wampha.base.problems import Problem
+from wampha.base.status import DelaysStatus, NodeStatus, SlowNode
 from wampha.names.workers import node_of
-from wampha.problems import Problem
-from wampha.status import DelaysStatus, NodeStatus, SlowNode
 
 _SLOW_S: Final = 0.05  # the shortest wait for the CPU, or excess of a round trip, that is reported
 _SLOW_SYNC_S: Final = 0.25  # a healthy hard disk needs about a tenth of this

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from wampha.problems import Problem
-from wampha.status import NodeStatus
+from wampha.base.problems import Problem
+from wampha.base.status import NodeStatus
 
 _CONNECTIONS_MIN: Final = 50  # fewer are no load, and may share a node by chance
 _UNEVEN_SHARE: Final = 0.8  # a rolling restart leaves about 63 % on one of three nodes

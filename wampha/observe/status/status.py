@@ -12,12 +12,12 @@ from typing import Any, Final, Protocol
 import attrs
 import msgspec
 
-from wampha.routing.ports import Clock
-from wampha.routing.singletons import REALM as SINGLETONS
+from wampha.base.clock import Clock
+from wampha.base.status import NodeStatus
+from wampha.routing.proposals.singletons import REALM as SINGLETONS
 from wampha.state.machine import Machine
 from wampha.state.snapshot import Encoder
 from wampha.state.tables import Tables
-from wampha.status import NodeStatus
 
 _PROCESS: Final = Path("/proc/self")
 _PIECES_MAX: Final = 10  # snapshot pieces hashed per event-loop iteration, which takes less than 10 ms

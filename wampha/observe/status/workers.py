@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import Any
 
+from wampha.base.problems import Problem
+from wampha.base.status import ClusterReport, LinkStatus, NodeStatus, TurnsStatus, gauge_summaries, merged
 from wampha.names.workers import VOTERS, has_workers, node_of, nodes_in, worker_name
 from wampha.observe.status.quorum import linked_nodes
-from wampha.problems import Problem
-from wampha.status import ClusterReport, LinkStatus, NodeStatus, TurnsStatus, gauge_summaries, merged
 
 
 def merge_cluster_status(found: ClusterReport) -> ClusterReport:

@@ -28,6 +28,7 @@ import attrs
 import msgspec
 
 from wampha.auth.steps import CallProcedure, ProcedureResult
+from wampha.base.stall_tolerant_timer import StallTolerantTimer
 from wampha.errors import (
     Canceled,
     ConcurrencyReached,
@@ -45,8 +46,7 @@ from wampha.routing.ports import Ports
 from wampha.routing.realms.realms import NO_SUCH_REALM
 from wampha.routing.rpc.outcomes import CRASHES
 from wampha.routing.runtime.fair_queue import FairQueue, Path
-from wampha.routing.runtime.parts import Part
-from wampha.routing.stall_tolerant_timer import StallTolerantTimer
+from wampha.routing.runtime.life_cycle import Part
 from wampha.state.tables import Callee
 
 # These errors say nothing about the client. They come from the router, or from a procedure whose own call failed.

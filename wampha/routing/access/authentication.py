@@ -19,7 +19,8 @@ from wampha.auth.steps import Grant, LoginRequest, RandomSource, Steps, login_ex
 from wampha.auth.throttle import rate_limit_key
 from wampha.auth.ticket import METHOD as TICKET
 from wampha.auth.tls import METHOD as TLS
-from wampha.disruptions import Reason, User
+from wampha.base.clock import ThreadPool
+from wampha.base.disruptions import Reason, User
 from wampha.errors import LoginFailed, SessionRefused
 from wampha.messages.model import NO_OPTIONS
 from wampha.routing.access.auth_calls import AuthCalls
@@ -27,7 +28,7 @@ from wampha.routing.access.authorizer import Authorization
 from wampha.routing.access.cookies import KnownCookies
 from wampha.routing.access.internal_session import InternalSessions
 from wampha.routing.access.login_limits import LoginLimits
-from wampha.routing.ports import Client, Ports, Workers
+from wampha.routing.ports import Client, Ports
 from wampha.routing.realms.realm import Realm
 from wampha.routing.realms.realms import Realms
 from wampha.routing.rules.client_features import is_first_command_line
@@ -44,7 +45,7 @@ _FAILING: Final = Reason(
 class LoginSetup(NamedTuple):
     """The node's resources and settings for logins."""
 
-    workers: Workers
+    threads: ThreadPool
     random_source: RandomSource
     listener_auths: Sequence[ListenerAuth]  # of each listener; the list may grow, and an entry may change in place
     agent: str  # names the router in WELCOME
@@ -56,7 +57,7 @@ class Authentication:
     def __init__(
         self, ports: Ports, setup: LoginSetup, *, internal: InternalSessions, cookies: KnownCookies, realms: Realms
     ) -> None:
-        self.workers: Final = setup.workers
+        self.threads: Final = setup.threads
         self._rng: Final = setup.random_source
         self.questions: Final = AuthCalls(ports, internal)
         self._cookies: Final = cookies

@@ -23,16 +23,17 @@ import attrs
 import msgspec
 
 from wampha.auth.steps import CallProcedure, Grant, ProcedureResult
-from wampha.disruptions import Reason, User
+from wampha.base.clock import Clock
+from wampha.base.disruptions import Reason, User
+from wampha.base.metrics import Counters
 from wampha.errors import LASTING, RAISED, AuthorizationFailed, AwaitingAuthorization, NotAuthorized
 from wampha.messages.model import NO_OPTIONS, Options
 from wampha.messages.options import KEY_EXPIRES
-from wampha.metrics import Counters
 from wampha.names.uri import EXACT, OPEN_PROCEDURES
 from wampha.routing.access.auth_calls import AuthCall, AuthCalls
-from wampha.routing.decision import PendingDecision
-from wampha.routing.ports import Audit, Client, Clock, Outbox
+from wampha.routing.ports import Audit, Client, Outbox
 from wampha.routing.rules.permissions import PLAIN, REFUSED, REST, UNDECIDED, VERBS, Authorizer, Permissions, Verdict
+from wampha.routing.sessions.pending_decision import PendingDecision
 
 _VERDICTS_MAX: Final = 1000  # cached per session; a full cache drops the oldest
 _DENIALS: Final = (NotAuthorized.uri, "wamp.error.authorization_denied")  # errors that deny access

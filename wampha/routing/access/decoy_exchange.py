@@ -12,10 +12,11 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final, Protocol
 
+from wampha.base.clock import Clock
 from wampha.errors import Unavailable
-from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.order.confirmations import LogWaits
-from wampha.routing.ports import Clock, Ledger
+from wampha.routing.ports import Ledger
+from wampha.routing.queries.cluster_queries import ClusterQueries, QueryResult, Question
 
 _RETRY_S: Final = 1.0
 

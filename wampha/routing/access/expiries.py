@@ -11,8 +11,9 @@ from typing import Final
 
 import attrs
 
-from wampha.metrics import Counters
-from wampha.routing.ports import Clock, Time
+from wampha.base.clock import Clock
+from wampha.base.metrics import Counters
+from wampha.routing.ports import Time
 from wampha.routing.runtime.work import Steps, Work
 from wampha.routing.sessions.end_reasons import LOGIN_EXPIRED
 from wampha.routing.sessions.kill import SessionKiller

@@ -2,7 +2,7 @@
 
 A session ends if its realm or role was removed, or its principal changed. If only its role's permissions changed, the
 session stays and loses the subscriptions and registrations that are now forbidden, including pending ones. Its queued
-events and calls for those are removed too (`recall.py`). Other sessions are not affected.
+events and calls for those are removed too (`revoked_messages.py`). Other sessions are not affected.
 
 Realms take turns at these checks, and static permissions wait for no authorizer (protocol rule 392).
 """
@@ -18,15 +18,14 @@ import attrs
 
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.steps import is_untrusted
+from wampha.base.clock import Clock
 from wampha.errors import AwaitingAuthorization, NotAuthorized, SessionRefused
 from wampha.limits import Limits
 from wampha.names.uri import EXACT
 from wampha.routing.access.authentication import Authentication
 from wampha.routing.access.authorizer import Authorization
-from wampha.routing.access.recall import recall
 from wampha.routing.access.revalidation import GONE, NO_SUCH_PRINCIPAL, Revalidation
-from wampha.routing.decision import PendingDecision
-from wampha.routing.ports import Clock
+from wampha.routing.access.revoked_messages import recall
 from wampha.routing.realms.realm import Realm
 from wampha.routing.rules.permissions import Permissions, Rights
 from wampha.routing.runtime.fair_queue import FairQueue
@@ -34,6 +33,7 @@ from wampha.routing.runtime.work import NEW_RULES, Steps, Task, Work, in_steps
 from wampha.routing.sessions.end_reasons import Ending, EndReason
 from wampha.routing.sessions.entitlement import Entitlement
 from wampha.routing.sessions.kill import SessionKiller, weight_of
+from wampha.routing.sessions.pending_decision import PendingDecision
 from wampha.routing.sessions.session import Session
 
 CLOSE_REALM: Final = "wamp.close.close_realm"

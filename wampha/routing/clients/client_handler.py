@@ -23,6 +23,7 @@ from autobahn.wamp import message as autobahn
 from wampha.auth.cookie import LOGOUT
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.steps import Authenticate, SendChallenge
+from wampha.base.clock import Cancellable
 from wampha.errors import ProtocolViolation, SessionRefused, SessionUnavailable, Unavailable
 from wampha.messages.model import (
     NO_OPTIONS,
@@ -41,7 +42,7 @@ from wampha.names.uri import SESSION_STAY
 from wampha.routing.clients.early_refusal import early_refusal
 from wampha.routing.clients.login import Login
 from wampha.routing.clients.session_manager import SessionManager
-from wampha.routing.ports import Cancellable, Client
+from wampha.routing.ports import Client
 from wampha.routing.realms.realm import Realm
 from wampha.routing.replies import CALL, INVOCATION, notice, refusal
 from wampha.routing.resume.resumption import MoveDeclined, no_such_session

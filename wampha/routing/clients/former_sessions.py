@@ -18,13 +18,13 @@ import attrs
 
 from wampha.auth.steps import RandomSource
 from wampha.errors import SessionUnavailable, Unavailable
-from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.order.confirmations import Callback
 from wampha.routing.order.parts import OrderParts
 from wampha.routing.ports import Ports
+from wampha.routing.queries.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.realms.realm import Realm
-from wampha.routing.runtime.parts import Part
-from wampha.routing.runtime.rounds import SerialRequests
+from wampha.routing.runtime.life_cycle import Part
+from wampha.routing.runtime.serial_requests import SerialRequests
 from wampha.routing.sessions.end_reasons import REPLACED, Ending, EndReason
 from wampha.routing.sessions.kill import SessionKiller
 from wampha.routing.sessions.session import Session

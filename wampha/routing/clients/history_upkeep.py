@@ -12,14 +12,14 @@ from wampha.routing.order.pipeline import Pipelines
 from wampha.routing.ports import Ports
 from wampha.routing.realms.realm import Realm
 from wampha.routing.realms.realms import Realms
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.runtime.work import in_steps
 from wampha.routing.sessions.end_reasons import Ending, EndReason
 from wampha.routing.storage.declarations import Declarations
 from wampha.routing.storage.event_store_writer import EventStoreWriter
 from wampha.routing.storage.expiry import HistoryExpiry, JobKeyExpiry, RetainedExpiry
-from wampha.routing.storage.store_settings import Pattern
-from wampha.routing.storage.stores import RealmStores
+from wampha.routing.storage_settings.store_settings import Pattern
+from wampha.routing.storage_settings.stores import RealmStores
 
 _STEP_REALMS: Final = 200  # that look up their histories in one step
 _ORDER_ENDED: Final = Ending(

@@ -273,7 +273,7 @@ class Login:
                 return ProcedureResult(None if self._finished else step.run())
             return OVERLOADED
 
-        if not self._authentication.workers.run(work, done):
+        if not self._authentication.threads.run(work, done):
             done(OVERLOADED)
 
     def _computed(self, result: ProcedureResult) -> None:

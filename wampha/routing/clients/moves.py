@@ -17,12 +17,13 @@ from typing import Final
 
 import attrs
 
+from wampha.base.clock import Cancellable
 from wampha.errors import Unavailable
 from wampha.limits import KIB
 from wampha.names.workers import node_of
 from wampha.routing.access.authorizer import Authorization
-from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
-from wampha.routing.ports import Cancellable, Ports
+from wampha.routing.ports import Ports
+from wampha.routing.queries.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.realms.realm import Realm
 from wampha.routing.replies import notice
 from wampha.routing.resume.resume import ResumeCoordinator
@@ -31,9 +32,9 @@ from wampha.routing.rpc import moving_calls
 from wampha.routing.rpc.meta_procedures import MetaCall
 from wampha.routing.runtime.work import Steps, in_steps
 from wampha.routing.sessions.end_reasons import REBALANCED, STOPPING, Ending
+from wampha.routing.sessions.migration_state import OldSlots
 from wampha.routing.sessions.session import Connection, Session, audit_fields
 from wampha.routing.sessions.session_registry import SessionRegistry
-from wampha.routing.sessions.session_state import OldSlots
 
 STEP_S: Final = 3.0  # for the client to accept an offer, and again to use its token
 WAIT_S: Final = 5.0  # for an offer; so a drain begins its last session at most this long after `spread_s`

@@ -7,6 +7,8 @@ from typing import Any, Final
 
 from wampha.auth.cookie import is_cookie_login
 from wampha.auth.steps import Grant, LoginRequest, RealmGrant, is_untrusted, login_unavailable
+from wampha.base.clock import Cancellable
+from wampha.base.stall_tolerant_timer import StallTolerantTimer
 from wampha.errors import SessionRefused, SessionUnavailable, Unavailable
 from wampha.messages.model import Options, TextMap
 from wampha.names.peer import ClientAddress
@@ -19,10 +21,10 @@ from wampha.routing.access.revalidation import Revalidation, is_grant_valid
 from wampha.routing.clients.drain import SessionDrain
 from wampha.routing.clients.former_sessions import FormerSessions
 from wampha.routing.clients.moves import Moves, TakesSessions
-from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.order.kinds import END, MOOT, MOOT_IF_UNWATCHED, PASSES
 from wampha.routing.order.pipeline import Pipelines
-from wampha.routing.ports import Cancellable, Client, Ports
+from wampha.routing.ports import Client, Ports
+from wampha.routing.queries.cluster_queries import ClusterQueries
 from wampha.routing.realms.realm import Realm
 from wampha.routing.realms.realms import Realms
 from wampha.routing.resume.resume import ResumeCoordinator
@@ -30,7 +32,7 @@ from wampha.routing.resume.resumption import OFFERED
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rules.auth_procedures import COMPONENT
 from wampha.routing.rules.client_features import ClientFeatures
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.runtime.work import ENDS, in_steps
 from wampha.routing.sessions.close_reasons import count_close
 from wampha.routing.sessions.details_like_crossbar import added_details, welcome_authextra
@@ -47,7 +49,6 @@ from wampha.routing.sessions.end_reasons import (
 from wampha.routing.sessions.kill import SessionKiller
 from wampha.routing.sessions.session import NULL_CONNECTION, Connection, Session, audit_fields
 from wampha.routing.sessions.session_registry import SessionRegistry, join_of
-from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.routing.storage.event_keys import KEY_LIFETIME_S
 
 # WELCOME.Details.roles announces only features that a test covers.

@@ -11,13 +11,13 @@ from msgspec.structs import replace
 
 from wampha.auth.users import Name, User
 from wampha.errors import NotAuthorized, Unavailable, WampError
-from wampha.routing.inboxes.owned import OwnedInbox
+from wampha.routing.inboxes.owned_inbox import OwnedInbox
 from wampha.routing.inboxes.sweep import Sweep
 from wampha.routing.order.log_delivery import LogDelivery
 from wampha.routing.ports import Ports
 from wampha.routing.rules.inbox_limits import declared_limits, widest
-from wampha.routing.runtime.parts import Part
-from wampha.routing.runtime.rounds import SerialRequests
+from wampha.routing.runtime.life_cycle import Part
+from wampha.routing.runtime.serial_requests import SerialRequests
 from wampha.routing.runtime.work import Task
 from wampha.routing.sessions.session import Session
 from wampha.routing.storage.parts import StoreParts

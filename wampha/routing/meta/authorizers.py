@@ -9,7 +9,7 @@ from typing import Final
 from wampha.limits import Limits
 from wampha.routing.access.authorizer import Authorization
 from wampha.routing.access.policy_reload import PolicyReload
-from wampha.routing.cluster_queries import LINK_DECIDED_S, ClusterQueries, QueryResult, Question
+from wampha.routing.queries.cluster_queries import LINK_DECIDED_S, ClusterQueries, QueryResult, Question
 from wampha.routing.realms.realm import Realm
 from wampha.routing.rpc.meta_procedures import MetaCall
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from wampha.base.clock import Clock
 from wampha.errors import Unavailable
-from wampha.routing.ports import Clock
 from wampha.routing.realms.realm import Realm
 from wampha.routing.rpc.meta_procedures import MetaCall
 from wampha.routing.rpc.retirement import CalleeDrainState

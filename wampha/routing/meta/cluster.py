@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from wampha.names.workers import node_of, shown_address
-from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
-from wampha.routing.config_check import ConfigurationCheck, public_digest
 from wampha.routing.ports import Ports
+from wampha.routing.queries.cluster_queries import ClusterQueries, QueryResult, Question
+from wampha.routing.queries.config_check import ConfigurationCheck, public_digest
 from wampha.routing.realms.realms import Realms
 from wampha.routing.rpc.meta_procedures import MetaCall, Procedures
 from wampha.state.changes import NodeGone, NodeUp

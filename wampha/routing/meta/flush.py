@@ -4,16 +4,17 @@ from __future__ import annotations
 
 from typing import Final
 
+from wampha.base.clock import Cancellable
+from wampha.base.stall_tolerant_timer import StallTolerantTimer
 from wampha.errors import FeatureNotSupported
-from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.order.link_order import LinkOrder
-from wampha.routing.ports import Cancellable, Ports
+from wampha.routing.ports import Ports
+from wampha.routing.queries.cluster_queries import ClusterQueries
 from wampha.routing.resume.handing_over import LinkFlush
 from wampha.routing.resume.old_connections import OldConnections
 from wampha.routing.rpc.meta_procedures import MetaCall
-from wampha.routing.runtime.parts import Part
-from wampha.routing.runtime.rounds import SerialRequests
-from wampha.routing.stall_tolerant_timer import StallTolerantTimer
+from wampha.routing.runtime.life_cycle import Part
+from wampha.routing.runtime.serial_requests import SerialRequests
 
 
 class Flushes(Part):

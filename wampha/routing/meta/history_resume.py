@@ -25,7 +25,7 @@ from wampha.messages.payload import Payload
 from wampha.messages.values import JSON
 from wampha.names.patterns import covers, overlap
 from wampha.names.uri import EXACT, HISTORY_POSITION, HISTORY_RESUME, ID_MAX
-from wampha.routing.meta.events import describe, limit_of, result_of
+from wampha.routing.meta.history_events import describe, limit_of, result_of
 from wampha.routing.meta.history_search import Search
 from wampha.routing.meta.listing import match_of
 from wampha.routing.order.kinds import STORE_QUERY

@@ -9,7 +9,7 @@ from wampha.errors import NoSuchSession, PayloadSizeExceeded, Unavailable
 from wampha.names.patterns import PatternIndex
 from wampha.names.uri import EXACT, MATCHES, check_match
 from wampha.names.workers import nodes_in
-from wampha.routing.cluster_queries import QueryResult
+from wampha.routing.queries.cluster_queries import QueryResult
 from wampha.routing.rpc.meta_procedures import MetaCall
 from wampha.state.route_index import RouteIndex
 from wampha.state.tables import Registration, Route

@@ -17,8 +17,8 @@ import msgspec
 from wampha.names.uri import EXACT
 from wampha.routing.order.log_delivery import LogDelivery
 from wampha.routing.ports import Ports
-from wampha.routing.runtime.marks import Callback, Watermark
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
+from wampha.routing.runtime.watermark import Callback, Watermark
 from wampha.routing.sessions.session_updates import SessionUpdates
 from wampha.routing.storage import large_events
 from wampha.routing.storage.compat_settings import has_settings

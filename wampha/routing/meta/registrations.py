@@ -12,10 +12,10 @@ from typing import Any, Final
 from wampha.errors import NoSuchRegistration
 from wampha.names.timestamps import iso
 from wampha.names.uri import EXACT, is_reserved
-from wampha.routing.cluster_queries import ClusterQueries, Question
 from wampha.routing.meta.listing import answer_removal, ids_by_match, match_of
 from wampha.routing.meta.publishing import publish_here
 from wampha.routing.ports import Ports
+from wampha.routing.queries.cluster_queries import ClusterQueries, Question
 from wampha.routing.realms.realm import Realm
 from wampha.routing.rpc.meta_procedures import MetaCall
 from wampha.state.apply_registrations import MOVED

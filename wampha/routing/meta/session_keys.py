@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from wampha.auth.users import Name, User, kind_to_store
+from wampha.base.clock import Cancellable
 from wampha.errors import InvalidArgument, NotAuthorized, Unavailable, WampError
 from wampha.routing.clients.session_manager import SessionManager
 from wampha.routing.inboxes.inboxes import Inboxes
@@ -23,12 +24,12 @@ from wampha.routing.meta.sessions import undecided
 from wampha.routing.meta.testaments import count_added
 from wampha.routing.order.confirmations import AtIndex, Callback
 from wampha.routing.order.parts import OrderParts
-from wampha.routing.ports import Cancellable, Ports
+from wampha.routing.ports import Ports
 from wampha.routing.realms.realm import Realm
 from wampha.routing.realms.realms import Realms
 from wampha.routing.rpc.meta_procedures import MetaCall
-from wampha.routing.runtime.parts import Part
-from wampha.routing.runtime.rounds import SerialRequests
+from wampha.routing.runtime.life_cycle import Part
+from wampha.routing.runtime.serial_requests import SerialRequests
 from wampha.routing.runtime.work import ENDS, Task
 from wampha.routing.sessions.readindex import ReadIndex
 from wampha.routing.sessions.session import Session

@@ -12,11 +12,11 @@ from typing import Any, Final
 from wampha.errors import NoSuchSubscription
 from wampha.names.timestamps import iso
 from wampha.names.uri import is_reserved
-from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.meta.listing import answer_removal, ids_by_match, match_of
 from wampha.routing.meta.publishing import publish_here
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.subscription_events import ON_SUBSCRIBE, ON_UNSUBSCRIBE
+from wampha.routing.queries.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.realms.realm import Realm
 from wampha.routing.rpc.meta_procedures import MetaCall
 from wampha.routing.sessions.session import Session

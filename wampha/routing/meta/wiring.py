@@ -12,14 +12,12 @@ from typing import Any, Final, NamedTuple
 from wampha.names.patterns import matcher
 from wampha.names.uri import SESSION_DRAIN
 from wampha.routing.clients.session_manager import SessionManager
-from wampha.routing.cluster_queries import ClusterQueries
-from wampha.routing.config_check import ConfigurationCheck
 from wampha.routing.inboxes.inboxes import Inboxes
 from wampha.routing.meta import history_clear, registrations, subscriptions
 from wampha.routing.meta.authorizers import AuthorizerApi
 from wampha.routing.meta.callee_drain import drain_callee
 from wampha.routing.meta.cluster import ClusterApi
-from wampha.routing.meta.events import GET_EVENTS, HistoryApi
+from wampha.routing.meta.history_events import GET_EVENTS, HistoryApi
 from wampha.routing.meta.history_resume import ResumeApi
 from wampha.routing.meta.registrations import RegistrationApi
 from wampha.routing.meta.renewal import RenewalApi
@@ -33,9 +31,11 @@ from wampha.routing.order.last_events import LastEvents
 from wampha.routing.order.parts import OrderParts
 from wampha.routing.ports import Ports
 from wampha.routing.pubsub.subscription_events import ON_SUBSCRIBE, ON_UNSUBSCRIBE
+from wampha.routing.queries.cluster_queries import ClusterQueries
+from wampha.routing.queries.config_check import ConfigurationCheck
 from wampha.routing.realms.realm import Realm
 from wampha.routing.realms.realms import Realms
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.runtime.work import Steps
 from wampha.routing.sessions.readindex import ReadIndex
 from wampha.routing.storage.declarations import Declarations

@@ -7,10 +7,10 @@ from functools import partial
 from typing import Final
 
 from wampha.errors import Unavailable
-from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Ports
-from wampha.routing.runtime.marks import Watermark
-from wampha.routing.runtime.parts import Part
+from wampha.routing.queries.cluster_queries import ClusterQueries, QueryResult, Question
+from wampha.routing.runtime.life_cycle import Part
+from wampha.routing.runtime.watermark import Watermark
 from wampha.state.commands import Incarnation
 
 Callback = Callable[[], None]

@@ -9,8 +9,9 @@ from __future__ import annotations
 
 from typing import Final, Protocol
 
-from wampha.routing.ports import Cancellable, Ports
-from wampha.routing.stall_tolerant_timer import StallTolerantTimer
+from wampha.base.clock import Cancellable
+from wampha.base.stall_tolerant_timer import StallTolerantTimer
+from wampha.routing.ports import Ports
 from wampha.state.changes import Change, SessionLeft, TestamentsDue
 from wampha.state.commands import Incarnation
 

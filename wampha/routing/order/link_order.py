@@ -18,15 +18,16 @@ from typing import Final
 
 import msgspec
 
+from wampha.base.clock import Cancellable
+from wampha.base.stall_tolerant_timer import StallTolerantTimer
 from wampha.errors import Unavailable
 from wampha.messages.relayed import Query, QueryReply, Relayed, SessionsReported
-from wampha.routing.cluster_queries import SLOW_LINK_S, ClusterQueries, QueryResult, Question
 from wampha.routing.order.log_delivery import LogDelivery
-from wampha.routing.ports import Cancellable, Ports
-from wampha.routing.runtime.marks import Callback
-from wampha.routing.runtime.parts import Part
-from wampha.routing.runtime.rounds import SerialRequests
-from wampha.routing.stall_tolerant_timer import StallTolerantTimer
+from wampha.routing.ports import Ports
+from wampha.routing.queries.cluster_queries import SLOW_LINK_S, ClusterQueries, QueryResult, Question
+from wampha.routing.runtime.life_cycle import Part
+from wampha.routing.runtime.serial_requests import SerialRequests
+from wampha.routing.runtime.watermark import Callback
 from wampha.state.changes import EventsStored
 from wampha.state.commands import LIMITED_TURNS_SINCE, Incarnation
 from wampha.state.stored_event import position_at

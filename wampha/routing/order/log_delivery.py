@@ -10,11 +10,11 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple, Protocol
 
+from wampha.routing.order.early_events import EarlyEventWaits
 from wampha.routing.order.pace import StoreThrottling
-from wampha.routing.order.turns import EarlyEventWaits
 from wampha.routing.ports import Ports
-from wampha.routing.runtime.marks import Callback, Watermark
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
+from wampha.routing.runtime.watermark import Callback, Watermark
 from wampha.state.changes import EventsStored
 from wampha.state.commands import Incarnation, KeptEvent
 from wampha.state.stored_event import PLACES, StoredEvent, order_at, position_at

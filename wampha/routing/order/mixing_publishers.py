@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple, Protocol
 
-from wampha.disruptions import Identity, Reason, User
+from wampha.base.disruptions import Identity, Reason, User
 from wampha.names.workers import node_of
 from wampha.routing.order.log_delivery import LogDelivery
 from wampha.routing.ports import Ports
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 
 _NOTICED_S: Final = 1.0  # a healthy link needs a fraction of this; a longer wait counts once in each such period
 _MIXED_EVENTS: Final = Reason(

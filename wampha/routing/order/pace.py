@@ -11,9 +11,9 @@ from contextlib import suppress
 from typing import Final
 
 from wampha.errors import Unavailable
-from wampha.routing.cluster_queries import ClusterQueries, Question
 from wampha.routing.ports import Ports
-from wampha.routing.runtime.parts import Part
+from wampha.routing.queries.cluster_queries import ClusterQueries, Question
+from wampha.routing.runtime.life_cycle import Part
 
 _PAUSE_S: Final = 0.3  # a node that asks again every `_REPEAT_S` extends it without a break
 _REPEAT_S: Final = 0.1

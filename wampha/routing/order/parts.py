@@ -6,7 +6,6 @@ from collections.abc import Callable, Container
 from functools import partial
 from typing import Final
 
-from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.order.confirmations import AtIndex, Callback, Confirmations, LogWaits
 from wampha.routing.order.disk_waits import DiskWaits
 from wampha.routing.order.link_order import LinkOrder
@@ -16,9 +15,10 @@ from wampha.routing.order.pace import StoreThrottling
 from wampha.routing.order.pipeline import Pipelines
 from wampha.routing.order.rewrite_pause import RewritePause
 from wampha.routing.ports import Ports
-from wampha.routing.reconciler import Rows
-from wampha.routing.runtime.parts import Group
-from wampha.routing.singletons import Singletons
+from wampha.routing.proposals.reconciler import Rows
+from wampha.routing.proposals.singletons import Singletons
+from wampha.routing.queries.cluster_queries import ClusterQueries
+from wampha.routing.runtime.life_cycle import Group
 from wampha.state.commands import Incarnation
 
 

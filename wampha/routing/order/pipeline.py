@@ -26,7 +26,7 @@ from wampha.limits import KIB
 from wampha.routing.order.kinds import ADD, END, EVENT, FORCE, PASSES, STORE, UNNOTICED, Kinds
 from wampha.routing.ports import Client, Ports
 from wampha.routing.rules.permissions import Rights
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 
 _PIPELINE_BYTES_MAX: Final = 64 * KIB  # of a session's messages; above this, the router stops reading from its client
 _PORTION_S: Final = 0.005  # time for waiting messages per event-loop iteration; one event may have very many receivers

@@ -6,11 +6,11 @@ import math
 from functools import partial
 from typing import Final
 
-from wampha.routing.cluster_queries import ClusterQueries, QueryResult
 from wampha.routing.order.disk_waits import SyncJournal
 from wampha.routing.order.pace import StoreThrottling
 from wampha.routing.ports import Ports
-from wampha.routing.runtime.parts import Part
+from wampha.routing.queries.cluster_queries import ClusterQueries, QueryResult
+from wampha.routing.runtime.life_cycle import Part
 from wampha.state.commands import Incarnation
 
 _ASK_S: Final = 0.5  # between two questions to a voter

@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import Final, Protocol, cast
 
 from wampha.routing.ports import Ledger, Ports
-from wampha.routing.reconciler import RowKey, Rows, Want, Watcher
+from wampha.routing.proposals.reconciler import RowKey, Rows, Want, Watcher
 from wampha.state.commands import AddRoute, RemoveRoute
 
 

@@ -15,7 +15,7 @@ from wampha.names.attributes import AttributeIndex
 from wampha.names.filters import REST, FilterIndex
 from wampha.names.uri import EXACT, is_reserved
 from wampha.routing import replies
-from wampha.routing.reconciler import RowKey
+from wampha.routing.proposals.reconciler import RowKey
 from wampha.routing.sessions.pending_requests import MigratingRequest
 from wampha.routing.sessions.receiver_filter import ReceiverFilter
 from wampha.routing.sessions.session import PendingRequest, Session
@@ -23,7 +23,7 @@ from wampha.state.commands import Outcome
 
 _ALL: Final = (REST,)
 _FEW: Final = 16  # members; scanning that many is as fast as an index
-_IS_GUEST: Final = attrgetter("features.subscriber_pulls_retained")
+_IS_PROTOCOL_CLIENT: Final = attrgetter("features.subscriber_pulls_retained")
 _AUTHID: Final = attrgetter("authid")
 
 
@@ -169,8 +169,11 @@ class Subscription:
         return _permitted(members, topic) if self.key.match != EXACT and self._subscriptions.filtered else (*members,)
 
     def listeners(self) -> Collection[Session]:
-        """Return the members that get the router's own events. A guest's pattern must name the first component."""
-        return self._indexed().having(_IS_GUEST, (False,)) if self.key.uri[:1] in ("", ".") else self.members
+        """Return the members that get the router's own events.
+
+        A protocol client's pattern must name the first component.
+        """
+        return self._indexed().having(_IS_PROTOCOL_CLIENT, (False,)) if self.key.uri[:1] in ("", ".") else self.members
 
     def members_of(self, authid: str) -> Collection[Session]:
         if len(self.members) > _FEW:

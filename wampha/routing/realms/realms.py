@@ -20,7 +20,7 @@ from wampha.routing.realms.catalog import RealmCatalog
 from wampha.routing.realms.realm import Realm
 from wampha.routing.rules.permissions import Authorizer
 from wampha.routing.rules.realm_rules import RealmRules, RealmTemplate
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.runtime.work import in_steps
 from wampha.state.commands import JOB_KEYS
 

@@ -53,7 +53,10 @@ def missing_ordered(realm: Realm, tables: Tables, after: int) -> Iterator[Sessio
 
 
 def missing_deletions(realm: Realm, former: Tables, tables: Tables) -> Iterator[Iterable[Session]]:
-    """Yield, in small steps, the guests that subscribe to a retained topic that is gone. They get no `on_gap`."""
+    """Yield, in small steps, the protocol clients that subscribe to a retained topic that is gone.
+
+    They get no `on_gap`.
+    """
     unchecked = dict(realm.subscriptions.by_id)
     routes = tables.routes.get(realm.name)
     retained = (tables.kept.of(realm.name) or Archive()).retained

@@ -18,19 +18,19 @@ from typing import Final, NamedTuple, Protocol
 import attrs
 import msgspec
 
+from wampha.base.clock import Cancellable, Clock
+from wampha.base.stall_tolerant_timer import StallTolerantTimer
 from wampha.errors import Unavailable
 from wampha.messages.payload import Payload
 from wampha.names.workers import node_of
-from wampha.routing.cluster_queries import LINK_DECIDED_S, SLOW_LINK_S, ClusterQueries, QueryResult
 from wampha.routing.order.link_order import Passed
-from wampha.routing.ports import Cancellable, Clock, Ledger, Ports
+from wampha.routing.ports import Ledger, Ports
+from wampha.routing.queries.cluster_queries import LINK_DECIDED_S, SLOW_LINK_S, ClusterQueries, QueryResult
 from wampha.routing.replies import refusal
 from wampha.routing.resume.resumption import ResumableEnder, ResumeServices, Resumption
 from wampha.routing.rpc import moving_calls
 from wampha.routing.sessions.end_reasons import LOST_IN_MIGRATION
-from wampha.routing.sessions.session import Session
-from wampha.routing.sessions.session_registry import Key
-from wampha.routing.sessions.session_state import (
+from wampha.routing.sessions.migration_state import (
     CutSession,
     LeaveSession,
     PausedSessionAnswer,
@@ -42,7 +42,8 @@ from wampha.routing.sessions.session_state import (
     WaitingPiece,
     write,
 )
-from wampha.routing.stall_tolerant_timer import StallTolerantTimer
+from wampha.routing.sessions.session import Session
+from wampha.routing.sessions.session_registry import Key
 from wampha.state.commands import Incarnation
 from wampha.state.session_updates import End
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from wampha.routing.cluster_queries import LINK_DECIDED_S, ClusterQueries, QueryResult
 from wampha.routing.ports import Ports
+from wampha.routing.queries.cluster_queries import LINK_DECIDED_S, ClusterQueries, QueryResult
+from wampha.routing.sessions.migration_state import OldSlots
 from wampha.routing.sessions.session import Session
-from wampha.routing.sessions.session_state import OldSlots
 from wampha.state.commands import Incarnation
 
 _RETRY_S: Final = 0.1  # delay before asking a node again that did not answer

@@ -20,8 +20,8 @@ from wampha.routing.access.cookies import KnownCookies
 from wampha.routing.access.policy_reload import PolicyReload
 from wampha.routing.access.resume_tokens import cookie_of, digest_of
 from wampha.routing.access.revalidation import check_resume
-from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.ports import Client, Ports
+from wampha.routing.queries.cluster_queries import ClusterQueries
 from wampha.routing.realms.realm import Realm
 from wampha.routing.realms.realms import Realms
 from wampha.routing.resume.handing_over import HandOffs
@@ -45,9 +45,9 @@ from wampha.routing.sessions.close_reasons import count_close
 from wampha.routing.sessions.details_like_crossbar import connection_details
 from wampha.routing.sessions.end_reasons import LOGGED_OUT, LOST, Ending
 from wampha.routing.sessions.kill import SessionEnder, SessionKiller
+from wampha.routing.sessions.migration_state import Remainder
 from wampha.routing.sessions.session import Connection, Session, audit_fields
 from wampha.routing.sessions.session_registry import Key, SessionRegistry, join_of
-from wampha.routing.sessions.session_state import Remainder
 from wampha.state.commands import Incarnation
 from wampha.state.session_updates import Modify
 

@@ -16,15 +16,17 @@ from typing import Any, Final, NamedTuple, Protocol
 
 import attrs
 
-from wampha.disruptions import Reason
+from wampha.base.clock import Cancellable
+from wampha.base.disruptions import Reason
+from wampha.base.stall_tolerant_timer import StallTolerantTimer
 from wampha.errors import SessionRefused, SessionUnavailable, Unavailable
 from wampha.messages.model import Options
 from wampha.routing.access.authentication import Authentication
 from wampha.routing.access.cookies import KnownCookies
 from wampha.routing.access.resume_tokens import digest_of, make_token
 from wampha.routing.access.revalidation import authenticator_digest, evidence_of
-from wampha.routing.cluster_queries import ClusterQueries
-from wampha.routing.ports import Cancellable, Ports
+from wampha.routing.ports import Ports
+from wampha.routing.queries.cluster_queries import ClusterQueries
 from wampha.routing.realms.realm import Realm
 from wampha.routing.resume.session_outbox import SessionOutbox
 from wampha.routing.rules.client_features import ClientFeatures
@@ -34,7 +36,6 @@ from wampha.routing.sessions.end_reasons import NOT_RESUMED, OVERFLOWED, Ending
 from wampha.routing.sessions.session import Connection, Session
 from wampha.routing.sessions.session_registry import Key
 from wampha.routing.sessions.session_updates import SessionUpdates
-from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.state.session_updates import Evidence
 
 OFFERED: Final = "x_resumable_sessions"  # in WELCOME.Details if the realm allows resuming: the grace period in seconds

@@ -18,10 +18,11 @@ from typing import Any, Final, Protocol
 import msgspec
 
 from wampha.auth.steps import BrowserCookie, Certificate, no_channel
+from wampha.base.clock import Cancellable, Clock
 from wampha.messages.headers import Unwanted, header_of
 from wampha.messages.model import Event, Interrupt, Invocation
 from wampha.names.peer import ClientAddress
-from wampha.routing.ports import Cancellable, Client, Clock
+from wampha.routing.ports import Client
 from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.routing.runtime.work import Steps, Work
 

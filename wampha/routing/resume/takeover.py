@@ -20,21 +20,21 @@ from typing import Any, Final, Protocol
 
 import attrs
 
+from wampha.base.clock import Cancellable
+from wampha.base.stall_tolerant_timer import StallTolerantTimer
 from wampha.errors import SessionRefused, SessionUnavailable, Unavailable
 from wampha.messages.model import Revoked
 from wampha.routing.access.resume_tokens import digest_of, home_of
 from wampha.routing.access.revalidation import AwaitingKeys, readmit
-from wampha.routing.cluster_queries import LINK_DECIDED_S, QueryResult, Question
-from wampha.routing.ports import Cancellable, Ports
+from wampha.routing.ports import Ports
+from wampha.routing.queries.cluster_queries import LINK_DECIDED_S, QueryResult, Question
 from wampha.routing.realms.realm import Realm
 from wampha.routing.replies import revocation
 from wampha.routing.resume.handing_over import UNKNOWN_S, LinkFlush, Nodes
 from wampha.routing.resume.resumption import MoveDeclined, ResumeServices, Resumption, is_planned_move, no_such_session
 from wampha.routing.resume.session_outbox import REPLAYS
 from wampha.routing.rules.client_features import ClientFeatures
-from wampha.routing.sessions.session import Connection, Session
-from wampha.routing.sessions.session_registry import Key
-from wampha.routing.sessions.session_state import (
+from wampha.routing.sessions.migration_state import (
     CutSession,
     LeaveSession,
     PausedSessionAnswer,
@@ -47,7 +47,8 @@ from wampha.routing.sessions.session_state import (
     WaitingPiece,
     WaitingReader,
 )
-from wampha.routing.stall_tolerant_timer import StallTolerantTimer
+from wampha.routing.sessions.session import Connection, Session
+from wampha.routing.sessions.session_registry import Key
 from wampha.state.apply_registrations import FORCED
 from wampha.state.commands import Incarnation
 

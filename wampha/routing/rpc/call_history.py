@@ -7,9 +7,9 @@ import math
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
+from wampha.base.clock import Clock
 from wampha.errors import Canceled, ConcurrencyReached, NoAvailableCallee, NoSuchProcedure, Unavailable, WampError
 from wampha.messages.payload import Payload
-from wampha.routing.ports import Clock
 from wampha.state.tables import Callee
 
 

@@ -6,7 +6,7 @@ import heapq
 from collections.abc import Callable
 from typing import Final, Generic, TypeVar
 
-from wampha.routing.ports import Cancellable, Clock
+from wampha.base.clock import Cancellable, Clock
 
 MILLISECOND_S: Final = 0.001  # the specification's unit for the `timeout` option
 _AHEAD_MAX_S: Final = 3600.0  # longest timer delay; later deadlines are checked again then

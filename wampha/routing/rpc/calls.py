@@ -14,11 +14,11 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
+from wampha.base.metrics import MEASURES
 from wampha.errors import Canceled, TimedOut, Unavailable, WampError
 from wampha.messages.model import NO_OPTIONS, Call, Error, Interrupt, Options, Result
 from wampha.messages.payload import Payload
 from wampha.messages.relayed import CallEnd, CancelInvoke, Reply
-from wampha.metrics import MEASURES
 from wampha.routing.ports import Client, Ports
 from wampha.routing.replies import BY_ROUTER, CALL, error_payload, refusal
 from wampha.routing.rpc.call_history import NotTaken

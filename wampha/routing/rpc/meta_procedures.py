@@ -11,15 +11,15 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
 
+from wampha.base.metrics import Counters
 from wampha.errors import AwaitingAuthorization, FeatureNotSupported, InvalidArgument, WampError
 from wampha.messages.model import NO_OPTIONS
 from wampha.messages.payload import Payload, Untranscodable
-from wampha.metrics import Counters
 from wampha.names.uri import HISTORY_POSITION, is_reserved
 from wampha.names.workers import nodes_in
-from wampha.routing.cluster_queries import QueryResult
 from wampha.routing.order.kinds import QUERY, TRAFFIC
 from wampha.routing.ports import Ports
+from wampha.routing.queries.cluster_queries import QueryResult
 from wampha.routing.rpc import call_limit
 from wampha.routing.rpc.call_history import not_registered
 from wampha.routing.rpc.call_states import InRouter, PendingCall

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, Protocol
 
-from wampha.routing.cluster_queries import ClusterQueries
-from wampha.routing.gaps import MessageLossNotifier
 from wampha.routing.ports import Ports
+from wampha.routing.queries.cluster_queries import ClusterQueries
+from wampha.routing.queries.gaps import MessageLossNotifier
 from wampha.routing.rpc.call_answers import CallAnswers
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.choice.away_callees import AwayCallees
@@ -22,7 +22,7 @@ from wampha.routing.rpc.waiting.free_slots import FreeSlots, SlotHost
 from wampha.routing.rpc.waiting.largest_users import LargestUsers
 from wampha.routing.rpc.waiting.restarts import Restarts
 from wampha.routing.rules.procedure_rules import ProcedureRule
-from wampha.routing.runtime.parts import Group
+from wampha.routing.runtime.life_cycle import Group
 
 
 class CallHost(SlotHost, HealthHost, Protocol):

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Final
 
+from wampha.base.clock import Clock
 from wampha.names.uri import EXACT
-from wampha.routing.ports import Clock
 from wampha.routing.rpc.call_states import Running
 from wampha.routing.rpc.invocations import Callees
 from wampha.routing.rpc.registrations import LocalRegistration, LocalRegistrations

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from wampha.routing.storage.stores import Stores
+from wampha.routing.storage_settings.stores import Stores
 from wampha.state.inbox_requests import InboxLimits
 
 # The names under which nodes declare them. Other releases read these.

@@ -11,9 +11,10 @@ from __future__ import annotations
 import math
 from typing import Final, NoReturn
 
+from wampha.base.clock import Cancellable, Clock
+from wampha.base.metrics import Counters
 from wampha.errors import TooFast
-from wampha.metrics import Counters
-from wampha.routing.ports import Cancellable, Clock, Outbox
+from wampha.routing.ports import Outbox
 
 _BATCH_S: Final = 0.05  # a paused session waits for this much allowance, so that not every message needs a timer
 _UPKEEP_PER_S: Final = 5.0  # the client libraries make one call per heartbeat, and a few after a login

@@ -11,7 +11,7 @@ from wampha.routing.rules.client_features import UndeclaredFeaturePolicy
 from wampha.routing.rules.permissions import Authorizer, Permissions
 from wampha.routing.rules.procedure_rules import ProcedureRule
 from wampha.routing.rules.slow_policy import SlowPolicy
-from wampha.routing.storage.store_settings import EventLimit, Pattern, QueueRule, Section
+from wampha.routing.storage_settings.store_settings import EventLimit, Pattern, QueueRule, Section
 from wampha.state.commands import ExtendedHistorySpec, HistorySpec
 
 

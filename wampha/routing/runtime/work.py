@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from typing import Final, NamedTuple, Protocol, TypeVar
 
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.state.disposal import DISPOSAL
 
 SLICE_S: Final = 0.01  # of work; the step that exceeds it is the last one before a pause

@@ -16,7 +16,7 @@ from wampha.routing.order.kinds import REMOVAL
 from wampha.routing.order.parts import OrderParts
 from wampha.routing.order.pipeline import Step
 from wampha.routing.ports import Ports
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.sessions.readindex import ReadIndex
 from wampha.routing.sessions.session import Session
 from wampha.routing.sessions.session_updates import SessionUpdates

@@ -1,4 +1,4 @@
-"""Gives each unplanned end of a session's connection a reason for the status (`wampha/disruptions.py`)."""
+"""Gives each unplanned end of a session's connection a reason for the status (`wampha/base/disruptions.py`)."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from typing import Final
 
 from wampha.auth.anonymous import METHOD as ANONYMOUS
-from wampha.disruptions import Identity, Reason, User
-from wampha.problems import Problems
+from wampha.base.disruptions import Identity, Reason, User
+from wampha.base.problems import Problems
 from wampha.routing.sessions.end_reasons import LOGIN_EXPIRED, REPLACED, SESSIONS_REPLACED, SILENT, Ending, EndReason
 from wampha.routing.sessions.session import Session
 
@@ -57,7 +57,9 @@ _BY_CAUSE: Final[Mapping[EndReason, Reason | None]] = {
 def count_close(problems: Problems, session: Session, ending: Ending) -> None:
     """Count the end of a session or of its connection. Call this while the session still has its calls."""
     is_drained = session.departure is not None
-    is_offline = session.client.peer.endpoint == "offline"  # the end of a guest's connection was counted before
+    is_offline = (
+        session.client.peer.endpoint == "offline"
+    )  # the end of a protocol client's connection was counted before
     if ending.is_routine or is_drained or is_offline:
         return
     cause = _cause_of(ending)

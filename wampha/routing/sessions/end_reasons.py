@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from wampha.auth.cookie import LOGOUT
-from wampha.disruptions import Reason
+from wampha.base.disruptions import Reason
 from wampha.errors import Unavailable
 from wampha.state import session_updates
 

@@ -7,6 +7,7 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
+from wampha.base.clock import Cancellable, Clock
 from wampha.errors import ProcedureAlreadyExists, ProtocolViolation, Unavailable, WampError
 from wampha.messages.model import Call, Error, InvalidPayload, Options, Publish, Register, Subscribe
 from wampha.messages.payload import NOTHING, Payload
@@ -14,7 +15,6 @@ from wampha.names.uri import EXACT, OPEN_PROCEDURES, UriRules, check_match, chec
 from wampha.routing.order import kinds
 from wampha.routing.order.kinds import ADD, ADD_IF_WATCHED, ANSWER, REMOVAL, STARTED, STARTS_PAST, STORE, Kinds
 from wampha.routing.order.pipeline import Pipeline, Step
-from wampha.routing.ports import Cancellable, Clock
 from wampha.routing.rules.feeds import permission_for
 from wampha.routing.rules.permissions import Permissions
 from wampha.routing.sessions.session import Session

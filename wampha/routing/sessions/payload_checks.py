@@ -17,9 +17,9 @@ from wampha.auth.steps import CallProcedure, ProcedureResult
 from wampha.errors import LASTING, AwaitingAuthorization, InvalidArgument, Unavailable, WampError
 from wampha.messages.model import Options
 from wampha.messages.payload import Payload
-from wampha.routing.decision import PendingDecision
 from wampha.routing.ports import Ports
 from wampha.routing.rules.permissions import Verdict
+from wampha.routing.sessions.pending_decision import PendingDecision
 from wampha.routing.sessions.session import Session
 
 _KEPT_S: Final = 1.0  # an answer that no message fetches is dropped after one to two such intervals

@@ -11,7 +11,7 @@ from wampha.routing.order.kinds import REMOVAL
 from wampha.routing.order.parts import OrderParts
 from wampha.routing.ports import Ports
 from wampha.routing.replies import REGISTER, SUBSCRIBE, UNREGISTER
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.sessions.session import PendingRequest, Session, no_cleanup
 
 _NAMES: Final = {SUBSCRIBE: "subscribe", REGISTER: "register", UNREGISTER: "unregister"}
@@ -100,7 +100,7 @@ class PendingRequests(Part):
         self._counters.add("wants_timed_out")
         limit = self._limits.decide_timeout_s
         message = f"The cluster did not confirm this request within {limit:g} seconds; try again later."
-        is_guest = pending_request.session.features.subscriber_pulls_retained
-        error = Unavailable(message, TRANSIENT if is_guest else None)
+        is_protocol_client = pending_request.session.features.subscriber_pulls_retained
+        error = Unavailable(message, TRANSIENT if is_protocol_client else None)
         self._failures.add_refusal(pending_request.session, _NAMES.get(pending_request.code, "request"), "", error)
         pending_request.deny(error)

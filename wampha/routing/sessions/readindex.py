@@ -15,14 +15,14 @@ from typing import Final
 
 import attrs
 
+from wampha.base.stall_tolerant_timer import StallTolerantTimer
 from wampha.errors import Unavailable
-from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.order.parts import OrderParts
 from wampha.routing.ports import Ports
-from wampha.routing.runtime.parts import Part
-from wampha.routing.runtime.rounds import SerialRequests
+from wampha.routing.queries.cluster_queries import ClusterQueries, QueryResult, Question
+from wampha.routing.runtime.life_cycle import Part
+from wampha.routing.runtime.serial_requests import SerialRequests
 from wampha.routing.sessions.session_updates import SessionUpdates
-from wampha.routing.stall_tolerant_timer import StallTolerantTimer
 from wampha.state.commands import Incarnation
 
 Read = Callable[[tuple[str, ...]], None]  # gets the names of the nodes whose changes may be missing

@@ -16,7 +16,7 @@ import msgspec
 from wampha.auth.digests import with_expiry
 from wampha.names.peer import ClientAddress
 from wampha.routing.ports import Ports
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.sessions.end_reasons import ID_TAKEN, LOST_IN_MIGRATION, Ending, EndReason
 from wampha.routing.sessions.kill import SessionKiller
 from wampha.routing.sessions.session import Session

@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from typing import Final
 
 from wampha.routing.ports import Ports
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 
 _INTERVAL_S: Final = 10.0  # between two records for one setting
 _NAMED_REALMS: Final = 5  # per record; one template's setting may cut thousands

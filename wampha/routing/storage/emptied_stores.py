@@ -7,7 +7,7 @@ from typing import Final
 
 from wampha.names.patterns import PatternIndex
 from wampha.routing.ports import Ports
-from wampha.routing.storage.store_settings import Pattern
+from wampha.routing.storage_settings.store_settings import Pattern
 
 
 class EmptiedStores:

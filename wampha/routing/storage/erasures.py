@@ -14,7 +14,7 @@ from wampha.names.patterns import matcher, overlap
 from wampha.names.uri import EXACT, PREFIX
 from wampha.routing.order.confirmations import LogWaits
 from wampha.routing.ports import Ports
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.runtime.work import SLICE_S, Steps, Task
 from wampha.routing.storage.event_store_writer import EventStoreWriter
 from wampha.routing.storage.posting import Posting

@@ -17,13 +17,13 @@ import msgspec
 from wampha.errors import NodeBehind
 from wampha.limits import KIB
 from wampha.names.uri import EXACT
-from wampha.routing.log_writer import LogWriter
+from wampha.routing.order.early_events import HasTurn
 from wampha.routing.order.link_order import LinkOrder
 from wampha.routing.order.log_delivery import LogDelivery
 from wampha.routing.order.pace import StoreThrottling
-from wampha.routing.order.turns import HasTurn
 from wampha.routing.ports import Ports
-from wampha.routing.runtime.rounds import SerialRequests
+from wampha.routing.proposals.log_writer import LogWriter
+from wampha.routing.runtime.serial_requests import SerialRequests
 from wampha.routing.storage.event_batch import DELIVERED, DROPPED, OF_INBOXES, PACING, PROPOSED, EventBatch
 from wampha.routing.storage.gathering import BatchingDelay
 from wampha.routing.storage.large_events import retained_bytes_max

@@ -7,12 +7,12 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import Final
 
+from wampha.base.problems import PROBLEMS_MAX, Problem
 from wampha.names.workers import node_of
-from wampha.problems import PROBLEMS_MAX, Problem
 from wampha.routing.ports import Ports
 from wampha.routing.runtime.work import Steps, Task
 from wampha.routing.storage.large_events import limited_bytes, limited_retained_bytes
-from wampha.routing.storage.store_settings import Pattern
+from wampha.routing.storage_settings.store_settings import Pattern
 from wampha.state.commands import ExtendedHistorySpec
 from wampha.state.history import History
 

@@ -13,7 +13,7 @@ from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
 
-from wampha.metrics import Cut
+from wampha.base.metrics import Cut
 from wampha.routing.ports import Ports
 from wampha.routing.runtime.work import Steps, Task
 from wampha.routing.storage.declarations import Declarations

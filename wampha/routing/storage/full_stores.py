@@ -10,7 +10,7 @@ import attrs
 
 from wampha.names.uri import EXACT
 from wampha.routing.ports import Ports
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.runtime.work import Steps, Task
 from wampha.routing.storage.store_users import HISTORY, NEARLY_FULL, LargestUser, StoreId, StoreUsage, StoreUsageByUser
 

@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sized
 from typing import Final
 
+from wampha.base.clock import Cancellable
 from wampha.messages.model import Publish
-from wampha.routing.ports import Cancellable, Ports
+from wampha.routing.ports import Ports
 from wampha.routing.sessions.message_steps import weight_of
 from wampha.state.stored_event import LARGE_BYTES
 

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from wampha.names.patterns import matcher
 from wampha.routing.ports import Time
-from wampha.routing.storage.stores import RealmStores
+from wampha.routing.storage_settings.stores import RealmStores
 from wampha.state.commands import ExtendedHistorySpec, HistorySpec
 from wampha.state.event_table import Archive
 from wampha.state.history import DROPS_MAX, History

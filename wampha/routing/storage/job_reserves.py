@@ -11,7 +11,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from wampha.routing.ports import Ports
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.storage.store_users import NEARLY_FULL, Publisher, StoreId, StoreUsageByUser
 from wampha.state.apply_jobs import queue_bytes
 from wampha.state.commands import JOBS, HistorySpec, KeptEvent

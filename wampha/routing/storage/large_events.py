@@ -16,7 +16,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from wampha.limits import WHOLE_EVENT_BYTES
-from wampha.routing.storage.stores import Stores
+from wampha.routing.storage_settings.stores import Stores
 from wampha.state.apply_histories import first_with_key
 from wampha.state.batch_notes import DropOldestLarge
 from wampha.state.commands import Clear, EventToStore, ExtendedEventToStore, HistorySpec, KeptEvent

@@ -7,7 +7,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from wampha.routing.storage.large_events import limited_bytes
-from wampha.routing.storage.stores import Stores
+from wampha.routing.storage_settings.stores import Stores
 from wampha.state.commands import ExtendedHistorySpec, HistorySpec
 from wampha.state.event_table import Archive
 from wampha.state.stored_event import OVERHEAD_BYTES

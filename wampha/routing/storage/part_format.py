@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
+from wampha.base.problems import Problem
 from wampha.limits import WHOLE_EVENT_BYTES
-from wampha.problems import Problem
 from wampha.routing.ports import Ports
 from wampha.routing.storage.settings_exchange import nodes_have
 from wampha.state.commands import PARTS_SINCE, Outcome, UseParts, oldest_release

@@ -17,7 +17,7 @@ from wampha.errors import NodeBehind
 from wampha.limits import KIB, MIB, WHOLE_EVENT_BYTES
 from wampha.routing.order.pace import StoreThrottling
 from wampha.routing.ports import Ports
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.sessions.message_steps import weight_of
 from wampha.routing.storage.publication import Publication
 from wampha.state.commands import EventToStore, KeptEvent, Outcome, StoreBatch, StorePart

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.order.parts import OrderParts
 from wampha.routing.ports import Ports
-from wampha.routing.runtime.parts import Group
+from wampha.routing.queries.cluster_queries import ClusterQueries
+from wampha.routing.runtime.life_cycle import Group
 from wampha.routing.storage.cut_log import CutLog
 from wampha.routing.storage.erasures import Erasures
 from wampha.routing.storage.event_store_writer import EventStoreWriter

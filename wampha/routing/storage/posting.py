@@ -6,15 +6,15 @@ from collections import Counter
 from collections.abc import Callable, Collection
 from typing import Final
 
-from wampha.disruptions import Reason, User
+from wampha.base.disruptions import Reason, User
+from wampha.base.metrics import Cut
 from wampha.errors import NodeBehind, PayloadSizeExceeded, Unavailable
 from wampha.messages.model import Error, NotRetained, Publish
-from wampha.metrics import Cut
 from wampha.routing import replies
 from wampha.routing.ports import Ports
 from wampha.routing.rules.inbox_limits import EXTENDED
 from wampha.routing.rules.realm_rules import RealmRules
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.sessions.session import Session
 from wampha.routing.storage.publication import UNSTORED, Publication
 from wampha.state.commands import EXTENDED_INBOXES_SINCE, Clear, EventToStore, ExtendedHistorySpec, Posted

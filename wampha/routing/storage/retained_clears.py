@@ -15,7 +15,7 @@ from wampha.errors import Unavailable
 from wampha.names.patterns import beginning
 from wampha.names.uri import EXACT, PREFIX
 from wampha.routing.ports import Ports
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.runtime.work import Task
 from wampha.routing.storage.event_store_writer import EventStoreWriter
 from wampha.state.commands import Clear

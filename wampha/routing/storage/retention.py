@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple, cast
 
 import msgspec
 
-from wampha.disruptions import Reason
+from wampha.base.disruptions import Reason
 from wampha.errors import InvalidArgument, Unavailable, WampError
 from wampha.limits import WHOLE_EVENT_BYTES, Limits
 from wampha.messages.model import NO_OPTIONS, Event, NotRetained, Options
@@ -34,7 +34,7 @@ from wampha.routing.storage.lowered_limits import next_step, without_exceeded
 from wampha.routing.storage.publication import Publication
 from wampha.routing.storage.retained_search import RetainedSearch
 from wampha.routing.storage.size_refusals import check_job_size, node_setting, too_large
-from wampha.routing.storage.stores import RealmStores
+from wampha.routing.storage_settings.stores import RealmStores
 from wampha.state.apply_histories import is_job
 from wampha.state.apply_jobs import ERROR, full_queue
 from wampha.state.commands import (

@@ -6,7 +6,7 @@ from typing import Final
 
 from wampha.errors import PayloadSizeExceeded
 from wampha.limits import EVENT_EXTRAS_BYTES, WHOLE_EVENT_BYTES
-from wampha.routing.storage.stores import Stores
+from wampha.routing.storage_settings.stores import Stores
 from wampha.state.commands import JOBS, HistorySpec
 from wampha.state.stored_event import LARGE_BYTES
 

@@ -14,7 +14,7 @@ from typing import Final
 import msgspec
 
 from wampha.names.uri import EXACT
-from wampha.routing.order.turns import HasTurn
+from wampha.routing.order.early_events import HasTurn
 from wampha.state.apply_histories import first_with_key
 from wampha.state.commands import (
     Clear,

@@ -13,10 +13,10 @@ from typing import Final, NamedTuple
 
 from wampha.limits import MEMORY_PER_STORED_BYTE, MIB
 from wampha.names.workers import node_of
-from wampha.routing.cluster_queries import ClusterQueries, Question
 from wampha.routing.ports import Ports
+from wampha.routing.queries.cluster_queries import ClusterQueries, Question
 from wampha.routing.rules.realm_rules import RealmRules
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.sessions.row_room import RowCapacity, RowRoom
 from wampha.routing.storage.emptied_stores import EmptiedStores
 from wampha.state.apply_jobs import queue_bytes

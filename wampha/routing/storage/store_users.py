@@ -18,7 +18,7 @@ from wampha.names.uri import EXACT, PREFIX
 from wampha.routing.ports import Ledger
 from wampha.routing.sessions.session import Session
 from wampha.routing.storage.large_events import limited_bytes
-from wampha.routing.storage.stores import Stores
+from wampha.routing.storage_settings.stores import Stores
 from wampha.state.apply_jobs import queue_bytes
 from wampha.state.commands import FAILED_JOBS, JOBS, KeptEvent
 from wampha.state.event_table import Archive

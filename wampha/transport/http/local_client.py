@@ -13,10 +13,10 @@ from autobahn.wamp.message import Hello
 from autobahn.wamp.role import RoleCallerFeatures, RolePublisherFeatures
 
 from wampha.auth.listener_methods import ListenerAuth
+from wampha.base.clock import Clock
 from wampha.errors import RetryLater
 from wampha.messages.model import Abort, Cancel, Error, Goodbye, InvalidPayload, Published, Result, Subscribed
 from wampha.names.peer import ClientAddress
-from wampha.routing.ports import Clock
 from wampha.routing.sessions.end_reasons import Ending, EndReason
 from wampha.routing.sessions.unconnected import Unconnected
 from wampha.transport.listener_context import ClientHandler, Router

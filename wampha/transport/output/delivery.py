@@ -6,10 +6,10 @@ from collections.abc import Callable, Collection, Hashable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from wampha.disruptions import Reason
+from wampha.base.disruptions import Reason
+from wampha.base.metrics import Counters
 from wampha.errors import WamphaError
 from wampha.messages.relayed import Relayed
-from wampha.metrics import Counters
 from wampha.state.commands import Incarnation
 from wampha.system.logger import Logger
 from wampha.transport.backpressure import Backpressure, Reactor

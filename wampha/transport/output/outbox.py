@@ -18,7 +18,7 @@ from twisted.internet.interfaces import IPushProducer
 from zope.interface import implementer
 
 from wampha.auth.steps import BrowserCookie, Certificate
-from wampha.disruptions import Identity, Reason
+from wampha.base.disruptions import Identity, Reason
 from wampha.errors import WamphaError
 from wampha.messages.headers import Unwanted, read_header
 from wampha.messages.model import Invocation, Result

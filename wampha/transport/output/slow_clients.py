@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
 from typing import Any, ClassVar, Final, NamedTuple, Protocol
 
+from wampha.base.metrics import Counters
+from wampha.base.status import SlowStatus
 from wampha.limits import Limits
-from wampha.metrics import Counters
 from wampha.routing.rules.slow_policy import RESULT_QUEUES, SlowPolicy
-from wampha.status import SlowStatus
 from wampha.system.logger import Logger
 from wampha.transport.backpressure import Reactor
 from wampha.transport.output.full_callees import FullCallees

@@ -8,8 +8,8 @@ from typing import Any, Final, Protocol
 
 from twisted.internet.address import IPv4Address, IPv6Address, UNIXAddress
 
-from wampha.metrics import Counters
-from wampha.routing.ports import Clock
+from wampha.base.clock import Clock
+from wampha.base.metrics import Counters
 from wampha.system.logger import Logger, LogRateLimit
 from wampha.system.sockets import address_of, over_tls
 from wampha.transport.connection_limits import ConnectionLimit

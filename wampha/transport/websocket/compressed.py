@@ -15,8 +15,8 @@ from autobahn.websocket.types import ConnectionRequest
 from twisted.python.failure import Failure
 
 from wampha.limits import KIB, MIB
+from wampha.messages.fallback_reader import opening_bytes_max
 from wampha.messages.model import InvalidPayload
-from wampha.messages.unusual import opening_bytes_max
 from wampha.transport.connection import OPEN
 from wampha.transport.output.frames import Serializer, header_length, websocket_frame
 from wampha.transport.output.write_batching import PORTION

@@ -26,7 +26,7 @@ from tests.support import mqtt
 from tests.support.mosquitto_acl import NAMES, TOPICS, allows, random_acl
 from tests.support.nodes import START_S, eventually
 from tests.support.ports import free_ports
-from wampha.certs import CA, Authority, write
+from wampha.cli.configure.certs import CA, Authority, write
 
 pytestmark = pytest.mark.long("make test-bridge")
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from tests.unit.tokens.files import SECRET, write
+from tests.unit.extensions.tokens.files import SECRET, write
 from wampha.cli import main
 
 PLAIN = {"issuer": "shop", "audience": "app", "secret": [SECRET, SECRET * 2], "role": "user"}

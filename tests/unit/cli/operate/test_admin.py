@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from wampha.certs import Authority, write
 from wampha.cli import main
+from wampha.cli.configure.certs import Authority, write
 from wampha.cli.exit_status import CommandFailed
 from wampha.cli.operate.admin import format_reload, socket_path, status_address
 

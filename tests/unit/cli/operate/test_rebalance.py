@@ -10,9 +10,9 @@ import msgspec
 import pytest
 from click.testing import CliRunner, Result
 
+from wampha.admin.actions.rebalance.report import HostUse, ProcessReport, Report
 from wampha.cli import main
 from wampha.cli.operate import rebalance
-from wampha.observe.actions.rebalance.report import HostUse, ProcessReport, Report
 
 
 class FakeNode:

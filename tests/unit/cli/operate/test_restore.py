@@ -16,9 +16,9 @@ from click.testing import CliRunner, Result
 from tests.released import devices
 from tests.support.mqtt import PINGREQ, PINGRESP, PUBCOMP, Message, packet, publish_packet
 from tests.support.mqtt_node import MqttNode, VirtualClock
+from tests.unit.extensions.mqtt.durable import inboxes, publish, returned, subscriber
 from tests.unit.ledger.backups import SAMPLES, backup_of, filled, origin, read
 from tests.unit.ledger.storing import NOW_MS, Process
-from tests.unit.mqtt.durable import inboxes, publish, returned, subscriber
 from wampha.cli import main
 from wampha.ledger.disk.backup_file import backup_parts
 from wampha.ledger.disk.data_directory import DataDirectory

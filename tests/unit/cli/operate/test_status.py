@@ -8,11 +8,11 @@ import pytest
 from click.testing import CliRunner
 
 from tests.unit.observe.readings import cluster, node
+from wampha.base.status import LIFELINES_OFF
 from wampha.cli.operate import status as command
 from wampha.cli.operate.status import lines, problems
 from wampha.observe.status.health import LAG_ENTRIES
 from wampha.state.commands import oldest_release
-from wampha.status import LIFELINES_OFF
 
 
 def test_a_healthy_cluster_has_a_row_per_node_and_no_problem() -> None:

@@ -14,7 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.unit.config.conversion import ALL, ANYTHING, REALM, ROLE, TCP, WEB, converted, made, node, run
-from wampha.certs import CA, Authority, write
+from wampha.cli.configure.certs import CA, Authority, write
 from wampha.config.crossbar.endpoints import Relocation
 from wampha.config.crossbar.node import convert
 from wampha.config.crossbar.variables import Variables

@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 from twisted.logger import LogLevel, capturedLogs
 
 from tests.unit.ledger.storing import JOE, NOW_MS, Process, content, event, publications, retained, soon
+from wampha.base.metrics import Counters
 from wampha.errors import StartError
 from wampha.ledger.disk import journal as module
 from wampha.ledger.disk import rewrite_schedule
@@ -25,7 +26,6 @@ from wampha.ledger.disk.journal_file import COMMAND, HEADS, Frame, FrameReader, 
 from wampha.ledger.disk.journal_writer import JournalWriter
 from wampha.ledger.disk.rewrite_schedule import RETRY_S
 from wampha.messages.payload import Family, Payload
-from wampha.metrics import Counters
 from wampha.state.commands import (
     Clear,
     EndPeriod,

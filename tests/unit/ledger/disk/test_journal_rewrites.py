@@ -12,11 +12,11 @@ from tests.simulation.clock import VirtualClock
 from tests.simulation.disks import Disk, SimulatedDirectory
 from tests.simulation.power_failures import data_on_disk
 from tests.unit.ledger.storing import NOW_MS, Process, content, event, retained
+from wampha.base.metrics import Counters
 from wampha.ledger.disk import journal, journal_rewrite, rewrite_schedule
 from wampha.ledger.disk.journal import Journal, JournalState
 from wampha.ledger.disk.rewrite_schedule import REFRESH_S
 from wampha.ledger.disk.sync_times import RECENT_S
-from wampha.metrics import Counters
 from wampha.state import snapshot
 from wampha.state.commands import Clear, EventToStore, HistorySpec, Incarnation, Up
 from wampha.state.machine import Machine

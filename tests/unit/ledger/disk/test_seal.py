@@ -10,13 +10,13 @@ from unittest.mock import Mock
 
 import pytest
 
+from wampha.base.metrics import Counters
 from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.journal import Journal
 from wampha.ledger.disk.seal import seal_of, take_seal
 from wampha.ledger.disk.storage import Storage
 from wampha.ledger.disk.stored_data import Position, StoredData
 from wampha.ledger.local import LocalLedger
-from wampha.metrics import Counters
 from wampha.state import event_table
 from wampha.state.commands import (
     DeclareOrdered,

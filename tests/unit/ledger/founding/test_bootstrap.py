@@ -8,6 +8,7 @@ import pytest
 
 from tests.simulation.clock import VirtualClock
 from tests.unit.ledger.harness import make_context
+from wampha.base.metrics import Counters
 from wampha.ledger.disk.lineage import Lineage
 from wampha.ledger.disk.storage import Storage
 from wampha.ledger.disk.stored_data import Position, StoredData, cluster_id
@@ -16,7 +17,6 @@ from wampha.ledger.founding.voter_reports import FRESH_PINGS
 from wampha.ledger.founding.voter_states import Free
 from wampha.ledger.frames import AnyFrame, Found, Go, Piece, State
 from wampha.ledger.timing import Timing
-from wampha.metrics import Counters
 from wampha.state.commands import Incarnation, Leave, Up
 from wampha.state.machine import Machine
 from wampha.state.snapshot import encode

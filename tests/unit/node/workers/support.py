@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from tests.support.core import Cluster, Node
-from wampha.metrics import Counters, Distribution
+from wampha.base.metrics import Counters, Distribution
 from wampha.node.workers.metrics import NodeMetrics
 from wampha.observe.job_metrics import QueueLoad
 from wampha.observe.prometheus import Reading

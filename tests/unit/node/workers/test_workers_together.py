@@ -18,14 +18,14 @@ from tests.support.core import Cluster, Node
 from tests.support.threads import InlineThreads
 from tests.unit.node.workers.support import FIRST, OTHER, SECOND, THIRD, Process, total
 from tests.unit.routing.guesses import HASHED, Device, attempt, calculate, states, threads
+from wampha.admin.http.admin import Admin
+from wampha.admin.http.server import HttpResponse
+from wampha.base.metrics import Counters
 from wampha.limits import Limits
 from wampha.messages.model import Welcome
-from wampha.metrics import Counters
 from wampha.node.workers.commands import LogLevelOfWorker, WorkerCommands, reload_if_missed
 from wampha.node.workers.counts import WorkerCounts, clear_table, create_tables
 from wampha.node.workers.limits import REPORT_S, CommonLimits
-from wampha.observe.http.admin import Admin
-from wampha.observe.http.server import HttpResponse
 from wampha.observe.logs.logs import Logs
 from wampha.observe.prometheus import Reading
 from wampha.state.commands import Incarnation

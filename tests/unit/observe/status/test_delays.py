@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 from twisted.internet.task import Clock
 
-from wampha.metrics import Counters
+from wampha.base.metrics import Counters
 from wampha.observe.status.delays import Delays
 from wampha.system.clock import ReactorClock
 

@@ -8,11 +8,11 @@ from typing import Any
 import msgspec
 
 from tests.support.core import Cluster
-from wampha.disruptions import Disruptions, Reason, User
+from wampha.base.disruptions import Disruptions, Reason, User
+from wampha.base.status import NodeStatus, merged
 from wampha.observe.status.cluster_status import ClusterStatus, ReportOf
 from wampha.observe.status.disruption_notes import disruption_notes, tallies_of
 from wampha.observe.status.health import are_clients_affected, cluster_notes
-from wampha.status import NodeStatus, merged
 
 SILENT = Reason("silent", "clients were silent", "check them", per_user=True)
 

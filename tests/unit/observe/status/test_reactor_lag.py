@@ -9,7 +9,7 @@ import pytest
 from twisted.internet.epollreactor import EPollReactor
 from twisted.logger import LogLevel, globalLogPublisher
 
-from wampha.metrics import Counters
+from wampha.base.metrics import Counters
 from wampha.observe.status.reactor_lag import ReactorLag
 from wampha.system.clock import MonotonicClock
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from wampha.cluster.frames import LateLink
+from wampha.links.frames import LateLink
 from wampha.names.workers import worker_name
 from wampha.observe.status.slow_data_links import slow_data_links, slow_data_links_note
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from twisted.internet.task import Clock
 
-from wampha.metrics import Counters
+from wampha.base.metrics import Counters
 from wampha.observe.status.status import StatusReport, process_usage, table_sizes, to_json_line
 from wampha.state.commands import AddRoute, Command, Incarnation, Leave, RemoveRoute, Up
 from wampha.state.machine import Machine

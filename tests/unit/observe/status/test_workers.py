@@ -9,9 +9,9 @@ from typing import Any, get_type_hints
 import pytest
 
 import wampha
+from wampha.base.problems import Problem
+from wampha.base.status import ClusterReport, LinkStatus, NodeStatus, SlowStatus, TurnsStatus
 from wampha.observe.status.workers import merge_cluster_status, node_status, use_node_names
-from wampha.problems import Problem
-from wampha.status import ClusterReport, LinkStatus, NodeStatus, SlowStatus, TurnsStatus
 
 
 def report(name: str, **changes: Any) -> dict[str, Any]:
@@ -68,7 +68,8 @@ def test_the_readers_of_a_status_name_only_declared_fields() -> None:
     """mypy checks `status["key"]`, but accepts any key in `status.get("key")`."""
     declared = {key for kind in (NodeStatus, LinkStatus, ClusterReport) for key in kind.__annotations__}
     package = Path(wampha.__file__).parent
-    files = [*package.glob("observe/status/*.py"), package / "observe/prometheus.py", package / "cli/operate/status.py"]
+    others = ("observe/prometheus.py", "admin/status_history.py", "cli/operate/status.py")
+    files = [*package.glob("observe/status/*.py"), *(package / path for path in others)]
     read = {key for file in files for key in re.findall(r'(?:status|node|link)\.get\("(\w+)"', file.read_text())}
     assert read
     assert read <= declared

@@ -20,10 +20,10 @@ from tests.support.core import (
     RecorderOutbox,
 )
 from wampha.auth.steps import CallProcedure, Grant, ProcedureResult
+from wampha.base.metrics import Counters
 from wampha.errors import AuthorizationFailed, AwaitingAuthorization, NotAuthorized
 from wampha.messages.model import Error, Invocation, Registered, Result, Subscribed
 from wampha.messages.payload import Payload
-from wampha.metrics import Counters
 from wampha.routing.access.auth_calls import AuthCall
 from wampha.routing.access.authorizer import _VERDICTS_MAX, Authorization
 from wampha.routing.rules.permissions import PLAIN, Authorizer, Permission

@@ -18,10 +18,10 @@ from tests.support.core import Cluster, Node, Peer, RecorderClient, hello
 from tests.unit.routing.authenticators import AUTHENTICATOR, YES, authenticator, listener_auth
 from tests.unit.routing.logins import LISTENER_AUTH
 from wampha.auth.steps import CallProcedure, ProcedureResult
+from wampha.base.problems import NOTES, Problems
 from wampha.limits import Limits
 from wampha.messages.model import Abort, Invocation, Welcome
 from wampha.names.peer import ClientAddress
-from wampha.problems import NOTES, Problems
 from wampha.routing.access import auth_calls
 from wampha.routing.access.window import ConcurrencyWindow
 from wampha.state.commands import Incarnation

@@ -10,7 +10,7 @@ import pytest
 from tests.support.core import Node, Peer, Reconnect, RecorderClient, auth_for
 from tests.unit.routing.meta.keyed import STATUS, Devices, says, texts
 from wampha.limits import Limits
-from wampha.messages import openings
+from wampha.messages import session_messages
 from wampha.messages.model import Goodbye, Invocation, Registered, Welcome
 from wampha.messages.payload import Payload
 from wampha.routing.clients import former_sessions
@@ -25,7 +25,7 @@ class Client(Peer):
         self.client, self._request = RecorderClient(), 0
         self.client_handler = node.router.connected(self.client, auth_for("user"))
         roles: dict[str, Any] = {"publisher": {}, "caller": {}, "callee": {}}
-        self.receive(openings.read([1, "realm1", {"roles": roles, "x_former": former}]))
+        self.receive(session_messages.read([1, "realm1", {"roles": roles, "x_former": former}]))
         self.handle = self.client.sent[0].details.get("x_handle") if self.is_open else None
 
     @property

@@ -9,7 +9,7 @@ from autobahn.wamp import message as autobahn
 
 from tests.support.core import Node, Reconnect, RecorderClient, hello
 from tests.support.scram import verifier
-from tests.support.threads import ManualWorkers
+from tests.support.threads import ManualThreads
 from tests.unit.routing.logins import LISTENER_AUTH
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.principals import Principals
@@ -78,7 +78,7 @@ def test_a_wrong_answer_ends_in_abort(node: Node) -> None:
 
 
 def test_an_unexpected_authenticate_is_a_violation(node: Node) -> None:
-    later = node.router.session_manager.authentication.workers = ManualWorkers()  # type: ignore[misc]
+    later = node.router.session_manager.authentication.threads = ManualThreads()  # type: ignore[misc]
     guest = Guest(node, "eva")
     guest.one()
     guest.say("geheim")
@@ -116,7 +116,7 @@ def test_a_slow_login_times_out(node: Node) -> None:
 
 @pytest.mark.parametrize("ends", ["lost", "dismissed"])
 def test_a_client_that_leaves_during_the_check_gets_no_session(node: Node, ends: str) -> None:
-    later = node.router.session_manager.authentication.workers = ManualWorkers()  # type: ignore[misc]
+    later = node.router.session_manager.authentication.threads = ManualThreads()  # type: ignore[misc]
     guest = Guest(node, "eva")
     guest.one()
     guest.say("geheim")
@@ -133,7 +133,7 @@ def test_a_client_that_leaves_during_the_check_gets_no_session(node: Node, ends:
 
 @pytest.mark.parametrize("step", ["HELLO", "HELLO to resume", "AUTHENTICATE", "hash"])
 def test_no_login_runs_for_a_client_that_has_already_closed(node: Node, step: str) -> None:
-    later = node.router.session_manager.authentication.workers = ManualWorkers()  # type: ignore[misc]
+    later = node.router.session_manager.authentication.threads = ManualThreads()  # type: ignore[misc]
     client = RecorderClient()
     client_handler = node.router.connected(client, LISTENER_AUTH)
     client.left = step.startswith("HELLO")
@@ -151,7 +151,7 @@ def test_no_login_runs_for_a_client_that_has_already_closed(node: Node, step: st
 
 
 def test_no_hash_is_computed_for_a_client_that_left_while_queued(node: Node) -> None:
-    later = node.router.session_manager.authentication.workers = ManualWorkers()  # type: ignore[misc]
+    later = node.router.session_manager.authentication.threads = ManualThreads()  # type: ignore[misc]
     guest = Guest(node, "eva")
     guest.say("geheim")
     guest.client_handler.lost()
@@ -160,7 +160,7 @@ def test_no_hash_is_computed_for_a_client_that_left_while_queued(node: Node) -> 
 
 
 def test_a_full_work_queue_refuses_logins_temporarily(node: Node) -> None:
-    node.router.session_manager.authentication.workers = ManualWorkers(room=False)  # type: ignore[misc]
+    node.router.session_manager.authentication.threads = ManualThreads(room=False)  # type: ignore[misc]
     guest = Guest(node, "eva")
     guest.one()
     guest.say("geheim")
@@ -168,7 +168,7 @@ def test_a_full_work_queue_refuses_logins_temporarily(node: Node) -> None:
 
 
 def test_a_timeout_caused_by_other_logins_is_temporary(node: Node) -> None:
-    node.router.session_manager.authentication.workers = ManualWorkers()  # type: ignore[misc]
+    node.router.session_manager.authentication.threads = ManualThreads()  # type: ignore[misc]
     guest = Guest(node, "eva")
     guest.one()
     guest.say("geheim")

@@ -13,8 +13,8 @@ from tests.unit.routing.resuming import GRACE_S, back
 from wampha.messages.model import Goodbye, Welcome
 from wampha.routing.access.authentication import Authentication
 from wampha.routing.clients.session_manager import SessionManager
+from wampha.routing.proposals.reconciler import Rows
 from wampha.routing.pubsub.subscriptions import Subscriptions
-from wampha.routing.reconciler import Rows
 from wampha.routing.rules.permissions import Permissions
 from wampha.routing.rules.realm_rules import ResumptionRules
 

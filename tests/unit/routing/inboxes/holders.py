@@ -9,7 +9,7 @@ from tests.support.core import Node, Peer
 from tests.unit.routing.meta.keyed import Devices, says, session_of
 from wampha.auth.fixed import FixedLogin
 from wampha.auth.steps import Grant
-from wampha.routing.inboxes.owned import OwnedInbox
+from wampha.routing.inboxes.owned_inbox import OwnedInbox
 from wampha.routing.storage.retention import payload_of
 from wampha.state.commands import KeptEvent
 from wampha.state.inbox_requests import Filter, InboxLimits

@@ -9,11 +9,11 @@ from unittest.mock import Mock
 import pytest
 
 from tests.unit.routing.meta.ordered import Place, docs
-from wampha.metrics import Cut
+from wampha.base.metrics import Cut
 from wampha.routing.storage.erasures import Target
 from wampha.routing.storage.expiry import HistoryExpiry
 from wampha.routing.storage.history_limits import AgeLimits, count_deletions
-from wampha.routing.storage.store_settings import Section
+from wampha.routing.storage_settings.store_settings import Section
 from wampha.state.commands import ExtendedHistorySpec, HistorySpec
 from wampha.state.stored_event import weight
 

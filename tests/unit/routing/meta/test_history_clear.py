@@ -9,10 +9,10 @@ import pytest
 
 from tests.support.core import ALL, Cluster
 from tests.support.profile_rules import rules_with
+from wampha.base.metrics import Counters
 from wampha.errors import Unavailable
 from wampha.messages.model import Result
 from wampha.messages.payload import Payload
-from wampha.metrics import Counters
 from wampha.names.uri import ID_MAX
 from wampha.routing.rules.permissions import Permission, Permissions
 from wampha.routing.storage import erasures

@@ -17,7 +17,7 @@ from wampha.limits import Limits
 from wampha.messages.model import Event, Publish, Result
 from wampha.messages.payload import NOTHING, Payload
 from wampha.messages.values import Family
-from wampha.routing.meta import events, history_resume, history_search
+from wampha.routing.meta import history_events, history_resume, history_search
 from wampha.routing.rules.permissions import Authorizer, Permission, Permissions
 from wampha.routing.rules.realm_rules import RealmTemplate
 from wampha.routing.storage import expiry, lowered_limits
@@ -178,7 +178,7 @@ def test_many_long_results_are_built_in_slices(place: Place, monkeypatch: pytest
 
     def slowly(*args: Any, **kwargs: Any) -> Any:
         clock._now += 0.001
-        return events.describe(*args, **kwargs)
+        return history_events.describe(*args, **kwargs)
 
     monkeypatch.setattr(history_resume, "describe", slowly)
     began = clock.now()

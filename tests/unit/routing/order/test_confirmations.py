@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
+from wampha.base.metrics import Counters
 from wampha.errors import Unavailable
-from wampha.metrics import Counters
-from wampha.routing.cluster_queries import QueryResult
 from wampha.routing.order.confirmations import AtIndex, Confirmations, LogWaits
+from wampha.routing.queries.cluster_queries import QueryResult
 from wampha.state.commands import Incarnation
 
 A, B, C = (Incarnation(name, 1) for name in "abc")

@@ -12,10 +12,10 @@ from typing import Any, NamedTuple
 import pytest
 
 from tests.support.core import Node
+from wampha.base.metrics import Counters
 from wampha.limits import Limits
-from wampha.metrics import Counters
-from wampha.routing.cluster_queries import QueryResult
 from wampha.routing.order.disk_waits import DiskWaits, SyncJournal
+from wampha.routing.queries.cluster_queries import QueryResult
 from wampha.state.commands import Incarnation
 
 TIMEOUT_S = 10

@@ -12,11 +12,11 @@ from tests.support.profile_rules import rules_with
 from tests.unit.routing.browsers import SECOND, Browser
 from tests.unit.routing.resuming import GRACE_S, RULES
 from tests.unit.routing.steps import run
+from wampha.admin.actions.kills import Kills
+from wampha.admin.http.server import HttpRequest
 from wampha.auth.cookie import LOGOUT
 from wampha.messages.model import Abort, Goodbye, Result, Welcome
 from wampha.names.peer import ClientAddress
-from wampha.observe.actions.kills import Kills
-from wampha.observe.http.server import HttpRequest
 from wampha.routing.rules.permissions import Permissions
 from wampha.state.commands import Report
 from wampha.state.session_updates import AnyFact, Come, Revive

@@ -26,8 +26,8 @@ from tests.unit.routing.steps import number, numbers, registered, run, subscribe
 from wampha.messages.model import Error, Goodbye, Invocation, Published, Result, Welcome
 from wampha.messages.payload import Payload
 from wampha.messages.relayed import Forward
-from wampha.routing.cluster_queries import LINK_DECIDED_S
 from wampha.routing.pubsub.subscriptions import Subscriptions
+from wampha.routing.queries.cluster_queries import LINK_DECIDED_S
 from wampha.routing.rules.realm_rules import ResumptionRules
 from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.routing.sessions.session_registry import KILLED

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from tests.support.core import EVERYTHING, Cluster, Node, Peer
+from wampha.base.metrics import Counters
 from wampha.limits import Limits
 from wampha.messages.model import Error, Interrupt, Invocation, Registered, Result, Revoked, Unregistered
 from wampha.messages.payload import NOTHING, Payload
-from wampha.metrics import Counters
 from wampha.state.apply_registrations import FORCED
 from wampha.state.changes import RegistrationAdded
 from wampha.state.commands import Down

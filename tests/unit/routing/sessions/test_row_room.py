@@ -10,7 +10,7 @@ from wampha.auth.anonymous import Anonymous
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.limits import MIB, Limits
 from wampha.messages.model import Error
-from wampha.routing.cluster_queries import Question
+from wampha.routing.queries.cluster_queries import Question
 from wampha.routing.storage.store_room import StoreCeiling
 
 LIMIT = 20 * MIB

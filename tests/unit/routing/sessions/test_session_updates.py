@@ -7,7 +7,7 @@ import pytest
 from tests.support.core import Log, Node
 from wampha.routing.ports import Ports
 from wampha.routing.sessions.session_updates import SessionUpdates
-from wampha.routing.storage.stores import Stores
+from wampha.routing.storage_settings.stores import Stores
 from wampha.state.commands import Report
 from wampha.state.session_updates import AnyFact, End, Kill
 

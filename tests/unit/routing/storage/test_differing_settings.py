@@ -17,7 +17,7 @@ from wampha.routing.rules.permissions import Permissions
 from wampha.routing.rules.realm_rules import RealmTemplate, sections_of
 from wampha.routing.storage import settings_exchange
 from wampha.routing.storage.settings_exchange import ABSENT_S
-from wampha.routing.storage.store_settings import EventLimit, QueueRule, StoreSettings
+from wampha.routing.storage_settings.store_settings import EventLimit, QueueRule, StoreSettings
 from wampha.state.commands import JOBS, VERSION, DeclareOrdered, HistorySpec, Incarnation, StoreBatch, Up, decode
 
 SHORT = HistorySpec("prefix", "doc.", 2, 10**6)

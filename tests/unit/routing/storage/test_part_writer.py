@@ -8,7 +8,7 @@ from wampha.limits import EVENT_EXTRAS_BYTES, KIB, MIB, WHOLE_EVENT_BYTES, Limit
 from wampha.messages.model import Published
 from wampha.messages.payload import Payload
 from wampha.routing.storage.part_writer import PartSize
-from wampha.routing.storage.store_settings import QueueRule
+from wampha.routing.storage_settings.store_settings import QueueRule
 from wampha.state.commands import PARTS_SINCE, ExtendedHistorySpec, HistorySpec, Outcome, Up, UseParts
 
 LARGE = Payload.of(["x" * MIB])

@@ -9,9 +9,9 @@ import pytest
 
 from tests.support.core import Peer
 from tests.unit.routing.meta.keyed import STATUS, Devices, says, session_of, texts
+from wampha.base.problems import NOTES
 from wampha.limits import KIB, Limits
 from wampha.messages.model import Error, NotRetained, Options, Published
-from wampha.problems import NOTES
 from wampha.state import retained_table
 from wampha.state.commands import Clear, ExtendedHistorySpec, Lead, Outcome, StoreBatch, decode
 

@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.transports import websocket_request
 from tests.support.website import Website
-from tests.unit.observe.http_port import Served
+from tests.unit.admin.http_port import Served
 from wampha.transport.http.channel import origin_form
 
 

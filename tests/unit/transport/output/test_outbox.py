@@ -69,9 +69,9 @@ def big(text: str = "x" * 2000) -> Payload:
 @pytest.fixture
 def small() -> tuple[Bench, RecordingTransport, Any]:
     """A client that accepts 1 KiB, speaking real JSON."""
+    from wampha.base.metrics import Counters
     from wampha.limits import Limits
     from wampha.messages.serializers import serializers
-    from wampha.metrics import Counters
 
     bench = Bench(serializers=serializers(Limits(), Counters()))
     transport = bench.open_rawsocket(0x11)

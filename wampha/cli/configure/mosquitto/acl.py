@@ -13,10 +13,10 @@ from typing import Any, Final, NamedTuple
 
 from wampha.cli.configure.mosquitto.files import Files, Line
 from wampha.config.section import parse_stars, with_stars
+from wampha.extensions.mqtt.topics import Naming
+from wampha.extensions.mqtt.wire.packets import Violation
+from wampha.extensions.mqtt.wire.strings import check_filter
 from wampha.limits import Limits
-from wampha.mqtt.topics import Naming
-from wampha.mqtt.wire.packets import Violation
-from wampha.mqtt.wire.strings import check_filter
 from wampha.names.authids import CLIENT_ID, PLACEHOLDER, PLACEHOLDERS
 from wampha.names.uri import EXACT, PREFIX, WILDCARD
 

@@ -16,10 +16,10 @@ from typing import Final, Protocol
 import msgspec
 
 from wampha.errors import Unavailable
-from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Ports
+from wampha.routing.queries.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.rpc.choice.invocation_policy import SPREADING
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.sessions.session import Session
 from wampha.state.apply_registrations import LAST
 from wampha.state.commands import Incarnation

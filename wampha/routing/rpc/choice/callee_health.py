@@ -15,12 +15,13 @@ from typing import Final, NamedTuple, Protocol
 
 import attrs
 
-from wampha.problems import PROBLEMS_MAX, Problem
-from wampha.routing.ports import Cancellable, Ports
+from wampha.base.clock import Cancellable
+from wampha.base.problems import PROBLEMS_MAX, Problem
+from wampha.routing.ports import Ports
 from wampha.routing.rpc.call_states import Running
 from wampha.routing.rpc.choice.away_callees import AwayCallees
 from wampha.routing.rpc.choice.callee_record import MEMORY_S
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.runtime.work import Steps, in_steps
 from wampha.routing.sessions.session import Session, audit_fields
 

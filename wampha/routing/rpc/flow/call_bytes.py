@@ -9,14 +9,15 @@ from typing import Final, NamedTuple, TypeVar
 
 import attrs
 
+from wampha.base.clock import Cancellable
 from wampha.limits import KIB
 from wampha.messages.model import Call
-from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
-from wampha.routing.ports import Cancellable, Ports
+from wampha.routing.ports import Ports
+from wampha.routing.queries.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.rpc.call_states import AnyCall, CountedBytes, Forwarded, PendingCall, Running
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.sessions.session import Session
 from wampha.state.commands import Incarnation
 

@@ -11,17 +11,18 @@ from typing import Final, NoReturn
 
 import attrs
 
+from wampha.base.clock import Cancellable
 from wampha.errors import RetryLater, Unavailable
 from wampha.limits import KIB, MIB
 from wampha.messages.model import Call
-from wampha.routing.ports import Cancellable, Ports
+from wampha.routing.ports import Ports
 from wampha.routing.rpc.flow.call_bytes import CallBytes, CallingUser, is_large
 from wampha.routing.rpc.flow.compat_pacing import has_strict_budget, show_life
 from wampha.routing.rpc.flow.full_connections import CLOSED, FLOODED, FULL, OVERFULL, FullConnections
 from wampha.routing.rpc.flow.stream_pacing import READER_STALL_S
 from wampha.routing.rpc.flow.transfers import TURN_S, Transfer, Transfers
 from wampha.routing.rpc.waiting.queue_policy import QueuePolicy
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.sessions.session import Session, audit_fields
 from wampha.state.tables import Registration
 

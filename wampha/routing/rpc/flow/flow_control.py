@@ -10,8 +10,8 @@ from typing import Final
 from wampha.errors import Canceled, RetryLater, Unavailable
 from wampha.messages.model import Call
 from wampha.names.uri import is_reserved
-from wampha.routing.cluster_queries import ClusterQueries
 from wampha.routing.ports import Ports
+from wampha.routing.queries.cluster_queries import ClusterQueries
 from wampha.routing.rpc.call_states import PendingCall
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.choice.away_callees import AwayCallees
@@ -22,7 +22,7 @@ from wampha.routing.rpc.flow.stream_pacing import StreamPacing
 from wampha.routing.rpc.flow.transfers import Transfers
 from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
 from wampha.routing.rpc.waiting.queue_policy import QueuePolicy
-from wampha.routing.runtime.parts import Group
+from wampha.routing.runtime.life_cycle import Group
 from wampha.routing.sessions.session import Session
 from wampha.state.tables import Registration
 

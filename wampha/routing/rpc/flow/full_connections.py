@@ -6,11 +6,12 @@ import math
 from collections.abc import Sequence
 from typing import Final
 
+from wampha.base.clock import Cancellable
 from wampha.limits import MIB
-from wampha.routing.ports import Cancellable, Ports
+from wampha.routing.ports import Ports
 from wampha.routing.rpc.choice.away_callees import AwayCallees
 from wampha.routing.rpc.choice.invocation_policy import SPREADING
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.sessions.session import Session
 from wampha.state.tables import Callee, Registration
 

@@ -6,11 +6,11 @@ from typing import Final, NamedTuple
 
 import attrs
 
+from wampha.base.clock import Clock
 from wampha.messages.model import Call
-from wampha.routing.ports import Clock
 from wampha.routing.rpc.call_states import PendingCall
 from wampha.routing.rpc.flow.call_bytes import is_large
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.sessions.session import Session
 from wampha.state.tables import Registration
 

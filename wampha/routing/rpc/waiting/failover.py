@@ -19,13 +19,13 @@ import attrs
 from wampha.errors import RetryLater, Unavailable
 from wampha.names.patterns import PatternIndex
 from wampha.names.uri import is_reserved
-from wampha.routing.cluster_queries import SLOW_LINK_S, ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Ports
+from wampha.routing.queries.cluster_queries import SLOW_LINK_S, ClusterQueries, QueryResult, Question
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.waiting.for_lease import HeldCalls
 from wampha.routing.rpc.waiting.restarts import Restarts
 from wampha.routing.rules.procedure_rules import longest_wait_s
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.state.commands import Incarnation
 from wampha.state.tables import Callee, Registration, Tables
 from wampha.state.vacancies import Vacancy, VacatedProcedures

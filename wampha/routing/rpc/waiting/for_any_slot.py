@@ -14,14 +14,14 @@ from typing import Final, Protocol
 
 import attrs
 
-from wampha.routing.cluster_queries import SLOW_LINK_S, ClusterQueries, QueryResult
 from wampha.routing.ports import Ports
+from wampha.routing.queries.cluster_queries import SLOW_LINK_S, ClusterQueries, QueryResult
 from wampha.routing.rpc.call_order import is_overtaken, track_order
 from wampha.routing.rpc.call_states import AnyCall, PendingCall
 from wampha.routing.rpc.choice.callee_choice import CalleeChoice
 from wampha.routing.rpc.waiting.free_slots import REPEAT_S, REST_S, CallsQueued, QueueHead, SlotFree
 from wampha.routing.runtime.fair_queue import FairQueue
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.state.commands import FREE_SLOTS_SINCE, Incarnation
 from wampha.state.tables import Callee, Registration
 

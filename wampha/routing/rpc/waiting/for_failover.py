@@ -26,18 +26,19 @@ from typing import Any, Final, Protocol
 import attrs
 import msgspec
 
+from wampha.base.clock import Cancellable
 from wampha.errors import RetryLater, Unavailable
 from wampha.limits import Limits
 from wampha.messages.payload import Payload
-from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
-from wampha.routing.ports import Cancellable, Ports
+from wampha.routing.ports import Ports
+from wampha.routing.queries.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.rpc.call_states import AnyCall, PendingCall
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.waiting.failover import Failovers
 from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
 from wampha.routing.rpc.waiting.largest_users import LargestUsers
 from wampha.routing.runtime.fair_queue import FairQueue, Path
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.runtime.work import Steps, Task
 from wampha.routing.sessions.session import Session
 from wampha.state.changes import RegistrationRemoved

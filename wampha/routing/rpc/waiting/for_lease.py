@@ -19,7 +19,7 @@ from wampha.routing.ports import Ports
 from wampha.routing.rpc.call_states import AnyCall, IncomingCall
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.waiting.for_callee_slot import ConcurrencySlots
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.state.commands import Incarnation
 
 Deliver = Callable[[Incarnation, Invoke], None]

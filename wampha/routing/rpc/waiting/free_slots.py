@@ -13,11 +13,11 @@ from typing import Final, NamedTuple, Protocol
 import attrs
 import msgspec
 
-from wampha.routing.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.ports import Ports
+from wampha.routing.queries.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.rpc.waiting.for_callee_slot import ConcurrencySlots
 from wampha.routing.runtime.fair_queue import FairQueue
-from wampha.routing.runtime.parts import Part
+from wampha.routing.runtime.life_cycle import Part
 from wampha.state.commands import Incarnation
 from wampha.state.tables import Registration
 

@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 from wampha.limits import CALL_WAIT_LIMIT_S
 from wampha.names.patterns import PatternIndex, overlap
 from wampha.names.uri import EXACT
-from wampha.routing.cluster_queries import ClusterQueries, Question
 from wampha.routing.ports import Ports
+from wampha.routing.queries.cluster_queries import ClusterQueries, Question
 from wampha.routing.rules.procedure_rules import ProcedureRule, ProcedureRules
 from wampha.state.tables import Registration
 

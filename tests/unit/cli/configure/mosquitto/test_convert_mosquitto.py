@@ -22,7 +22,7 @@ from wampha.config.realms import Role
 from wampha.config.rules import role_rules
 from wampha.config.yaml_document import FILE_BYTES_MAX
 from wampha.errors import ConfigError
-from wampha.mqtt.topics import Naming, name_in_uris
+from wampha.extensions.mqtt.topics import Naming, name_in_uris
 
 SAMPLE = Path(__file__).parents[4] / "integration/mqtt/mosquitto/sample"
 HASH = (SAMPLE / "passwords").read_text().split("\n")[0].partition(":")[2]

@@ -1,0 +1,136 @@
+"""Start and stop a node's components as the node serves, is fenced, reloads or stops."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, Final
+
+from twisted.internet import defer, task
+
+from wampha.config.cluster import ClusterSettings
+from wampha.config.components import startup_problems
+from wampha.config.schema import Settings
+from wampha.config.yaml_document import Document
+from wampha.extensions.interface import Extension
+from wampha.system.threads import Threads
+
+if TYPE_CHECKING:
+    from wampha.extensions.components.components import Components
+
+# The time between SIGTERM and SIGKILL for components, as a share of the node's stop deadline. The node keeps serving
+# until they have exited.
+_STOP_SHARE: Final = 0.2
+_STOP_S: Final = 5.0  # upper limit
+_CALLS_SHARE: Final = 0.7  # the longest wait for the components' calls before that, as a share of the deadline
+_POLL_S: Final = 0.05
+# A `run: one` component runs this long without a lease, plus the election timeout. So it outlasts an election, and
+# ends 1.8 s before a silent node is declared dead by default.
+_GRACE_S: Final = 2.0
+# A lease ends at most the election timeout plus 0.3 s after a node's silence begins. The rest is time for the kill.
+_LEASE_MARGIN_S: Final = 0.5
+
+
+def singleton_grace_s(cluster: ClusterSettings | None) -> float:
+    """Return the time without a lease after which the guard kills the `run: one` components (protocol rule 472)."""
+    usual_s = _GRACE_S + max(0.5, 0 if cluster is None else cluster.election_timeout_s)
+    if cluster is None or cluster.dead_after_s is None:
+        return usual_s
+    return min(usual_s, cluster.dead_after_s - cluster.election_timeout_s - _LEASE_MARGIN_S)
+
+
+class ComponentsExtension(Extension):
+    """Runs the section `components`, from the time that the node first serves."""
+
+    _settings: Settings
+    _components: Components | None = None
+
+    @staticmethod
+    def check(document: Document, settings: Settings) -> None:
+        for index, component in enumerate(settings.components):
+            for key, message in startup_problems(component):
+                document.warn(("components", index, key), message)
+
+    def prepare(self, settings: Settings) -> Callable[[], None]:
+        """Return a function that starts, stops or restarts components to match `settings`."""
+        import_module("wampha.extensions.components.components")  # in `_create`, the import would block the event loop
+
+        def apply() -> None:
+            self._settings = settings
+            if self._components is not None:
+                self._components.reconfigure(settings.components)
+
+        return apply
+
+    def on_serving(self) -> None:
+        """Start the components. One with `run: one` starts once it has its cluster-wide lock."""
+        if self._components is None:
+            self._components = self._create()
+        self._components.on_serving()
+        self._components.reconfigure(self._settings.components)
+
+    def _create(self) -> Components:
+        from wampha.extensions.components.components import Components  # noqa: PLC0415 - `wampha check` does not need it
+
+        host = self.host
+        node = self._settings.node
+        cluster = self._settings.cluster
+        return Components(
+            node=node.name,
+            listeners=host.listeners,
+            singletons=host.router.singletons,
+            counters=host.counters,
+            reactor=host.reactor,
+            threads=Threads(reactor=host.reactor, counters=host.counters),  # a hanging disk must not delay logins
+            clustered=cluster is not None,
+            run_dir=node.run_dir,
+            stop_s=min(_STOP_S, _STOP_SHARE * node.drain.deadline_s),
+            grace_s=singleton_grace_s(cluster),
+        )
+
+    def on_clustered(self) -> None:
+        """Apply the cluster's rules to the `run: one` components that started while this node was standalone.
+
+        From now on they are killed if this node stops serving, before another node starts them.
+        """
+        if self._components is not None and not self._components.clustered:
+            self._components.grace_s = singleton_grace_s(self._settings.cluster)
+            self._components.on_clustered()
+
+    def on_fenced(self) -> None:
+        """Stop the components with `run: each`."""
+        if self._components is not None:
+            self._components.on_fenced()
+
+    def drain(self) -> defer.Deferred[None]:
+        """Let the components finish their calls, within `node.drain`, and then stop them."""
+        components = self._components
+        drain = self._settings.node.drain
+        if components is None:
+            return defer.succeed(None)
+        finished: defer.Deferred[None] = defer.Deferred()
+        limit_s = _CALLS_SHARE * drain.deadline_s
+        finished.addTimeout(limit_s, self.host.reactor, onTimeoutCancel=lambda *_: None)
+        sessions = self.host.router.session_manager
+        calls_s = min(drain.calls_s, limit_s)  # so that the components give up their procedures before SIGTERM
+        sessions.drain_components(answer_s=drain.step_s, calls_s=calls_s, done=lambda: finished.callback(None))
+        return defer.DeferredList([finished, self._other_invocations()]).addCallback(lambda _: components.stop())
+
+    @defer.inlineCallbacks
+    def _other_invocations(self) -> Any:
+        """Wait up to `answer_s` until all sessions on this node have finished their current invocations.
+
+        Wait only if some component has no `role`. It logs in like any client, so its session cannot be told from the
+        others.
+        """
+        if all(component.role for component in self._settings.components):
+            return
+        reactor = self.host.reactor
+        sessions = self.host.router.session_manager.sessions.values()
+        until = reactor.seconds() + self._settings.node.drain.step_s
+        pending = [(each, set(each.invocations)) for each in sessions if each.invocations]
+        while reactor.seconds() < until and any(not ids.isdisjoint(each.invocations) for each, ids in pending):
+            yield task.deferLater(reactor, _POLL_S)
+
+    def status(self) -> dict[str, Any]:
+        return {"components": self._components.status()} if self._components is not None else {}

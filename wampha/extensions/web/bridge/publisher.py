@@ -1,0 +1,63 @@
+"""Path type `publisher`: publishes an event for each POST of `{"topic": ..., "args": [...], "kwargs": {...}}`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from http import HTTPStatus
+from typing import Any, Final
+
+from wampha.errors import AuthorizationFailed, NotAuthorized, PayloadSizeExceeded, Unavailable
+from wampha.extensions.web.bridge.bridge import Bridge, error_document
+from wampha.extensions.web.bridge.json_post import send_json
+from wampha.messages.model import Error, Published
+from wampha.messages.options import RECEIVER_LISTS
+from wampha.routing.replies import PUBLISH
+from wampha.routing.storage.event_keys import KEY_BYTES_MAX
+from wampha.system.logger import Logger
+from wampha.transport.http.local_client import Reply
+
+# Crossbar answers 200 to a refused event, and its clients then fail on the missing id. These statuses show them that
+# the request has failed.
+_STATUS: Final[Mapping[str, HTTPStatus]] = {
+    NotAuthorized.uri: HTTPStatus.FORBIDDEN,
+    AuthorizationFailed.uri: HTTPStatus.SERVICE_UNAVAILABLE,
+    PayloadSizeExceeded.uri: HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
+    Unavailable.uri: HTTPStatus.SERVICE_UNAVAILABLE,
+}
+# How long an event may wait: for an authorizer, the session's rate limit, a slow node, or being stored.
+PUBLISH_S: Final = 30.0
+
+
+class Publisher(Bridge):
+    """Publishes an event per HTTP request. Responds with its publication id, or with an error status if refused.
+
+    Success means that the event is on its way to all nodes that have subscribers, not that they have received it.
+    """
+
+    CODE = PUBLISH
+    URI_KEY = "topic"
+    LIST_OPTIONS = RECEIVER_LISTS
+    OPTIONS = RECEIVER_LISTS | {"retain", "disclose_me"}
+    _log = Logger(namespace="wampha.web")
+    _has_warned = False
+
+    def _options(self, requested: Mapping[str, Any]) -> dict[str, Any]:
+        options = {**super()._options(requested), "acknowledge": True}
+        key = requested.get("key")
+        if type(key) is str and 0 < len(key.encode()) <= KEY_BYTES_MAX:
+            options["_key"] = key
+        elif key is not None and not self._has_warned:
+            self._has_warned = True
+            text = "{path} ignores an `options.key`, so it cannot detect a repeat; send a string of 1 to {size} bytes"
+            self._log.warn(text, path=self.settings.path, size=KEY_BYTES_MAX)
+        return options
+
+    @property
+    def timeout_s(self) -> float:
+        return PUBLISH_S
+
+    def send_reply(self, request: Any, reply: Reply) -> None:
+        if isinstance(reply, Published):
+            send_json(request, {"id": reply.publication})
+        elif isinstance(reply, Error):
+            send_json(request, error_document(reply), _STATUS.get(reply.error, HTTPStatus.BAD_REQUEST))

@@ -1,0 +1,5 @@
+"""Run the user's WSGI application or Twisted resource in a child process, behind a private Unix socket."""
+
+from typing import Final
+
+VARIABLE: Final = "WAMPHA_PATH"  # the environment variable that holds the path's settings as JSON

@@ -1,4 +1,4 @@
-"""Follow "Example: add an extension" of the architecture page in a copy of the package, and run the result."""
+"""Follow "Example: add an extension" of the extensions' README in a copy of the package, and run the result."""
 
 import json
 import os
@@ -16,7 +16,7 @@ from tests.support.nodes import START_S, NodeProcess, client_settings, eventuall
 pytestmark = pytest.mark.integration
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs" / "development" / "architecture.md").read_text()
+PAGE = (ROOT / "wampha" / "extensions" / "README.md").read_text()
 EXAMPLE = PAGE.partition("## Example: add an extension")[2].partition("\n## ")[0]
 
 

@@ -1,4 +1,4 @@
-"""The hooks for an extension that serves another protocol (docs/development/architecture.md, "Protocol clients").
+"""The hooks for an extension that serves another protocol (README.md, "Protocol clients").
 
 A *protocol client* is a client of that protocol. The router serves it as a WAMP session, which may outlive its
 connection.

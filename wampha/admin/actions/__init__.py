@@ -1,1 +1,4 @@
-"""The HTTP routes with which an operator changes something."""
+"""The HTTP routes with which an operator changes something.
+
+Each file has one subject. Start with `kills.py`.
+"""

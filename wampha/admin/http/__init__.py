@@ -1,1 +1,1 @@
-"""The HTTP server of the monitoring port and the admin socket."""
+"""The HTTP server of the monitoring port and the admin socket. Start with `server.py`."""

@@ -1,1 +1,1 @@
-"""The commands that act as WAMP clients."""
+"""The commands that act as WAMP clients. Start with `call.py`; `target.py` has the options that they share."""

@@ -1,1 +1,1 @@
-"""The commands that start and stop a node."""
+"""The commands that start and stop a node. Start with `run.py`."""

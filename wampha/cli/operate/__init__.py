@@ -1,1 +1,4 @@
-"""The commands that inspect or change a running cluster and its stored data."""
+"""The commands that inspect or change a running cluster and its stored data.
+
+Start with `status.py`. `admin_client.py` sends their requests to a node.
+"""

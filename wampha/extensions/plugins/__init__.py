@@ -1,1 +1,4 @@
-"""Plug-ins: WebAssembly modules that decide logins and permissions, and check payloads (docs/reference/plugins.md)."""
+"""Plug-ins: WebAssembly modules that decide logins and permissions, and check payloads (docs/reference/plugins.md).
+
+Start with `extension.py` and `plugin.py`.
+"""

@@ -1,1 +1,1 @@
-"""Raft: elections, replication and snapshots, on top of pysyncobj."""
+"""Raft: elections, replication and snapshots, on top of pysyncobj. Start with `engine.py`."""

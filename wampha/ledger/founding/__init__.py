@@ -1,1 +1,1 @@
-"""Found a cluster, and choose the stored data that it starts with."""
+"""Found a cluster, and choose the stored data that it starts with. Start with `bootstrap.py` and `data_choice.py`."""

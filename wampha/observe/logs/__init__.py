@@ -1,1 +1,1 @@
-"""The node's log and its audit log."""
+"""The node's log and its audit log. Start with `logs.py`."""

@@ -1,1 +1,1 @@
-"""The status of a node and of the cluster, their problems, and their history."""
+"""The status of a node and of the cluster, their problems, and their history. Start with `health.py`."""

@@ -1,1 +1,1 @@
-"""Take a client from HELLO to GOODBYE."""
+"""Take a client from HELLO to GOODBYE, and drain a node. Start with `client_handler.py`."""

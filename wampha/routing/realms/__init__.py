@@ -1,1 +1,1 @@
-"""The realms of a node. Each has a broker and a dealer."""
+"""The realms of a node. Each has a broker and a dealer. Start with `realm.py`."""

@@ -1,1 +1,1 @@
-"""The tools with which all parts of routing schedule long work, and wait."""
+"""The tools with which all parts of routing schedule long work, and wait. Start with `work.py`."""

@@ -1,1 +1,1 @@
-"""Convert the rows of each table to and from the pieces of a snapshot."""
+"""Convert the rows of each table to and from the pieces of a snapshot. Start with `base.py`."""

@@ -1,1 +1,1 @@
-"""The parts that all HTTP servers of a node share."""
+"""The parts that all HTTP servers of a node share. Start with `channel.py`."""

@@ -1,1 +1,1 @@
-"""Frame, queue and write messages to clients."""
+"""Frame, queue and write messages to clients. Start with `delivery.py` and `outbox.py`."""

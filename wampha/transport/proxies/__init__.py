@@ -1,1 +1,1 @@
-"""Find the client behind a proxy."""
+"""Find the client behind a proxy. Start with `trusted_proxies.py`."""

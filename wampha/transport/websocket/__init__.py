@@ -1,1 +1,1 @@
-"""WAMP over WebSocket."""
+"""WAMP over WebSocket. Start with `protocol.py`."""

@@ -7,4 +7,6 @@ participant.py   each process's offers, and its admission of arriving sessions
 census.py        finds the sessions that can move
 questions.py     the messages between the processes
 report.py        the result for the operator
+
+Start with `routes.py` and `run.py`.
 """

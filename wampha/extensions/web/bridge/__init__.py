@@ -1,1 +1,1 @@
-"""The HTTP bridge: publish and call with a POST request."""
+"""The HTTP bridge: publish and call with a POST request. Start with `bridge.py`."""

@@ -1,4 +1,7 @@
-"""Run the user's WSGI application or Twisted resource in a child process, behind a private Unix socket."""
+"""Run the user's WSGI application or Twisted resource in a child process, behind a private Unix socket.
+
+Start with `programs.py` for the node's side, and `main.py` for the child's.
+"""
 
 from typing import Final
 

@@ -1,1 +1,1 @@
-"""Serve files from directories and archives."""
+"""Serve files from directories and archives. Start with `static.py`."""

@@ -2,4 +2,6 @@
 
 On the caller's node, the dealer asks `CalleeChoice`. On the callee's node, `CalleeHealth` notices the callees that do
 not respond. `AwayCallees` connects the two across nodes.
+
+Start with `callee_choice.py`.
 """

@@ -7,4 +7,6 @@ opaque *mark* in the detail `PIN`, with which its *run* at the callee can outliv
 * If the callee reconnects, it names the marks of its runs, and new calls can join them (`named_runs.py`).
 
 The callee's node needs no extension to serve a pinned call. Protocol rules 324, 326 and 327 have the details.
+
+Start with `pinned_calls.py`.
 """

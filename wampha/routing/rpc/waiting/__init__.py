@@ -12,4 +12,6 @@ On the callee's node, a call is `Queued` for that callee:
 * `for_lease.py`: the node has no lease.
 * `for_registered.py`: the callee has not been sent its REGISTERED.
 * `for_callee_slot.py`: the callee is at its concurrency limit, and no other one can take the call.
+
+Start with `for_callee_slot.py`, which is a simple place.
 """

@@ -1,4 +1,14 @@
-"""Collect the evidence for declaring a member dead early, and delay its grace periods (protocol rules 461-463)."""
+"""Let the leader declare a member dead as soon as its process has provably exited (protocol rules 461-464).
+
+The leader usually waits for a member's lease to end, because the member may still serve clients. An exited process
+serves none. With `cluster.lifelines`, `links/lifelines.py` proves such an exit.
+
+* Each surviving member must first report that it has handled the last messages of that process. A slow member would
+  otherwise drop them (rule 462).
+* The grace periods that a death starts are delayed by the time saved. So routing changes early, but clients have as
+  long as usual to fail over (rule 463).
+* The leader discards the proof if clients that are still failing over would miss events or calls (rule 464).
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,17 @@
-"""The leader's bookkeeping: which nodes hold a lease, and which log index they all applied (protocol rules 11-21).
+"""Record the leases that the leader grants, and the log index that all holders have applied (protocol rules 11-21).
 
-A lease is a node's time-limited right to serve clients. This module reads no clock. The caller passes in all times,
-measured on the leader's clock.
+A *lease* is a node's time-limited right to serve clients. Its length lets the leader know when a silent node has
+stopped serving.
+
+* A lease counts from the last time that a majority of the voters provably followed this leader. So a partitioned
+  leader soon grants none, and steps down (rules 11, 13, 16, 17).
+* The *claim* is the index that all possible lease holders have applied. SUBSCRIBED and REGISTERED wait for it. A new
+  leader also allows for the leases of its predecessors, until they must have ended (rules 18, 20).
+* A node that lags gets no further lease. So it delays the claim only for a limited time (rule 24).
+* A silent member is declared dead only after its lease has ended. A shorter `cluster.dead_after_s` needs a third node
+  to confirm the silence, if there is one, because the leader's own network may be at fault (rules 26, 473).
+
+This module reads no clock. The caller passes in all times, measured on the leader's clock.
 """
 
 from __future__ import annotations

@@ -1,4 +1,12 @@
-"""This node's part in one Raft cluster: its pending proposals, its engine and its lease."""
+"""Hold this node's part in one Raft cluster: its pending proposals, its engine and its lease.
+
+A *lease* is the time-limited right to serve clients. A node asks the leader for one with each ping (protocol rule 10).
+
+* A lease counts from the time at which the ping was sent. So a late reply can only shorten it (rule 15).
+* The node has no lease beside a member whose release is too old. It has no link to that member, so their clients
+  would miss each other's messages (rule 217).
+* A change of cluster discards the whole `RaftMember`, because its facts are valid only in one cluster (rule 57).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,13 @@
-"""Propose the commands by which nodes join the cluster, leave it, or are declared dead (protocol rules 5, 25, 26)."""
+"""Propose the commands by which nodes join the cluster, leave it, or are declared dead (protocol rules 5, 25, 26).
+
+Membership changes only through the log, so all nodes agree on when a node's sessions and routes end.
+
+* A process proposes its own `Up` until it is a member. That entry also declares its known predecessors dead, so a
+  restart need not wait for their leases (rule 25).
+* Only the leader proposes `Down`, for the members that `lease.py` or `exits.py` selects. The command names the term,
+  because a deposed leader's command may still enter the log later (rule 26).
+* A stopping node proposes `Leave`, so that the others need not wait for its silence (rule 5).
+"""
 
 from __future__ import annotations
 

@@ -9,10 +9,14 @@
 The ledger ticks every 50 ms, and also runs once after each burst of frames and proposals. An idle node ticks with the
 leader's heartbeat instead. Once such a tick leaves nothing to do, the node is *settled*: further ticks only renew
 leases, until something other than a heartbeat happens. If no node has client traffic either, the cluster is *quiet*,
-and the leader sends its heartbeats less often.
+and the leader sends its heartbeats less often (rule 19).
 
 A restarted voter joins and serves immediately, but it is *recovering*. It does not count towards a quorum until the
 leader restores its vote, about 1.2 s after its start (protocol rules 40-44).
+
+A node serves clients only while it is a member and has a lease, so a minority never serves from outdated tables (rule
+1). If the cluster declares it dead, or its lease stays away for too long, the node is *fenced*. It then disconnects its
+clients, so that they fail over, and joins again as a new member (rule 4).
 """
 
 from __future__ import annotations

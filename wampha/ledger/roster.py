@@ -2,6 +2,9 @@
 
 `cluster.voters` only says which voters a node *wants*. Elections, commits, leases and foundings count the list *in
 effect*. That list has a version, and each node adopts the newest one that it hears. `voter_change.py` creates versions.
+
+A node accepts a new wanted list only if the voters in both lists are a majority of each. Otherwise the added or the
+removed voters could found a second cluster (rule 90).
 """
 
 from __future__ import annotations

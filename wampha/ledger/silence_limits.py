@@ -1,4 +1,8 @@
-"""Remember the peers that may be declared dead after a shorter silence than usual (protocol rule 470)."""
+"""Remember the peers that may be declared dead after a shorter silence than usual (protocol rule 470).
+
+Each node chooses its own `cluster.dead_after_s`, and reports it on its control links. The leader uses that value, and
+not its own. It could otherwise declare a node dead before that node has stopped its `run: one` components.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,11 @@
-"""Measure how long a node has been suspended, which means without a lease after it has served (protocol rule 4)."""
+"""Measure how long a node has been suspended, which means without a lease after it has served (protocol rule 4).
+
+A suspended node keeps its clients, because an election usually restores its lease soon. After a timeout the node is
+*fenced*: it disconnects its clients, so that they fail over. `raft.py` does that when this module reports the timeout.
+
+With `cluster.dead_after_s`, the cluster may declare the node dead sooner, so a second, shorter limit exists. `raft.py`
+applies it only without links to a majority. A slow election would otherwise end the sessions of all nodes (rule 471).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Decide when a voter may start an election: pre-vote and fast failover (protocol rules 40, 45).
+"""Decide when a voter may start an election: pre-vote and fast failover (protocol rules 40, 45, 47).
 
 A node that can send but not receive must not raise the term and depose a healthy leader (defect D14). So a voter first
 asks all others whether they would vote for it, and they agree only if they have no leader either. A pre-vote changes no

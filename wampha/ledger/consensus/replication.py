@@ -1,6 +1,11 @@
-"""The leader's and the follower's side of Raft's AppendEntries.
+"""Send and receive Raft's AppendEntries, as the leader and as a follower.
 
-Both work around the defects of pysyncobj that engine.py lists.
+Both sides work around the defects of pysyncobj that engine.py lists. The leader also follows two protocol rules:
+
+* A voter that has lost its Raft state gets the log, but its answers don't count until it may vote again. It may have
+  forgotten a later term, and could otherwise give a deposed leader a majority (rule 41).
+* Each message carries the commit index that holds once its receiver has accepted it. With three voters, a follower
+  then applies an entry on arrival, which saves a round trip (rule 46).
 """
 
 from __future__ import annotations

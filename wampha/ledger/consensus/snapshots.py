@@ -1,4 +1,12 @@
-"""Trim the log, and transfer snapshots of the tables to followers that need entries which the log no longer has."""
+"""Trim the log, and transfer snapshots of the tables to followers that need entries which the log no longer has.
+
+A snapshot travels in pieces, so that neither encoding nor loading it blocks the event loop.
+
+* Only a few pieces may be unacknowledged, because a slow link's queue would otherwise overflow (protocol rule 253).
+* The log keeps the entries after a snapshot while it is being sent, because the receiver needs them next.
+* If the log grows too fast meanwhile, the leader slows the publishers. At `LOG_TIMES_MAX` times its limit, the log is
+  cut anyway, and the transfer starts over (rule 251).
+"""
 
 from __future__ import annotations
 

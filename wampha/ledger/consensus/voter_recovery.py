@@ -1,4 +1,9 @@
-"""Decide when the leader lets a voter that has lost its state vote again (protocol rules 42, 43)."""
+"""Decide when the leader lets a voter that has lost its state vote again (protocol rules 42, 43).
+
+Raft's state is not on disk, so a restarted voter has forgotten its votes and acknowledgements. If it voted at once, it
+could help to elect a second leader, or to undo a committed entry. `VoterRecoveries` states the two conditions that
+prevent this.
+"""
 
 from __future__ import annotations
 

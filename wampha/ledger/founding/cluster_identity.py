@@ -4,6 +4,10 @@
 * incarnation: A random id under which the node serves clients. It changes when the node is fenced, which means that
   the cluster has declared it dead, or that it has had no lease for too long.
 * member: Everything that the process has received and decided in one cluster.
+
+The facts that a node has heard in one cluster are valid only there. So a change of cluster replaces the member, and a
+node that leaves a cluster also needs a new incarnation (rules 55, 57). A voter with a new life may not vote until a
+leader allows it, because it has forgotten its earlier votes (rule 44).
 """
 
 from __future__ import annotations

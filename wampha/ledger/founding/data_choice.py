@@ -1,6 +1,12 @@
 """Choose the stored data that a new cluster starts with, and decide whether to wait (protocol rules 63, 74-78, 418).
 
 Each voter makes this choice from the `State` frames of the voters that may found a cluster, and gets the same result.
+
+* The choice prefers data that contains that of all other voters, or that of a majority. The newest journal alone could
+  be a foreign volume. Between unrelated journals without a majority, the operator must choose (rules 74, 418).
+* A restored backup that no cluster has used yet overrules the journals, because the operator asked for it (rule 77).
+* Unless a majority confirms the data, the voters wait for the missing ones, which may have newer data (rule 63).
+  Unconfirmed data usually loses its login cookies, because an old copy would undo logouts (rule 78).
 """
 
 from __future__ import annotations

@@ -1,4 +1,11 @@
-"""Decide which voter proposes a new cluster, and when (protocol rules 51, 63)."""
+"""Decide which voter proposes a new cluster, and when (protocol rules 51, 63).
+
+A *free* voter has no vote, and has not promised to join a new cluster. The free voter with the best stored data
+proposes, so that the new cluster starts with that data (`data_choice.py`).
+
+It proposes at once if all voters are free. A mere majority first waits for a grace period, because a cluster may still
+be running. It waits longer while another voter may have newer data, or is founding a cluster itself.
+"""
 
 from __future__ import annotations
 

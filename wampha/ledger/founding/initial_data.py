@@ -2,6 +2,9 @@
 
 The sender is the *founder*, the voter that proposed the cluster. The data travels like a leader's snapshot, but in term
 0, which no leader has.
+
+* A receiver never merges the data with its own, because that would restore deleted events.
+* The new log continues after the data's last index, because stored events are ordered by log index (rule 68).
 """
 
 from __future__ import annotations

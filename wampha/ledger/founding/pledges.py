@@ -1,4 +1,16 @@
-"""Take a voter from its pledge to the start of the new cluster (protocol rules 52-54, 64, 65)."""
+"""Take a voter from its pledge to the start of the new cluster (protocol rules 52-54, 64, 65).
+
+A *pledge* is a voter's promise to join the cluster that another voter, the *founder*, has proposed.
+
+    founder: Found -> voters: pledge -> founder: the initial data, if any -> voters: ready -> founder: Go
+
+* A cluster needs the pledges of a majority. A voter keeps its pledge until it discards its Raft state, so it never
+  supports two competing proposals at once (rules 52, 53).
+* A pledge expires if the founding makes no progress, because the founder may have died (rule 52).
+* The proposal has a new *generation*, the number by which journals of successive clusters are compared (rule 64).
+  The cluster starts only when a majority has stored the initial data under that number (rule 65).
+* `Go` delays the first lease, because an observer may still hold one from the previous cluster (rule 54).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,12 @@
-"""Detect that a voter's cluster can elect no leader (protocol rules 56, 67)."""
+"""Detect that a voter's cluster can elect no leader (protocol rules 56, 67).
+
+Only a leader can restore a restarted voter's vote. So a cluster in which too many voters have restarted would wait
+forever. The remaining voters must then discard their Raft state, and found a new cluster (`bootstrap.py`).
+
+* The reports of the other voters can prove that no majority is left (rule 56).
+* Without that proof, a voter counts the time in which a majority is linked but cannot vote. A partition or a slow
+  election does not count, because the cluster can still recover from those (rule 67).
+"""
 
 from __future__ import annotations
 

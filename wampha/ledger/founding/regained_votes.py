@@ -1,4 +1,9 @@
-"""Let a voter find out that another process has taken its name and its vote (protocol rule 48)."""
+"""Let a voter find out that another process has taken its name and its vote (protocol rule 48).
+
+An operator may replace a voter whose old process still runs, for example behind a partition. If both processes voted,
+each could complete a different majority. So the voters exchange the time at which each name last regained its vote. A
+process that hears of a later time for its own name gives up its vote.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,14 @@
-"""Decide whether a voter that kept running may have missed changes to the stored data (rules 66, 415-417)."""
+"""Decide whether a voter that kept running may have missed changes to the stored data (rules 66, 415-417).
+
+A *survivor* is a voter that still has its vote when its cluster stops. A journal can lose its end unnoticed, but a
+survivor's memory cannot. Its knowledge can shorten the wait for missing voters, with `limits.trust_survivors`.
+
+* A voter is *absent* if the survivor has served without it. Only time with a lease counts, because a survivor without
+  one may be the partitioned node (rule 415).
+* A new cluster need not wait for absent voters if the linked voters' journals confirm the survivor's log (rule 416).
+* A voter must not offer the data in its memory if a majority may have served without it. That copy could undo
+  deletions. Voters that have stopped cleanly cannot have been part of such a majority (rules 66, 417).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Keep the `State` frames that a voter exchanges with the other voters (protocol rule 50)."""
+"""Keep the `State` frames that a voter exchanges with the other voters (protocol rule 50).
+
+Voters need these reports when there is no leader and no log: to found a cluster, or to notice that theirs has lost its
+quorum. A report is repeated with each ping period, and counts as fresh for `FRESH_PINGS` periods. Two voters that may
+vote in the same cluster stop repeating theirs, so a healthy cluster has no such traffic.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,11 @@
-"""Applies the extended settings of event histories: numbering, keys, expiry, and the nodes' declarations."""
+"""Apply the extended settings of event histories: numbering, keys, expiry, and the nodes' declarations.
+
+An event of an *ordered history* gets its position in the log as its publication id (protocol rule 110). All nodes
+compute the same rising ids, so a subscriber can resume after its last event on any node.
+
+Keys (rule 115), expiry (rule 114) and declarations (rule 111) depend only on the command and the tables. So the
+proposer puts the time and the settings into the command.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,11 @@
 """Applies the changes to job queues (protocol rules 320-322).
 
 A queue is three histories that drop no job. So snapshots, journals and backups need no section for it.
+
+* A full queue refuses a new job instead. Failed jobs count toward its limit (rule 321).
+* A finished job leaves its key, so that a publisher's late repetition adds no second job (rule 321).
+* `MoveJobs` names each job by its place in the log and its publication id, and skips one that is gone. So any node may
+  repeat that command (rule 322).
 """
 
 from __future__ import annotations

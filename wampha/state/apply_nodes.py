@@ -1,6 +1,11 @@
-"""Applies the commands that record the leader and the cluster's members (protocol rules 5, 12, 25, 26, 28).
+"""Apply the commands that record the leader and the cluster's members (protocol rules 5, 12, 25, 26, 28).
 
 A member is an *incarnation*: one run of a node, with a random id. A node that restarts or rejoins gets a new one.
+
+* One log entry removes a member with all its sessions, routes and callees. So all nodes agree on what has ended, and
+  derive the same testaments and meta events from that entry (rule 28).
+* The tables remember dead incarnations, because a late `Up` would otherwise revive one (rule 25).
+* `Down` counts only in its own term, because a deposed leader's command may enter the log later (rule 26).
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
-"""Applies the commands that add and remove the callees of a procedure (protocol rules 28, 30, 34).
+"""Apply the commands that add and remove the callees of a procedure (protocol rules 28, 30, 34-37).
 
-The first callee sets the invocation policy. Callees are kept in log order, which is the same on all nodes.
+The log decides between competing REGISTERs, so no two nodes disagree on a procedure's callees. The first callee sets
+the invocation policy, and others can join only with the same shared one (rule 35). Callees are kept in log order, which
+is the same on all nodes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,11 @@
-"""Remembers which topics of an ordered history have lost events, and up to which position (protocol rule 113)."""
+"""Remember which topics of an ordered history have lost events, and up to which position (protocol rule 113).
+
+A subscriber that resumes must learn if the history has dropped an event that it has not seen. A record for each topic
+keeps the losses of a busy topic from affecting the subscribers of a quiet one.
+
+The records have a limit, above which the oldest merge into one position for all topics. So a query may report a loss
+that has not happened, but never hides one.
+"""
 
 from __future__ import annotations
 

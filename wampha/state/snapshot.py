@@ -3,6 +3,9 @@
 Each piece is a version byte followed by MessagePack. The first piece is a header with the list of members. The rows
 follow in order, section by section (`sections/`), and refer to a node by its position in that list. The rows
 per piece are limited, so no piece blocks the event loop for long.
+
+A snapshot must not double a node's memory. So the encoder only refers to the tables' events, and the decoder reuses
+equal events that the node already has (protocol rule 250).
 """
 
 from __future__ import annotations

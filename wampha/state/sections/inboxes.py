@@ -1,4 +1,9 @@
-"""The snapshot section with inboxes."""
+"""Write and read the snapshot section with inboxes (protocol rule 229).
+
+* The section has no rows until the log uses inboxes. So a release without inboxes can read the other snapshots.
+* A snapshot shares the queues with the live tables, and remembers only their lengths. That is safe because a queue
+  only grows or is replaced. Copying all queues would block the event loop (rule 227).
+"""
 
 from __future__ import annotations
 

@@ -8,9 +8,11 @@ and `cache`.
 
 A role may also have static permissions. They decide wherever one of them matches, and the authorizer is not called.
 
-During the call, the session's later messages wait, and the router may ask about them too (protocol rule 88). If the
-authorizer is absent, the message waits for a while (`auth_calls.py`). A timeout, an unexpected error or an invalid
-response gives `wamp.error.authorization_failed`.
+During the call, the session's later messages wait. The router may ask about them too, so that they don't need one round
+trip each. It does so only while the authorizer has spare time, or other requests would time out (protocol rule 88).
+
+If the authorizer is absent, the message waits for a while (`auth_calls.py`). A timeout, an unexpected error or an
+invalid response gives `wamp.error.authorization_failed`.
 """
 
 from __future__ import annotations

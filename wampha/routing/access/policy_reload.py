@@ -4,7 +4,9 @@ A session ends if its realm or role was removed, or its principal changed. If on
 session stays and loses the subscriptions and registrations that are now forbidden, including pending ones. Its queued
 events and calls for those are removed too (`revoked_messages.py`). Other sessions are not affected.
 
-Realms take turns at these checks, and static permissions wait for no authorizer (protocol rule 392).
+The checks run in slices, so that many sessions don't block the event loop (protocol rule 212). Realms take turns at
+them, and static permissions wait for no authorizer. So a large realm or a slow authorizer cannot delay all others'
+revocations (rule 392).
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 The listener or path that admitted a session does the check. A client can resume the session only where the same login
 would work. After a move to another node, the listener or path that resumed the session takes over.
+
+If the login used a signed token, the new node must also have the key that verified it. A forged token would otherwise
+outlast the restart that removes its key (protocol rule 450).
 """
 
 from __future__ import annotations

@@ -9,6 +9,10 @@
 
 A resumable session survives a lost connection, but no other end (`resume/resumption.py`). After GOODBYE the client may
 close the connection or send a new HELLO. Other messages are ignored then, as the specification requires.
+
+When a drain ends a session, a client library gets the notice `x_taken`, which lists its unfinished publications. Any
+other call or acknowledged publication without an answer has had no effect. So the client can safely send it again
+(protocol rule 400).
 """
 
 from __future__ import annotations

@@ -5,6 +5,11 @@
 The migration is that of a resumable session (`resume/`). A session that drops out before MOVED gets the ordinary drain.
 
 An *optional* move belongs to `wampha rebalance`. If it fails, the session simply stays (rules 523, 526).
+
+* The number of unfinished offers is limited, because each paused session queues its own copy of every event. With
+  `limits.pace_moves`, their queued bytes are limited too (rules 401, 451).
+* The old connection stays until the session table shows the new node. This node's `leave` would otherwise end the
+  session (rule 407).
 """
 
 from __future__ import annotations

@@ -1,4 +1,15 @@
-"""Open and delete inboxes for this node's sessions, and notify the holders (protocol rules 220, 221, 223)."""
+"""Open and delete inboxes for this node's sessions, and notify the sessions that hold them.
+
+An *inbox* keeps a client's filters and queued events while the client is away. Every node has all inboxes
+(`state/inbox_table.py`), so the client can return at any node.
+
+* Before the first inbox, a node proposes `UseInboxes`, after which no older node can join. Such a node could block a
+  pending batch forever. `ExtendInboxes` does the same for the fields of extended queues (protocol rules 220, 237).
+* An inbox has one *holder*, the session that opened it last. `Open` names the holder that this node has seen, so a
+  check of the user cannot be outdated when the log applies it (rule 221).
+* A holder is notified only after this node has delivered the log entry to its subscribers. Until then, `queued`
+  remembers the inboxes that got each event, so that their holders ignore the live copy (rule 223).
+"""
 
 from __future__ import annotations
 

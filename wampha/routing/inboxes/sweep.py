@@ -1,4 +1,13 @@
-"""The leader's care for inboxes: close abandoned ones, delete expired ones, and trim a full realm (rules 224, 226)."""
+"""Close abandoned inboxes, delete expired ones, and trim the queues of a full realm (protocol rules 224, 226).
+
+The inbox table reads no clock and no other table. So the leader searches it periodically, and writes the changes to
+the log.
+
+* An inbox is *abandoned* if its holder is not in the session table. This one check covers a node's death, a restart
+  and a power failure. Closing the inbox starts its expiry (rule 224).
+* In a full realm, the leader halves the largest queue of the user who takes the most memory. Dropping the realm's
+  oldest events would let one flood push out the events of all users (rule 226).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,13 @@
-"""`wampha.authorizer.purge`: clear cached authorizer decisions before they expire."""
+"""`wampha.authorizer.purge`: clear cached authorizer decisions before they expire.
+
+An application calls it when it has withdrawn a permission. Each node has the caches of its own sessions, so the call
+asks all nodes.
+
+With `revoke`, the nodes also authorize the sessions' subscriptions and registrations again (protocol rule 89):
+
+* The result waits for those checks, so the caller knows when the revocations are in effect.
+* The caller's later messages don't wait for them. An authorizer that purges would otherwise wait for itself.
+"""
 
 from __future__ import annotations
 

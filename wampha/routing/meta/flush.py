@@ -1,4 +1,11 @@
-"""`wampha.session.flush`: order the two connections of a session that has moved here (protocol rule 405)."""
+"""`wampha.session.flush`: order the two connections of a session that has moved here (protocol rule 405).
+
+After a planned move, the running calls end on the old connection, while all other messages use the new one. A result
+could then overtake an earlier event. So the client delays the old connection's messages until a flush is answered.
+
+The answer follows a *link flush*, in which all members confirm that earlier messages have arrived. It comes after
+`limits.order_wait_s` at the latest, so that a silent node does not block the results.
+"""
 
 from __future__ import annotations
 

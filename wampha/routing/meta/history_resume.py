@@ -1,4 +1,15 @@
-"""`wampha.history.resume` and `wampha.history.position`: a subscriber continues where it stopped (rules 116, 117)."""
+"""`wampha.history.resume` and `wampha.history.position`: a subscriber continues where it stopped (rules 116, 117).
+
+A *position* is a place in the log, and so means the same on every node. It is valid only in its *epoch*, which changes
+when a new cluster starts.
+
+* `resume` reports `missed` unless it can show that the history has all events after the position. It checks that after
+  its search, during which the history may drop events (rules 116, 260).
+* `position` answers only after this node has delivered the events up to its result. The client would otherwise save
+  a position ahead of its events (rule 116).
+* A position ahead of this node's tables may come from a faster node. So the call waits, and refuses it only after all
+  members have confirmed that it does not exist (rule 117).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""Search a realm's histories in slices, for `get_events` and `resume` (protocol rule 260)."""
+"""Search a realm's histories in slices, for `get_events` and `resume` (protocol rule 260).
+
+A search of a large history would block the event loop. So it runs in steps, between which the tables change.
+
+* It copies a limited part of the events, and then finds its place again by their order in the log.
+* It ends at the index that was applied when it began, so that new events cannot prolong it forever.
+"""
 
 from __future__ import annotations
 

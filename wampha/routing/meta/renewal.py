@@ -1,6 +1,9 @@
 """`wampha.session.renew`: extend a login that expires, with a new ticket and without reconnecting (rule 132).
 
-The ticket is checked like that of a login, at the listener or path that admitted the session.
+The ticket is checked like that of a login, at the listener or path that admitted the session. It must give the same
+user, role and realm, because the session keeps its subscriptions and registrations.
+
+A renewal only postpones the expiry. So a node that has missed it ends the session too early, and never too late.
 """
 
 from __future__ import annotations

@@ -1,4 +1,14 @@
-"""Connect the parts of the meta API, and publish meta events in log order."""
+"""Connect the parts of the meta API, and publish meta events in log order.
+
+Each node derives meta events from the log, for its own subscribers. So all nodes publish them in the same order, also
+those about a dead node's sessions.
+
+One queue keeps that order. Its first change waits for the messages that must precede its events:
+
+* the stored events of earlier log entries (protocol rule 104);
+* the answer to the request that it announces (rule 87, `order/gates.py`);
+* a session's last events and ordered testaments, before its `on_leave` (`order/last_events.py`, rule 383).
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,11 @@
 """The kinds of steps in a session's pipeline, and the tables that say which may pass which (protocol rules 80-82).
 
+A session's messages take effect in the order sent, but waiting for the log after each request would be slow. So:
+
+* `PASSES` lets a message pass the unfinished requests that it cannot depend on (rule 81).
+* `STARTS_PAST` lets a request enter the log before its turn, unless other sessions could notice that. Requests that
+  are sent together then share log entries (rule 82).
+
 A meta call that changes something has its procedure's name as its kind.
 """
 

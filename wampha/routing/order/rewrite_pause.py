@@ -1,4 +1,11 @@
-"""Pause the publishers of stored events for a rewrite of this node's journal (protocol rules 259, 425)."""
+"""Pause the publishers of stored events for a rewrite of this node's journal (protocol rules 259, 425).
+
+The commands that arrive during a rewrite wait in memory for the new file. Under a heavy load, the rewrite would never
+catch up with them. So a node whose rewrite lags too far slows the publishers of all nodes (rule 259).
+
+One slow disk would then slow the whole cluster. With `limits.abandon_slow_rewrites`, its node causes no pause while a
+majority of the voters confirms that it stores the data without that disk (rule 425).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keep this node's rows in the replicated tables equal to what its sessions want (protocol rules 22 and 30-34).
+"""Keep this node's rows in the replicated tables equal to what its sessions want (protocol rules 22, 30-37).
 
 A *row* is a *route* (this node has subscribers for a topic) or one callee of a registration. The broker and dealer
 declare the wanted value of a row, and this module proposes commands until the table agrees. A row is then *confirmed*

@@ -1,4 +1,11 @@
-"""Find out when messages from another node to this one are lost, or probably are (protocol rule 202)."""
+"""Find out when messages from another node to this one are lost, or probably are (protocol rule 202).
+
+WAMP clients get events that announce a gap, but MQTT has no such message. So extensions watch for losses here, and
+notify their own clients.
+
+A link reports its losses only when it returns, and a dead node's link never does. So a long outage counts as a loss
+too, and counts again if that node is then removed.
+"""
 
 from __future__ import annotations
 

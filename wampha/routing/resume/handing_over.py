@@ -1,4 +1,4 @@
-"""Release a session to another node, to which its client has reconnected (`session_state.py`, `takeover.py`).
+"""Release a session to another node, to which its client has reconnected (`takeover.py` is the other side).
 
     FROZEN    its events are queued here, and also at the new node once its subscriptions exist there
     FLUSHING  this node waits for the messages that other nodes may have sent only to it
@@ -6,6 +6,10 @@
 
 No event is lost: a node that has applied the new node's subscription sends each event to both nodes. No event is
 duplicated: the new node compares publication ids.
+
+A *link flush* lets all members confirm that their earlier messages have arrived. It skips a member whose link is given
+up, or one broken link would keep all sessions here (protocol rule 201). In a planned move, the cut also waits for the
+session's calls that are on their way, because later calls from the new node would overtake them (rule 404).
 """
 
 from __future__ import annotations

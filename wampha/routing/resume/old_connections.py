@@ -1,4 +1,9 @@
-"""Follow the calls that still run at the old node of a session that has moved here (protocol rule 406)."""
+"""Follow the calls that still run at the old node of a session that has moved here (protocol rule 406).
+
+Those calls take the callee's `concurrency` slots at this node too. The callee would otherwise get more calls at once
+than it has declared. This node keeps one question `OldSlots` pending, which the old node answers when a slot is free.
+The old node's death frees all slots.
+"""
 
 from __future__ import annotations
 

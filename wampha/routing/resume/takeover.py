@@ -1,4 +1,4 @@
-"""Fetch a session from another node, because its client has reconnected here (`session_state.py`, `handing_over.py`).
+"""Fetch a session from another node, because its client has reconnected here (`handing_over.py` is the other side).
 
 1. Wait for messages that are still in flight to this node. The client may have received them at its old node, so they
    must arrive before the session does.
@@ -6,6 +6,10 @@
 3. Fetch the old node's queue and put it before the local one, without duplicate publications. Then send WELCOME.
 
 Once the old node has removed the session, the session belongs to this node, even if the client disconnects.
+
+This node checks the session's login again, so that a move cannot evade a stricter configuration (rule 403). After a
+planned move has failed, it removes the registrations as a drain does. Their calls then wait for the callee's return
+(rule 409). `sessions/migration_state.py` has the messages between the two nodes.
 """
 
 from __future__ import annotations

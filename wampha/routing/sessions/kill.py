@@ -1,4 +1,10 @@
-"""End many sessions and notify their clients, in slices (protocol rule 211)."""
+"""End many sessions and notify their clients, in slices (protocol rule 211).
+
+Ending thousands of sessions in one event-loop iteration could cost the node its lease. So one step ends about
+`_STEP_SESSIONS`, and fewer if they have many subscriptions and registrations. The others stay open until their turn.
+
+All these ends share one lane of the scheduler (`runtime/work.py`), so other parts can wait until they are finished.
+"""
 
 from __future__ import annotations
 

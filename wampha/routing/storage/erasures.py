@@ -1,6 +1,12 @@
 """Delete stored data from the tables of all nodes, and have each voter remove it from its files.
 
-A deletion ends with a new *mark* in the tables, which makes each voter rewrite its journal.
+A journal only grows, so it would keep deleted data.
+
+* A deletion therefore ends with a new *mark* in the tables, which makes each voter rewrite its journal (protocol rules
+  203, 204). A caller that does not need this can skip the rewrite (rule 263).
+* A large deletion takes several log entries, so that none blocks the nodes' event loops (rule 205).
+* An `Erase` with an unknown outcome is never repeated, because it could delete later events (rule 203).
+* Deleting by publication id or prefix needs the newer command `Delete`, so all nodes must read that (rule 264).
 """
 
 from __future__ import annotations

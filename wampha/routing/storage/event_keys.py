@@ -1,4 +1,11 @@
-"""Read the key with which a publisher can repeat an event on an ordered topic (protocol rule 115)."""
+"""Read the key with which a publisher can repeat an event on an ordered topic (protocol rule 115).
+
+A publisher that lost its connection cannot know if its event was stored. It repeats the event with the same key, and
+the log stores nothing if a history or job queue still has that key.
+
+The stored key is a digest that also covers the publisher's identity and the topic. Otherwise one client could suppress
+another's event by using its key.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,13 @@
 
 A request first waits until this node's earlier messages have arrived, because the log could overtake them (rule 102).
 It then waits in a queue until a batch takes it. `event_batch.py` has the stages of a batch.
+
+* A request is finished when this node has delivered it, and for most events when all serving nodes have applied it. A
+  query at any node then finds the event (rule 105).
+* A batch has a limited size, because heartbeats wait behind it. Each inbox that an event enters adds to that size, so
+  that a broadcast cannot block the nodes (rule 227).
+* A batch with early events waits while this node's earlier ones wait behind another node's. The nodes could otherwise
+  commit such batches faster than they can deliver them (rules 109, 254).
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Start the log format for events in parts, once the operator has raised their limit (protocol rule 540)."""
+"""Start the log format for events in parts, once the operator has raised their limit (protocol rule 540).
+
+An older node cannot read such parts, and could block an accepted event by joining. So a raised
+`limits.kept_event_bytes_max` applies only once the log has `UseParts`, which keeps older nodes out. While that entry
+is due, publications wait, because the first large events would otherwise be refused.
+"""
 
 from __future__ import annotations
 

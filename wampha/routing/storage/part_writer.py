@@ -3,6 +3,12 @@
     queue -> the first event's parts, one by one -> `EventStoreWriter` commits its batch -> the next event
 
 Other publishers' small events skip this queue, so their batches travel between the parts.
+
+* One part is in flight at a time, and continues where the tables end. So a lost or repeated part does no harm (rule
+  541).
+* Parts shrink when commits become slow, because heartbeats and leases wait behind each log entry (rule 543).
+* A small event waits behind a large one of the same session, or on the same retained topic, to keep their order (rule
+  544).
 """
 
 from __future__ import annotations

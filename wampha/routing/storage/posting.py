@@ -1,4 +1,13 @@
-"""Send acknowledged events to the inboxes that want them, and report what inboxes drop (protocol rules 222, 226)."""
+"""Send acknowledged events to the inboxes that want them, and report what inboxes drop (protocol rules 222, 226).
+
+An event for an inbox takes the log, so that every node queues it, and PUBLISHED means that it is queued. Events
+without `acknowledge` are not queued, and cost no log entry (rule 222).
+
+* A full inbox refuses no publisher, because one offline device could then stop the event for all subscribers. It
+  drops events instead, which this module counts and logs (rule 226).
+* With extended queues, the command names the inboxes whose user may not receive the event, so that it takes no room
+  there. A later check would race with a new permission (rule 238).
+"""
 
 from __future__ import annotations
 

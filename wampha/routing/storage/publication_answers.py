@@ -2,6 +2,9 @@
 
 An answer may first wait until a majority of the voters has its event on disk. Its session continues meanwhile, and
 subscribers already get the event (protocol rules 440, 441).
+
+If the whole session waited, a backend that publishes and answers in turn would need a sync for each call. The pending
+answers of a session have a limit instead, above which its next acknowledged stored event waits.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 The replicated tables store the events (`state/event_table.py`). This module decides which events to store, and which of
 them a subscriber gets.
+
+An event that is too large to retain may still be delivered. It then deletes the retained events that it would have
+replaced, so that no new subscriber gets an outdated one. An ordered history refuses an event that it cannot store,
+because a subscriber that resumes would miss it without notice (protocol rule 118).
 """
 
 from __future__ import annotations

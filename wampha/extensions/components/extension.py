@@ -1,4 +1,11 @@
-"""Start and stop a node's components as the node serves, is fenced, reloads or stops."""
+"""Start and stop a node's components as the node serves, is fenced, reloads or stops.
+
+A component with `run: one` must never run on two nodes at once. So a guard process kills it when its node has had no
+lease for a while. That time outlasts an election, but ends before the cluster declares a silent node dead, and starts
+the component elsewhere (protocol rule 472).
+
+A stopping node first lets its components finish their calls, and keeps serving until they have exited.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,12 @@
-"""Follow the running jobs whose dispatcher has stopped or died, and write their outcomes (protocol rule 326)."""
+"""Follow the running jobs whose dispatcher has stopped or died, and write their outcomes (protocol rule 326).
+
+A job's worker usually outlives the node that called it. Without this module, the next dispatcher would start that job
+a second time.
+
+So the worker's node *adopts* the call: the router's own session there becomes its caller. The call's details name the
+job and its attempts (`call_marks.py`), so the former dispatcher need not be alive. The node also writes the results
+that its workers have sent to a dead dispatcher, which may have missed them.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,12 @@
-"""Follow the calls of jobs, and apply their timeouts (protocol rule 324)."""
+"""Follow the calls of jobs, and apply their timeouts (protocol rule 324).
+
+An *attempt* is one call of a worker for a job. Each progressive result restarts its timeout. A timeout fails the
+attempt, but does not simply end the call:
+
+* The worker's slot stays taken for a grace period, because its handler may still run, or clean up.
+* The call stays open while its result could still finish the job. A job that always needs longer than its timeout
+  would otherwise never finish.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,11 @@
-"""Decide which of a queue's jobs are due, and in which order they start (protocol rules 323, 329)."""
+"""Decide which of a queue's jobs are due, and in which order they start (protocol rules 323, 329).
+
+The replicated table has the jobs, and this module keeps only their schedule. So a new dispatcher can rebuild it.
+
+* A job is due at its stored time plus its delay, so a delay needs no further state to survive a failover (rule 329).
+* The table is read in slices, and a waiting job costs only a small entry, because a queue may be very long.
+* A job is looked up in the table right before it starts, because an operator may have deleted it (rule 323).
+"""
 
 from __future__ import annotations
 

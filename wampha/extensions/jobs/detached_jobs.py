@@ -1,4 +1,14 @@
-"""Track a queue's jobs that may be running without a call of this dispatcher (protocol rules 326, 327)."""
+"""Track a queue's jobs that may be running without a call of this dispatcher (protocol rules 326, 327).
+
+Starting such a job again would run it twice at the same time. There are two kinds:
+
+* A *kept* job is followed by another node, after a change of the dispatcher (`adopted_jobs.py`). It stays untouched
+  while that node reports it (rule 326).
+* A *lost* job's worker has lost its session, but may still run the job. The job waits `_REJOIN_S` for a session that
+  names its run, and then continues there without a new attempt (rule 327).
+
+If a worker names a run whose job already runs at another worker, it is asked to stop that run.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,14 @@
-"""Call a queue's procedure for each due job, and decide what follows each attempt (protocol rules 323, 324)."""
+"""Call a queue's procedure for each due job, and decide what follows each attempt (protocol rules 323, 324).
+
+Only one node dispatches a queue at a time, so it can keep the running jobs, their attempts and their pauses in memory.
+Starting a job then costs no log entry, and only its outcome is written. After a failover, the next dispatcher starts
+the jobs that are still in the tables, unless they still run (`detached_jobs.py`).
+
+A call that the worker did not get, or that it has postponed, counts as no attempt. Repetitions and new jobs take
+turns, so that neither kind starves the other.
+
+`backlog.py` chooses the next job, `workers.py` chooses its worker, and `attempts.py` follows the call.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,11 @@
-"""Let another node run a queue that the holder of the main lock lacks (protocol rule 325)."""
+"""Let another node run a queue that the holder of the main lock lacks (protocol rule 325).
+
+The main lock covers all queues, but the nodes' configurations can differ, for example during a rollout. Passing that
+lock on would pause all queues, and perhaps no node has them all.
+
+So each queue also has its own lock, which is normally free, and takes precedence. A node competes for it if the queue
+has jobs, and the main lock's holder has declared settings without that queue.
+"""
 
 from __future__ import annotations
 

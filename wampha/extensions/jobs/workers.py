@@ -1,4 +1,11 @@
-"""Choose the worker for each job, so that a bad worker harms only itself (protocol rule 328)."""
+"""Choose the worker for each job, so that a bad worker harms only itself (protocol rule 328).
+
+* A worker that fails quickly is always free, and would use up the attempts of most jobs. Beside a healthy worker, it
+  gets only one job at a time. That job is a *probe*, whose error counts as no attempt.
+* A job that has lost its worker twice is a *suspect*, because it may kill each worker. A worker runs only one suspect
+  at a time, so that one bad job does not use up the attempts of the others.
+* A worker gets a limited number of bytes in each event-loop iteration, so that it is not disconnected as a slow client.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""Hold this node's lists of the users of all topics with presence, in the whole cluster (protocol rules 140, 141)."""
+"""Hold this node's lists of the users of all topics with presence, in the whole cluster (protocol rules 140, 141).
+
+Every node keeps all lists. A watcher that fails over could otherwise get a list without the users of its dead node.
+
+A user that loses its last session stays listed until a deadline, which only grows. So a reload of the page, or a
+failover to another node, shows as no change.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Dials other nodes, and redials with exponential backoff when a connection fails or closes."""
+"""Dial other nodes, and redial with exponential backoff when a connection fails or closes.
+
+Of two nodes, only one dials, so that they open one link for each channel. Each tick compares the dialers with the
+links and the peers' addresses, and starts the missing dialers. A missed event could otherwise leave two nodes without
+a link forever (protocol rule 181).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,11 @@
-"""Carries a connection to another node in pieces, over the links to and from a third node (`detours.py`)."""
+"""Carry a connection to another node in pieces, over the links to and from a third node (`detours.py`).
+
+The third node keeps no state, so the two ends do the flow control (protocol rule 185):
+
+* Each end sends only a fixed number of bytes beyond those that the other has read. That limits the memory of all
+  three nodes.
+* A missing piece ends the tunnel. The tunnel repeats nothing, because the next link resends the lost messages.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,12 @@
-"""Track a node's stage, and admit or refuse clients as the node gains or loses its lease."""
+"""Track a node's stage, and admit or refuse clients as the node gains or loses its lease.
+
+A *lease* is the time-limited right to serve clients. Without one, the node's tables may be outdated, so it stops
+reading from its clients. It keeps their connections and their input, because the lease usually returns within an
+election (protocol rule 2).
+
+New clients wait for `NEW_CLIENTS_WAIT_S`, and are then refused, so that they try another node. `base/node_stages.py`
+has the stages and their transitions.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,11 @@
-"""Queue data for slow clients, limit its memory per client and per node, and report dropped events."""
+"""Queue data for slow clients, limit its memory per client and per node, and report dropped events.
+
+A client that does not read must neither slow the others nor exhaust the node's memory. So it has a limited backlog.
+When that is full, the realm's policy drops events or disconnects the client.
+
+No policy drops any other message, or an event of an ordered history. The subscriber would later resume after an event
+that it never got. If those frames alone overflow the backlog, the client is disconnected (protocol rule 108).
+"""
 
 from __future__ import annotations
 

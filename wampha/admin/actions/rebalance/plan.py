@@ -1,4 +1,11 @@
-"""Compute the number of sessions that each process should have (protocol rule 521)."""
+"""Compute the number of sessions that each process should have (protocol rule 521).
+
+The plan finds one level for all processes, within the sessions that each can give and the room that each has. So a
+process either gives or takes sessions, and no session moves twice for one plan.
+
+Only a process with over a tenth fewer sessions than the fullest giver takes any. Each move pauses a client, and a
+smaller difference is not worth that.
+"""
 
 from __future__ import annotations
 

@@ -35,6 +35,7 @@ const OPTIONS = {
   password: "string",
   privateKey: "string",
   authid: "string",
+  authextra: "object",
   authmethods: "string[]",
   onError: "function",
   hooks: "object[]",

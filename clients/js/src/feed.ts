@@ -266,8 +266,8 @@ export class Feed extends Attachment {
   }
 
   #eventOf({ topic = this.uri, details, args = [], kwargs = {} }: RawEvent, cursor?: Cursor): Event {
-    const { publisher_authid: publisher, publisher_authrole: publisherRole, retained = false } = details ?? {};
-    return { topic, args, kwargs, publisher, publisherRole, retained, cursor, meta: metaOf(details) };
+    const { publisher_authid: publisher, publisher_authrole: publisherRole, publisher: publisherSession, retained = false } = details ?? {};
+    return { topic, args, kwargs, publisher, publisherRole, publisherSession, retained, cursor, meta: metaOf(details) };
   }
 
   #notify(raw: RawEvent, cursor?: Cursor): void {

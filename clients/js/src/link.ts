@@ -562,7 +562,9 @@ export class Link extends Scope implements Listener {
     this.registerBytesMax = details.x_register_bytes_max;
     this.keyLifetimeS = details.x_key_lifetime_s ?? 0;
     this.canDelay = Boolean(details.roles?.broker?.features?.x_job_delay);
+    const extra = this.session?.extra ?? authextra ?? {}; // a move is no new login
     this.session = { id, authid, authrole, url: this.url, node: authextra?.x_cb_node };
+    Object.defineProperty(this.session, "extra", { value: extra, writable: true, configurable: true });
     if (authmethod !== "anonymous") this.identity = JSON.stringify([authid, authrole, authmethod]);
     if (typeof authextra?.expires_in_s === "number") this.expiresInS = authextra.expires_in_s;
   }
@@ -605,9 +607,9 @@ export class Link extends Scope implements Listener {
     if (!handler) return finish("", "wamp.error.no_such_procedure");
     const controller = new AbortController();
     this.#invocations.set(request, { controller, connection });
-    const { procedure = registered, caller_authid: caller, caller_authrole: callerRole, receive_progress } = details;
+    const { procedure = registered, caller_authid: caller, caller_authrole: callerRole, caller: callerSession, receive_progress } = details;
     const sendPart = receive_progress ? (payload: string) => send([YIELD, request, { progress: true }], payload) : undefined;
-    const call = { procedure, args, kwargs, caller, callerRole, meta: metaOf(details), signal: controller.signal };
+    const call = { procedure, args, kwargs, caller, callerRole, callerSession, meta: metaOf(details), signal: controller.signal };
     const flush = async () => {
       await (this.tail?.connection === connection ? this.tail.pace(request) : this.#flush(connection));
       await this.#invocations.get(request)?.isFlowing?.wait();

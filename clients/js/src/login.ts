@@ -1,9 +1,10 @@
 import { Lost } from "./connection.js";
 import type { Host } from "./host.js";
+import { encodePayload } from "./json.js";
 import type { Link } from "./link.js";
 import { anonymous, cryptosign, type Method, scram, ticket, wampCra } from "./methods.js";
 import type { Scope } from "./scope.js";
-import type { ClientOptions } from "./types.js";
+import type { ClientOptions, Kwargs } from "./types.js";
 import { hasUri, TIMEOUT, UNAVAILABLE, type WampError } from "./values.js";
 
 const EXPIRED = "wampha.error.token_expired";
@@ -22,6 +23,18 @@ function problemOf(kind: Kind, options: ClientOptions): string | undefined {
   if (options[kind] === null) return `\`${kind}\` must be a string.`;
   if (kind === "password" && !options.authid) return "`password` needs an `authid`.";
   if (kind === "privateKey" && !/^[\da-f]{64}$/i.test(options[kind]!)) return "`privateKey` must be an Ed25519 key of 64 hexadecimal digits.";
+}
+
+/** Return a copy of the option in WAMP's JSON, or warn and return undefined if it is unusable. */
+function readAuthextra({ authextra }: ClientOptions, host: Host): Kwargs | undefined {
+  if (!authextra) return undefined;
+  try {
+    const [, copy] = JSON.parse(`[${encodePayload([], authextra, host)}]`);
+    return copy;
+  } catch {
+    host.warn("`authextra` must be an object that JSON can carry. The client ignores it.");
+    return undefined;
+  }
 }
 
 /** The client's credentials. It keeps the last accepted token, so that a failover does not need the provider. */
@@ -56,19 +69,20 @@ export class Login {
     if (this.#kind && METHODS[this.#kind] !== ticket && !globalThis.crypto?.subtle) {
       throw new TypeError(`\`${this.#kind}\` needs a page that was loaded by HTTPS, or a polyfill of \`crypto.subtle\`.`);
     }
-    this.#options = { ...options, authmethods };
+    this.#options = { ...options, authmethods, authextra: readAuthextra(options, host) };
     this.#host = host;
   }
 
   /** Return the login for a new connection. Rejects if the application gives no token. */
   async prepare(scope: Scope): Promise<Method> {
-    const [kind, { authid, authmethods }] = [this.#kind, this.#options];
+    const [kind, { authid, authmethods, authextra }] = [this.#kind, this.#options];
     const kept = this.#accepted && this.#accepted.expiresAt > nowS() ? this.#accepted.token : undefined;
     if (kind) this.#offered = kind === "token" ? (kept ?? (await this.#fetch(scope))) : this.#options[kind]!;
     this.#isFresh = kept === undefined;
     const method = await (kind ? METHODS[kind] : anonymous)(this.#offered, authid || undefined);
     const offered = [...(authmethods ?? []), ...(method.name ? [method.name] : [])];
     if (offered.length) method.hello.authmethods = offered;
+    if (authextra) method.hello.authextra = { ...authextra, ...method.hello.authextra };
     return method;
   }
 

@@ -51,6 +51,8 @@ export interface ClientOptions {
   privateKey?: string;
   /** The name to log in with. */
   authid?: string;
+  /** Further data for the router's authenticator, in each login. The login method's own entries, such as `pubkey`, take precedence. */
+  authextra?: Kwargs;
   /** Methods to offer first, for which the connection itself has the credentials: the login cookie, or the client certificate. */
   authmethods?: readonly ("cookie" | "tls")[];
   /**
@@ -117,6 +119,11 @@ export interface Session {
   readonly url: string;
   /** The node's name, if the realm has `session_details: crossbar`. */
   readonly node?: string;
+  /**
+   * The `authextra` that the router has sent at the login, as an object. With this type, a test can omit it.
+   * It is not enumerable, so a session that you log or send shows none of its secrets.
+   */
+  readonly extra?: any;
 }
 
 /** A place in an ordered history. */
@@ -132,6 +139,8 @@ export interface Event<A = Args> {
   /** The publisher's authid, if the router discloses it. */
   readonly publisher?: string;
   readonly publisherRole?: string;
+  /** The publisher's session id, if the router discloses it. */
+  readonly publisherSession?: number;
   /** True if the event is older than the subscription, which has `getRetained`. */
   readonly retained?: boolean;
   /** Only events of an ordered history have a cursor. */
@@ -147,6 +156,8 @@ export interface Call<A = Args> {
   /** The caller's authid, if the router discloses it. */
   readonly caller?: string;
   readonly callerRole?: string;
+  /** The caller's session id, if the router discloses it. */
+  readonly callerSession?: number;
   /** The caller's [metadata], or a job's, as an object. With this type, a test can omit it. */
   readonly meta?: any;
   /** True if the call is a [job] from a queue. */
@@ -188,7 +199,7 @@ export interface RegisterOptions {
   replace?: boolean;
   /** The most calls that the router gives this callee at once. */
   concurrency?: number;
-  /** Ask the router for `caller` and `callerRole`. */
+  /** Ask the router for `caller`, `callerRole` and `callerSession`. */
   discloseCaller?: boolean;
 }
 

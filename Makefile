@@ -70,6 +70,7 @@ reference: $(READY) chart $(if $(HAS_NODE),$(JS_CLIENT)/dist/node.js $(TYPEDOC)/
 	@$(BIN)/python -m tools.docs.metrics
 	@$(BIN)/python -m tools.docs.problems
 	@$(BIN)/python -m tools.docs.features
+	@$(BIN)/python -m tools.docs.rules
 	@$(BIN)/python -m tools.docs.api_python
 	@$(if $(HAS_NODE),$(BIN)/python -m tools.docs.api_javascript,echo "skipped: the JavaScript API needs npm and Node.js")
 	@$(BIN)/python -m bench.figures.page

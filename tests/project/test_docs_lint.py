@@ -8,7 +8,7 @@ from typing import Final
 
 import pytest
 
-from tools.docs import lint
+from tools.docs import lint, rules
 from tools.release.version import UPGRADING
 from wampha import __version__
 
@@ -35,8 +35,11 @@ FINDINGS: Final = {
 def test_each_finding_has_its_file_its_line_and_advice(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], page: str, expected: list[str]
 ) -> None:
-    (tmp_path / page).parent.mkdir(parents=True)
-    (tmp_path / page).write_text(TEXT)
+    for name, text in {rules.INDEX: "", page: TEXT}.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text)
+    rules.main(tmp_path)  # the lint also demands an index of the rules
+    capsys.readouterr()
     status = lint.main(tmp_path)
     shortened = re.sub(rf'{page}:(\d+): "(.*)" .*{UPGRADING}\.', r"\1 \2", capsys.readouterr().out)
     assert shortened.splitlines() == expected

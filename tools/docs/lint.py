@@ -1,18 +1,20 @@
-"""Check that the pages describe the current release: `python -m tools.docs.lint`. It needs no git history.
+"""Check the pages: `python -m tools.docs.lint`. It needs no git history.
 
-Users read of earlier releases only in the changelog and the upgrade pages.
+The pages must describe the current release. Users read of earlier releases only in the changelog and the upgrade pages.
+`rule_lint.py` adds the checks of the protocol's rules.
 """
 
 from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
 from tests.support.releases import COMMITS
+from tools.docs.rule_lint import rule_problems
 from tools.release.version import CHANGELOG, ROOT, UPGRADING
 
 OLDER_UPGRADES: Final = "docs/reference/older-upgrades.md"
@@ -28,14 +30,18 @@ _ADVICE: Final = f"Describe the current release, and move facts about older ones
 
 
 def main(root: Path = ROOT) -> int:
-    """Print each finding with its file and line, and return the exit status."""
+    """Print each problem with its file and line, and return the exit status."""
+    problems = [*_history_problems(root), *rule_problems(root)]
+    for problem in problems:
+        print(problem)
+    return 1 if problems else 0
+
+
+def _history_problems(root: Path) -> Iterator[str]:
     pages = {str(path.relative_to(root)) for pattern in _PAGES for path in root.glob(pattern)}
-    status = 0
     for page in sorted(pages.difference(_ABOUT_HISTORY)):
         for line, words in _findings(page, (root / page).read_text(encoding="utf-8")):
-            print(f'{page}:{line}: "{words}" names an earlier release or a commit. {_ADVICE}')
-            status = 1
-    return status
+            yield f'{page}:{line}: "{words}" names an earlier release or a commit. {_ADVICE}'
 
 
 def _findings(page: str, text: str) -> list[tuple[int, str]]:

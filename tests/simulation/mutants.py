@@ -48,7 +48,7 @@ from wampha.routing.proposals.reconciler import REGISTRATIONS, TABLES, Rows
 from wampha.routing.rpc.call_history import CallHistory
 from wampha.routing.rpc.choice.invocation_policy import RoundRobin
 from wampha.routing.rpc.dealer import Dealer
-from wampha.routing.rpc.invocations import Callees
+from wampha.routing.rpc.incoming_calls import IncomingCalls
 from wampha.routing.rpc.registrations import LocalRegistrations
 from wampha.state.apply_context import ApplyContext
 from wampha.state.apply_nodes import NodeRules
@@ -122,25 +122,25 @@ def _gate_is_always_open(original: Any, self: LeaseGate, **kwargs: Any) -> None:
     original(self, **{**kwargs, "serving": lambda: True})
 
 
-@_wrapped("3-lease", Callees, "invoke")
-def _called_without_a_lease(original: Any, self: Callees, source: Any, invoke: Any) -> None:
+@_wrapped("3-lease", IncomingCalls, "invoke")
+def _called_without_a_lease(original: Any, self: IncomingCalls, source: Any, invoke: Any) -> None:
     with patch.object(self._ledger, "serving", lambda: True):
         original(self, source, invoke)
 
 
-@_wrapped("3-session", Callees, "invoke")
-def _whoever_offers_it_is_called(original: Any, self: Callees, source: Any, invoke: Any) -> None:
-    registrations = [local for key, local in self.active.items() if key[0] == invoke.registration]
+@_wrapped("3-session", IncomingCalls, "invoke")
+def _whoever_offers_it_is_called(original: Any, self: IncomingCalls, source: Any, invoke: Any) -> None:
+    registrations = [local for key, local in self._active.items() if key[0] == invoke.registration]
     local = registrations[0] if registrations else None
     original(self, source, msgspec.structs.replace(invoke, callee=local.session.id) if local else invoke)
 
 
-@_wrapped("3-registered", Callees, "__init__")
+@_wrapped("3-registered", Dealer, "__init__")
 def _called_before_registered(
-    original: Any, self: Callees, *args: Any, registrations: LocalRegistrations, **kwargs: Any
+    original: Any, self: Dealer, *args: Any, registrations: LocalRegistrations, **kwargs: Any
 ) -> None:
-    original(self, *args, registrations=registrations, **kwargs)
-    self.active = _Registered(registrations)
+    with patch.object(registrations, "active", _Registered(registrations)):  # each part of the dealer keeps this one
+        original(self, *args, registrations=registrations, **kwargs)
 
 
 class _Registered:
@@ -159,7 +159,7 @@ class _Registered:
 
 
 # The callee's node ignores the owner in its table.
-_replaced("3-table", Callees, "_owns", lambda self, local: True)
+_replaced("3-table", IncomingCalls, "_owns", lambda self, local: True)
 _replaced("4-suspended", RaftLedger, "_fence_if_suspended_for_long", _nothing)
 
 

@@ -23,8 +23,9 @@ from wampha.routing.meta import testaments
 from wampha.routing.meta.sessions import SessionApi
 from wampha.routing.pubsub.subscription import Subscription
 from wampha.routing.rpc.call_states import IncomingCall, PendingCall
+from wampha.routing.rpc.callee_presence import CalleePresence
 from wampha.routing.rpc.calls import Calls
-from wampha.routing.rpc.invocations import Callees
+from wampha.routing.rpc.incoming_calls import IncomingCalls
 from wampha.state.apply_registrations import RegistrationRules
 from wampha.state.apply_routes import RouteRules
 from wampha.state.apply_sessions import SessionRules
@@ -47,14 +48,14 @@ def claims_what_others_have_not_applied(patch: Patch) -> None:
 def delivers_calls_by_the_caller_s_table(patch: Patch) -> None:
     """Rule 3: a callee that is leaving may still be called."""
 
-    def invoke(self: Callees, source: Any, invoke: Any) -> None:
-        for local in list(self.active.values()):
+    def invoke(self: IncomingCalls, source: Any, invoke: Any) -> None:
+        for local in list(self._active.values()):
             if local.key.uri == invoke.procedure:
                 served = IncomingCall(source, invoke.call, invoke.caller)
                 self._calls.add_incoming(served)
-                self.send(local, served, invoke.details, invoke.payload)
+                self._invocations.send(local, served, invoke.details, invoke.payload)
 
-    patch.setattr(Callees, "invoke", invoke)
+    patch.setattr(IncomingCalls, "invoke", invoke)
 
 
 def _forwarding(patch: Patch, forward: Callable[[Callable[..., bool], Any, Any, int], bool]) -> None:
@@ -113,7 +114,7 @@ def leaves_calls_waiting_when_a_node_is_lost(patch: Patch) -> None:
 
 
 def leaves_calls_waiting_when_a_callee_is_lost(patch: Patch) -> None:
-    patch.setattr(Callees, "leave", lambda self, session, is_abrupt: None)
+    patch.setattr(CalleePresence, "leave", lambda self, session, is_abrupt: None)
 
 
 def ends_a_call_that_is_still_forwarded(patch: Patch) -> None:

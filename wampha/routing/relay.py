@@ -203,14 +203,14 @@ class Relay(Part):
         if realm is None:
             self._outbox.forward(source, not_delivered(invoke.call))
         else:
-            realm.dealer.callees.invoke(source, invoke)
+            realm.dealer.callees.incoming.invoke(source, invoke)
 
     def _invoked_more(self, source: Incarnation, part: InvokeMore) -> None:
         served = self._calls.find_incoming(source, part.call)
         if served is not None:
             running = served.state
             assert isinstance(running, Running), "a progressive call is never queued for its callee"
-            self._realms[running.callee.realm].dealer.callees.invoke_more(served, running, part)
+            self._realms[running.callee.realm].dealer.callees.incoming.invoke_more(served, running, part)
 
     def _canceled(self, source: Incarnation, cancel: CancelInvoke) -> None:
         if not self._pinned.note_overdue(source, cancel):

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from wampha.messages.headers import Header
 from wampha.routing.rpc.call_states import Running
-from wampha.routing.rpc.invocations import Callees
+from wampha.routing.rpc.callee_parts import CalleeParts
 from wampha.routing.rules.feeds import is_feed
 from wampha.routing.sessions.entitlement import may_serve
 from wampha.routing.sessions.session import Session
 
 
-def recall(session: Session, callees: Callees, *, unregistered: bool) -> int:
+def recall(session: Session, callees: CalleeParts, *, unregistered: bool) -> int:
     """Remove the queued EVENTs and INVOCATIONs that the session may no longer receive.
 
     Return the number of messages examined. A removed call goes to another callee, or its caller gets an error.
@@ -49,7 +49,7 @@ def recall(session: Session, callees: Callees, *, unregistered: bool) -> int:
             continue
         details = running.details
         if "progress" in details and forbidden_call(running.registration, details.get("procedure")):
-            callees.cancel_progressive(session, running)
+            callees.answers.cancel_progressive(session, running)
         elif (request, running.registration) in recalled:
-            callees.reroute_unsent(session, (request,))
+            callees.returns.reroute_unsent(session, (request,))
     return examined

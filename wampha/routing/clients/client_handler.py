@@ -176,7 +176,7 @@ class ClientHandler:
         if self.established:
             assert self._realm is not None and self._session is not None, "an open session has a realm"
             dealer = self._realm.dealer
-            end_call = dealer.undelivered if error.request_type == CALL else dealer.callees.undelivered
+            end_call = dealer.undelivered if error.request_type == CALL else dealer.callees.answers.undelivered
             end_call(self._session, error)
 
     def lost(self, ending: Ending = LOST) -> None:
@@ -207,7 +207,7 @@ class ClientHandler:
     def on_connection_full(self) -> None:
         """Slow down this client's callers, because its queue of INVOCATIONs has reached `client_queue_bytes_max`."""
         if self._realm is not None and self._session is not None:
-            self._realm.dealer.callees.measure_connection(self._session)
+            self._realm.dealer.measure_connection(self._session)
 
     def slow_policy(self) -> SlowPolicy:
         """Return the realm's policy for slow clients. Without a session no message may be dropped."""

@@ -365,7 +365,7 @@ class SessionManager(Part):
         moot = MOOT if realm.has_meta_subscribers else MOOT_IF_UNWATCHED
         is_delayed = self._pipelines.delay(session, end, ignoring=moot)
         if is_delayed:
-            realm.dealer.callees.mark_away(session)
+            realm.dealer.callees.presence.mark_away(session)
         return is_delayed
 
     def caller_dismissed(self, session: Session) -> None:
@@ -469,7 +469,7 @@ class SessionManager(Part):
         """
         for session in self.sessions.values():  # the other callees get less time, so their copies take the new calls
             if session.registrations and session.grant.authmethod != COMPONENT:
-                self.realm_of(session).dealer.callees.mark_away(session)
+                self.realm_of(session).dealer.callees.presence.mark_away(session)
         hosted = [each for each in self._connections if each.session and each.session.grant.authmethod == COMPONENT]
         self._component_drain = self._make_drain(answer_s, done, closes=False)
         self._component_drain.start(hosted, 0.0, calls_s)

@@ -40,7 +40,7 @@ def drain_callee(clock: Clock, realm: Realm, call: MetaCall) -> None:
         call.let_pass()
         leaves_at = clock.now() + _timeout_s(call)
         retirement = CalleeDrainState(
-            clock, session, registrations=realm.registrations, callees=realm.dealer.callees, deadline=leaves_at
+            clock, session, registrations=realm.registrations, callees=realm.dealer.callees.drains, deadline=leaves_at
         )
         _advance(clock, realm, call, retirement, clock.now() + _DRAIN_MAX_S)
 

@@ -196,7 +196,7 @@ class ResumeCoordinator:
         count_close(self._counters.problems, session, ending)
         session.connection = None
         self._session_registry.detached(session)
-        self._realms[session.realm].dealer.callees.mark_away(session)
+        self._realms[session.realm].dealer.callees.presence.mark_away(session)
 
     def detached(self) -> list[Session]:
         return self._resumptions.detached()
@@ -215,7 +215,7 @@ class ResumeCoordinator:
         wait, the session gets them after all.
         """
         self._resumptions.by_session[session].session_outbox.postpone_invocations(after=session.invoked)
-        self._realms[session.realm].dealer.callees.mark_away(session)
+        self._realms[session.realm].dealer.callees.presence.mark_away(session)
 
     def cancel_move(self, session: Session) -> None:
         """Deliver INVOCATIONs to the session again, starting with those that `prepare_move` has postponed."""
@@ -241,7 +241,7 @@ class ResumeCoordinator:
 
     def on_call_queued(self, session: Session) -> None:
         """Slow down the session's callers if too many INVOCATIONs wait for its next connection."""
-        self._realms[session.realm].dealer.callees.measure_connection(session)
+        self._realms[session.realm].dealer.measure_connection(session)
 
     def ended(self, session: Session) -> None:
         self._resumptions.ended(session)
@@ -285,7 +285,7 @@ class ResumeCoordinator:
         resumption.session_outbox.mute()
         self._set_client(session, resumption.session_outbox, resumable=True)
         connection.restrict(True)
-        realm.dealer.callees.mark_away(session)
+        realm.dealer.callees.presence.mark_away(session)
         return resumption.session_outbox
 
     def unpause(self, connection: Connection, session: Session) -> None:
@@ -293,7 +293,7 @@ class ResumeCoordinator:
         resumption = self._resumptions.by_session[session]
         resumption.revoke_tokens()
         connection.restrict(False)
-        self._realms[session.realm].dealer.callees.mark_present(session)
+        self._realms[session.realm].dealer.callees.presence.mark_present(session)
         resumption.session_outbox.attach(connection.client)
         self._make_ordinary(resumption)
 
@@ -436,7 +436,7 @@ class ResumeCoordinator:
             session.departure = None
             self.cancel_move(session)
             realm.restart_rate_limit(session)
-        realm.dealer.callees.mark_present(session)
+        realm.dealer.callees.presence.mark_present(session)
         realm.subscriptions.resumed(session)
         self._cookies.on_resume(session, connection.client.cookie())
         if realm.rules.sessions_like_crossbar:

@@ -457,7 +457,7 @@ class Takeovers:
             takeover.timer = self._clock.call_later(_POLL_S, self._retire, takeover, deadline)
             return
         unsent = takeover.resumption.session_outbox.unsent_invocations()
-        takeover.realm.dealer.callees.reroute_unsent(session, sorted(unsent))
+        takeover.realm.dealer.callees.returns.reroute_unsent(session, sorted(unsent))
         self._drop(takeover)
         self._ask_no_more(takeover)
 

@@ -15,11 +15,11 @@ from wampha.routing.ports import Ports
 from wampha.routing.rpc.call_history import NotTaken
 from wampha.routing.rpc.call_order import forget_attempt, is_overtaken, record_attempt
 from wampha.routing.rpc.call_states import Forwarded, PendingCall, Running
+from wampha.routing.rpc.callee_parts import CalleeParts
 from wampha.routing.rpc.choice.callee_choice import CalleeChoice
 from wampha.routing.rpc.invocation_details import details_for_callee
-from wampha.routing.rpc.invocations import Callees
 from wampha.routing.rpc.parts import CallParts
-from wampha.routing.rpc.registrations import LocalRegistration
+from wampha.routing.rpc.registrations import LocalRegistration, LocalRegistrations
 from wampha.routing.sessions.entitlement import may_serve
 from wampha.state.tables import Callee, Registration
 
@@ -27,16 +27,27 @@ from wampha.state.tables import Callee, Registration
 class CallSender:
     """Sends the calls of this node's sessions in one realm, and records each attempt."""
 
-    def __init__(self, ports: Ports, rpc: CallParts, *, realm: str, callees: Callees, choice: CalleeChoice) -> None:
+    def __init__(
+        self,
+        ports: Ports,
+        rpc: CallParts,
+        *,
+        realm: str,
+        registrations: LocalRegistrations,
+        callees: CalleeParts,
+        choice: CalleeChoice,
+    ) -> None:
         self._realm: Final = realm
         self._outbox: Final = ports.outbox
         self._ledger: Final = ports.ledger
         self._calls: Final = rpc.calls
         self._pinned: Final = rpc.pinned
-        self._active: Final = callees.active
+        self._registrations: Final = registrations
+        self._active: Final = registrations.active
         self._choice: Final = choice
-        self._callees: Final = callees
-        self._early: Final = callees.early
+        self._invocations: Final = callees.invocations
+        self._delivery: Final = callees.delivery
+        self._early: Final = callees.delivery.early
 
     def attempt(
         self, pending: PendingCall, row: Registration, callee: Callee, *, waits: bool = False, has_queue: bool = False
@@ -81,7 +92,7 @@ class CallSender:
         if target.owner == self._ledger.incarnation:
             local = self._active.get((registration.id, target.session))
             if local is None and pending.has_one_part():
-                local = self._callees.unacknowledged(pending.call.procedure, target.session)
+                local = self._registrations.unacknowledged(pending.call.procedure, target.session)
             if is_retry and local is not None and not _may_take_rerouted(local, pending):
                 return NotTaken.ABSENT
             return self.invoke_local(pending, registration, local, waits)
@@ -104,9 +115,9 @@ class CallSender:
             if BINARY in details:
                 payload = payload.readable(takes_binary=local.session.features.callee_takes_binary)
         if local.slots is None and local.id and not self._early:
-            self._callees.send(local, pending, details, payload)
+            self._invocations.send(local, pending, details, payload)
             return None
-        if self._callees.deliver(local, pending, details, payload, registration=row.id, waits=waits):
+        if self._delivery.deliver(local, pending, details, payload, registration=row.id, waits=waits):
             return None
         return NotTaken.QUEUE_FULL if waits else NotTaken.FULL
 
@@ -139,7 +150,7 @@ class CallSender:
         """Send a later part of a progressive call to the callee that got the first part."""
         state = pending.state
         if isinstance(state, Running):
-            self._callees.send_part(state, more, payload)
+            self._invocations.send_part(state, more, payload)
             return
         assert isinstance(state, Forwarded), "a progressive call is never queued for its callee"
         if not self._outbox.forward(state.node, InvokeMore(state.number, more, payload)):

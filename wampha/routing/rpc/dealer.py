@@ -5,7 +5,7 @@ A call takes this way:
 1. `Dealer.call` checks and authorizes it, and opens it in `calls.py`. `flow/` may pause its caller first.
 2. `call_router.py` finds its registration, and chooses a callee (`choice/`) or lets the call wait (`waiting/`).
 3. `call_sender.py` hands it to that callee, or to the callee's node.
-4. `invocations.py` sends the INVOCATION on the callee's node, and gets the YIELD or ERROR.
+4. The callee's node sends the INVOCATION, and gets the YIELD or ERROR. `callee_parts.py` lists its steps.
 5. `call_answers.py` passes the answer to the caller. A call that its callee has not taken returns to step 2.
 
 `call_states.py` has the states that a call passes. `registrations.py` handles REGISTER and UNREGISTER.
@@ -28,9 +28,9 @@ from wampha.routing.rpc.call_history import NotTaken
 from wampha.routing.rpc.call_router import CallRouter
 from wampha.routing.rpc.call_states import PIN, PendingCall
 from wampha.routing.rpc.call_timeouts import MILLISECOND_S
+from wampha.routing.rpc.callee_parts import CalleeParts
 from wampha.routing.rpc.calls import KILLNOWAIT
 from wampha.routing.rpc.flow.call_bytes import LARGE_CALL_BYTES
-from wampha.routing.rpc.invocations import Callees
 from wampha.routing.rpc.meta_procedures import Procedures
 from wampha.routing.rpc.parts import CallParts
 from wampha.routing.rpc.registrations import LocalRegistrations
@@ -76,11 +76,20 @@ class Dealer:
         self._full_callees: Final = rpc.flow.connections.levels
         self.delays: Final = rpc.delays
         self.failovers: Final = rpc.failovers
+        self.measure_connection: Final = rpc.flow.connections.measure
         self.timeout_unit_s = rules.timeout_unit_s
 
         self.waits: Final = WaitPolicy(ports, realm=rules.name, failovers=rpc.failovers, rules=rules.procedures)
-        self.callees: Final = Callees(ports, scope, rpc, registrations=registrations, waits=self.waits, dealer=self)
-        self._router: Final = CallRouter(ports, rpc, rules, procedures=procedures, callees=self.callees)
+        self.callees: Final = CalleeParts(ports, scope, rpc, registrations=registrations, waits=self.waits, dealer=self)
+        self._router: Final = CallRouter(
+            ports,
+            rpc,
+            rules,
+            procedures=procedures,
+            registrations=registrations,
+            waits=self.waits,
+            callees=self.callees,
+        )
 
         # For the router's own calls.
         self.choice: Final = self._router.choice
@@ -93,7 +102,8 @@ class Dealer:
         self.timeout_unit_s = rules.timeout_unit_s
         self.waits.adapt(rules.procedures)
         self.choice.adapt(rules, self.waits.rules)
-        self.callees.adapt(rules)
+        self.callees.queues.adapt(rules)
+        self.callees.watch.adapt(rules)
 
     def leave(self, session: Session, *, is_abrupt: bool) -> None:
         """End the calls that an ended session made, and fail those that it was serving.
@@ -102,7 +112,7 @@ class Dealer:
         """
         self._away.discard(session)
         self._calls.caller_left(session)
-        self.callees.leave(session, is_abrupt=is_abrupt)
+        self.callees.presence.leave(session, is_abrupt=is_abrupt)
 
     # ---- CALL
 

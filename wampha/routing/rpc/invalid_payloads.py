@@ -32,11 +32,11 @@ class InvalidPayloadCalls:
             running: Running | None = session.invocations.get(message.request)
             if running is not None and message.options.get("progress") is True:
                 self._calls.interrupt(running, error.uri)
-            self._dealer.callees.failed(session, refusal(INVOCATION, message.request, error))
+            self._dealer.callees.answers.failed(session, refusal(INVOCATION, message.request, error))
             return True
         if isinstance(message, Error):
             answer = Error(INVOCATION, message.request, NO_OPTIONS, message.error, error_payload(error))
-            self._dealer.callees.failed(session, answer)
+            self._dealer.callees.answers.failed(session, answer)
             return True
         return isinstance(message, Call) and self._end_part(session, message, refusal(CALL, message.request, error))
 

@@ -13,7 +13,7 @@ from typing import Final
 from wampha.base.clock import Clock
 from wampha.names.uri import EXACT
 from wampha.routing.rpc.call_states import Running
-from wampha.routing.rpc.invocations import Callees
+from wampha.routing.rpc.draining_callees import DrainingCallees
 from wampha.routing.rpc.registrations import LocalRegistration, LocalRegistrations
 from wampha.routing.sessions.session import Session
 
@@ -48,7 +48,13 @@ class CalleeDrainState:
     """The state of one callee's drain. The drain calls `keep` or `keeps_all` several times a second."""
 
     def __init__(
-        self, clock: Clock, session: Session, *, registrations: LocalRegistrations, callees: Callees, deadline: float
+        self,
+        clock: Clock,
+        session: Session,
+        *,
+        registrations: LocalRegistrations,
+        callees: DrainingCallees,
+        deadline: float,
     ) -> None:
         """`deadline` is the time at which the drain stops waiting for the session's calls."""
         self._kept: set[int] = set()  # registration ids; new calls of these do not prolong the drain

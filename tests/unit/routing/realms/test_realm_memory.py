@@ -47,6 +47,7 @@ def test_a_dropped_realm_leaves_no_cyclic_garbage(by_reload: bool) -> None:
     realm = weakref.ref(node.router._realms["tenants.a"])
     names = ("broker", "dealer", "registrations", "procedures", "retention", "subscriptions")
     parts = [weakref.ref(getattr(realm(), name)) for name in names]
+    parts += map(weakref.ref, vars(realm().dealer.callees).values())
     if by_reload:
         node.router.reconfigure([STATIC])
     pass_s(node, LINGER_S + 2)

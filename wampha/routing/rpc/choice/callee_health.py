@@ -46,7 +46,7 @@ class WatchedRegistration(NamedTuple):
 
 
 class WatchedRealm(Protocol):
-    """The `Callees` method that describes a callee's registrations."""
+    """The `CalleeWatch` method that describes a callee's registrations."""
 
     def watched_registrations(self, session: Session) -> Sequence[WatchedRegistration]: ...
 

@@ -47,35 +47,46 @@ class ActiveRegistration(Protocol):
     slots: ConcurrencySlots | None
 
 
-class LocalCallees(Protocol):
-    """The members of `Callees` that describe the slots and queues on this node."""
+class LocalQueues(Protocol):
+    """The members of `CalleeQueues` that describe the queues on this node."""
 
     queue_max: int
 
-    @property
-    def active(self) -> Mapping[tuple[int, int], ActiveRegistration]: ...
+    def takes_turns(self, work: PendingCall) -> bool: ...
+
+
+class LocalDelivery(Protocol):
+    """The `CalleeDelivery` method that counts the calls that wait for a callee's REGISTERED."""
 
     def count_early(self, row: Registration, callee: Callee) -> int: ...
-
-    def takes_turns(self, work: PendingCall) -> bool: ...
 
 
 class QueuePolicy:
     """The dealer's view of its callees' concurrency slots."""
 
-    def __init__(self, ports: Ports, rpc: QueueParts, *, callees: LocalCallees, waits: WaitPolicy) -> None:
+    def __init__(
+        self,
+        ports: Ports,
+        rpc: QueueParts,
+        *,
+        active: Mapping[tuple[int, int], ActiveRegistration],
+        queues: LocalQueues,
+        delivery: LocalDelivery,
+        waits: WaitPolicy,
+    ) -> None:
         self._ledger: Final = ports.ledger
         self._limits: Final = ports.limits
         self._counters: Final = ports.counters
         self._rpc: Final = rpc
-        self._active: Final = callees.active
-        self._callees: Final = callees
+        self._active: Final = active
+        self._callee_queues: Final = queues
+        self._delivery: Final = delivery
         self._waits: Final = waits
 
     def has_one_queue(self, row: Registration) -> bool:
         """Return True if calls wait here for any callee of this registration. Otherwise each waits at one callee."""
         return (
-            self._callees.queue_max > 0
+            self._callee_queues.queue_max > 0
             and row.policy != SINGLE
             and all(callee.concurrency for callee in row.callees)
             and self._rpc.queues.is_supported()
@@ -102,7 +113,7 @@ class QueuePolicy:
         local = self._active.get((row.id, callee.session))
         if local is not None:
             return local.slots is not None and local.slots.full
-        return self._callees.count_early(row, callee) >= callee.concurrency
+        return self._delivery.count_early(row, callee) >= callee.concurrency
 
     def has_free_slot(self, row: Registration) -> bool:
         """Return True if a new call would start at once, as far as this node knows."""
@@ -124,8 +135,8 @@ class QueuePolicy:
     def _free_places(self, row: Registration, callee: Callee) -> int:
         local = self._active.get((row.id, callee.session))
         if local and local.slots:
-            return self._callees.queue_max + local.slots.free - len(local.slots.queue)
-        return self._callees.queue_max + callee.concurrency - self._rpc.calls.load(callee)
+            return self._callee_queues.queue_max + local.slots.free - len(local.slots.queue)
+        return self._callee_queues.queue_max + callee.concurrency - self._rpc.calls.load(callee)
 
     def make_room(self, pending: PendingCall, row: Registration) -> bool:
         """Return True if the queue takes the call. A full one may refuse a larger user's last call (rule 390)."""
@@ -134,7 +145,7 @@ class QueuePolicy:
         queue = self._rpc.queues.by_registration[row.id]
         self._rpc.largest_users.report_queue(queue.realm, row.procedure, queue.calls)
         displaced = queue.calls.to_displace(pending.owner)
-        if displaced is None or not self._callees.takes_turns(displaced):
+        if displaced is None or not self._callee_queues.takes_turns(displaced):
             return False
         queue.dequeue(displaced)
         self.refuse(displaced, row)
@@ -152,7 +163,7 @@ class QueuePolicy:
         limits = self._limits
         if queue is None or pending.ensure_history().queued_at is not None:
             return True
-        surplus = len(queue.calls) - self._callees.queue_max * len(row.callees)
+        surplus = len(queue.calls) - self._callee_queues.queue_max * len(row.callees)
         if surplus < 0 or surplus < sum(self.unused(row, callee) for callee in row.callees):
             return True
         is_small = len(queue.calls) < limits.calls_waiting_max and queue.bytes < limits.calls_waiting_bytes_max

@@ -1,4 +1,12 @@
-"""Record how the copies of a backend have handled this node's calls (protocol rules 240, 242)."""
+"""Record how the instances of a backend have handled this node's calls (protocol rules 240, 242).
+
+`callee_choice.py` chooses a shared procedure's callee by these records. Each node records only its own calls, so they
+cost no message. The code calls an instance, which is one callee's session, a *copy*.
+
+* Fewer than `MANY` errors in a row don't mark an instance as failing, because they may come from bad arguments.
+* The record tells crashes from other errors, because a healthy callee may answer "already exists" just as quickly.
+* A call that timed out or was canceled still counts as load for a while, because its handler may still hang.
+"""
 
 from __future__ import annotations
 

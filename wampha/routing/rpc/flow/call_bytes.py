@@ -1,4 +1,11 @@
-"""Count the payloads of large pending calls, and free those that cannot be sent again (protocol rule 247)."""
+"""Count the payloads of large pending calls, and free those that cannot be sent again (protocol rule 247).
+
+The caller's node keeps a call's payload, because the call may come back and need another callee. With large payloads,
+slow callees would fill its memory. `caller_pacing.py` limits the bytes that this module counts.
+
+A payload is freed once its INVOCATION has left, and the callee cannot give the call back. For a forwarded call, the
+callee's node confirms that (`CallsTaken`). A repeatable call keeps its payload, because its callee may be lost.
+"""
 
 from __future__ import annotations
 

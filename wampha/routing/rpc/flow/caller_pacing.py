@@ -1,6 +1,12 @@
 """Hold back the callers whose calls exceed the budget (protocol rule 248).
 
 The node stops reading from such a caller, as it does for a rate limit. The call itself is not pending yet.
+
+* A pause is better than a refusal, because it keeps the session's order, and lets a fast upload finish.
+* A session that owes answers to other calls is usually refused instead. Its answers are behind the waiting call, and
+  may be what makes room.
+* Large senders are stopped first, so that one upload does not stop the small calls of other clients.
+* A waiting client gets a sign of life each second, because the node does not read its heartbeats.
 """
 
 from __future__ import annotations

@@ -1,4 +1,11 @@
-"""Track the callees whose connection is full of calls, on all nodes, and know the budget (protocol rule 246)."""
+"""Track the callees whose connection is full of calls, on all nodes, and know the budget (protocol rule 246).
+
+A callee that reads slowly must not be disconnected because of its callers' uploads. So its node buffers the calls, and
+gives the connection a *level*. The higher the level, the more callers on all nodes must wait (`caller_pacing.py`).
+
+The full connections of a process share one budget. The levels stay below the limits at which the node would end a
+session, because several uploads at once could otherwise reach those.
+"""
 
 from __future__ import annotations
 

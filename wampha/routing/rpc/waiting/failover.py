@@ -1,4 +1,4 @@
-"""Find out if a procedure's callee is failing over, and since when (protocol rules 120-123).
+"""Find out if a procedure's callee is failing over, and since when (protocol rules 120-123, 128).
 
 A procedure is *failing over* in two phases. First its callees are still listed, but their nodes have an *outage*: no
 link, or no lease. Then the log removes them, which leaves a *vacancy* (`state/vacancies.py`). A drain leads directly to

@@ -1,4 +1,11 @@
-"""Decide which calls of a realm wait for a failover, and which are repeated (protocol rules 120-129)."""
+"""Decide which calls of a realm wait for a failover, and which are repeated (protocol rules 120-129).
+
+* A call that no callee has received can safely wait for the next one (rule 120).
+* A call whose callee was lost may have run. It is repeated only if the configuration or that callee declares this safe.
+  The repeats have a limit, because the call itself may be what kills its callees (rule 125).
+* A returned call is *stranded* if the other callees have later calls of its caller, or are full. It waits for its own
+  callee or a new one, because another one would get it out of order, or refuse it (rule 127).
+"""
 
 from __future__ import annotations
 

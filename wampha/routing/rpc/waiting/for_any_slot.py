@@ -2,6 +2,9 @@
 
 A call waits on its caller's node, and has no callee yet. The callees' nodes know the heads of all nodes' queues,
 and offer each free slot to the call that is due (`free_slots.py`). So the nodes' queues act as one.
+
+A callee that seemed free may be full, and return the call. The queue then pauses until the nodes that have its calls
+have answered. Otherwise a later call could take the next slot before the returned one (rule 245).
 """
 
 from __future__ import annotations

@@ -6,10 +6,13 @@ The caller's node *delays* a call for two reasons:
 * The callee's old node is *returning* the calls that it has queued: it reports them as not delivered. The next call
   must not reach the new callee first. So both new and returned calls wait until all are back (rule 38).
 
-The delayed calls are then routed in their original order. Calls to other callees continue meanwhile.
+The delayed calls are then routed in their original order (rule 124). Calls to other callees continue meanwhile.
 
 A returned call of a shared procedure is *stranded* if the other callees have later calls, or are full.
 It waits for its callee or a new one, while the caller's later calls continue at the others (rule 127).
+
+At the limits on waiting calls, the last calls of a larger realm, user or session are refused first. So one busy caller
+cannot take all the room (rule 126).
 """
 
 from __future__ import annotations

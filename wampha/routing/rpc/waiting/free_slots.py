@@ -1,6 +1,11 @@
 """Offer the free concurrency slots of this node's callees to the nodes with queued calls (protocol rule 244).
 
-`for_any_slot.py` has the callers' side.
+Queued calls wait on their callers' nodes (`for_any_slot.py`). If each node sent its calls whenever a slot seemed free,
+the nearest node would win, and the others would starve. So the nodes announce their queues here.
+
+* Each free slot is reserved for the node with the oldest call, or for the user whose turn it is (rule 390).
+* An offer may also name spare slots, and ask for more calls if they are short. Otherwise a slot would serve a far node
+  only one call per round trip.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """Remember when the backend of a procedure that `procedures` names may have begun to restart (protocol rule 129).
 
 A callee that leaves by itself leaves no vacancy, so this node notes the time here.
+
+The setting says that the backend is expected back, so its calls wait instead of failing at once. Each procedure has its
+own time. With one time for a whole entry of the setting, other callees that leave could prolong a wait forever.
 """
 
 from __future__ import annotations

@@ -9,18 +9,18 @@ SHARE_MIN: Final = 0.04  # smaller shares are not listed
 PARTS: Final = {  # a part -> the starts of its paths in the package; the first match counts
     "transport": ("transport", "system/sockets", "system/twisted_internals"),
     "event loop": ("system/clock", "observe/status/reactor_lag"),
-    "MQTT": ("mqtt",),
+    "MQTT": ("extensions/mqtt",),
     "parsing and encoding": ("messages",),
     "broker": ("routing/pubsub", "routing/storage"),
     "dealer": ("routing/rpc",),
     "sessions": ("routing/sessions", "routing/clients"),
     "names and permissions": ("routing/rules", "routing/access", "names"),
     "order of messages": ("routing/order",),
-    "replicated tables": ("routing/reconciler", "state"),
+    "replicated tables": ("routing/proposals/reconciler", "state"),
     "other routing": ("routing",),
-    "jobs": ("jobs",),
+    "jobs": ("extensions/jobs",),
     "ledger": ("ledger",),
-    "links between nodes": ("cluster",),
+    "links between nodes": ("links",),
 }
 LIBRARIES: Final = {"/pysyncobj/": "ledger", "/twisted/": "event loop"}
 

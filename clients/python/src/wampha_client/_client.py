@@ -79,6 +79,7 @@ class BaseClient:
         encoder: Encoder | None = None,
         movable: bool = True,
         shuffle: bool = False,
+        authextra: Mapping[str, Any] | None = None,
     ) -> None:
         """Create a client, which connects after `start` or in `async with`.
 
@@ -108,6 +109,8 @@ class BaseClient:
             movable: With `False`, the client logs in again when its node stops, even if the [session could move].
             shuffle: With `True`, the client [chooses a node] at random, and passes a dead one after half a second.
                 Use it unless you prefer the first URL.
+            authextra: Further data for the router's authenticator, at each login. The keys that a login method needs,
+                `nonce` or `pubkey`, take precedence.
         """
         if isinstance(urls, str) or not urls:
             raise TypeError("`urls` must be a list with at least one URL.")
@@ -142,7 +145,9 @@ class BaseClient:
         self._dialer: Final = Dialer(self._host, urls, route=self._route, tls=tls, shuffle=shuffle)
         self._host.trying = self._dialer.trying
         secrets = {"ticket": ticket, "secret": secret, "password": password, "private_key": private_key}
-        self._credentials: Final = Credentials(self._host, authid, authmethods, token=token, **secrets)
+        self._credentials: Final = Credentials(
+            self._host, authid, authmethods, token=token, authextra=authextra, **secrets
+        )
         self._has_warned_of_star = False
         self._is_entered = False  # inside `async with`
         self._reset()
@@ -403,7 +408,7 @@ class BaseClient:
             invoke: `roundrobin`, `random`, `first` or `last` shares the procedure with other callees.
             replace: Take the procedure from its current callees, after each login.
             concurrency: The most calls that the router gives this callee at once.
-            disclose_caller: Ask the router for `caller` and `caller_role`.
+            disclose_caller: Ask the router for `caller`, `caller_role` and `caller_session`.
             cancelable: Cancel the handler's task when its caller no longer waits. See [canceling].
         """
         if any(isinstance(each, Procedure) and each.uri == procedure for each in self._attachments):

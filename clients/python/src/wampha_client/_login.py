@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import random
 import time
-from collections.abc import Awaitable, Callable, Sequence
-from typing import Final
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Any, Final
 
 from wampha_client._host import Host
+from wampha_client._json import encode_payload
 from wampha_client._link import Link
 from wampha_client._methods import Cryptosign, Method, Scram, Ticket, WampCra
 from wampha_client._scope import Outcome, Scope
@@ -25,6 +27,16 @@ _METHODS: Final = {"ticket": Ticket, "secret": WampCra, "password": Scram, "priv
 TokenFunction = Callable[[], str | Awaitable[str]]
 
 
+def _checked_extra(authextra: Mapping[str, Any] | None) -> dict[str, Any]:
+    """Return a copy for HELLO, in the form that JSON can carry. Raises TypeError if there is none."""
+    if authextra is None:
+        return {}
+    if not isinstance(authextra, Mapping):
+        raise TypeError("`authextra` must be a dict.")
+    copied: dict[str, Any] = json.loads(encode_payload([dict(authextra)], {}))[0]
+    return copied
+
+
 class Credentials:
     """A secret or a source of tokens. It keeps the last accepted token, so a failover does not need the provider."""
 
@@ -35,6 +47,7 @@ class Credentials:
         authmethods: Sequence[str],
         *,
         token: TokenFunction | None,
+        authextra: Mapping[str, Any] | None,
         **secrets: str | None,
     ) -> None:
         given = {name: value for name, value in secrets.items() if value is not None}
@@ -56,6 +69,7 @@ class Credentials:
             self._method(authid, value)  # checks both
         self._authid: Final = authid
         self._authmethods: Final = list(authmethods)
+        self._authextra: Final = _checked_extra(authextra)
         self._host: Final = host
         self._token: Final = token
         self._is_fresh = False  # the offered token has just come from the application
@@ -73,6 +87,8 @@ class Credentials:
         method = self._method(self._authid, self._offered)
         if self._authmethods:
             method.hello["authmethods"] = self._authmethods + method.hello.get("authmethods", [])
+        if self._authextra:
+            method.hello["authextra"] = self._authextra | method.hello.get("authextra", {})
         return method
 
     def forget_token(self) -> None:

@@ -1,0 +1,65 @@
+"""The session ids of callers and publishers, and the further data of a login."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from tests.support.wampclient import EVENT, HELLO, INVOCATION, REGISTER, SUBSCRIBE
+from tests.unit.python_client.network import POSITION, Network
+from wampha_client import Call, Event
+from wampha_client.twisted import Client
+
+
+@pytest.mark.parametrize("details", [{}, {"caller": 41}])
+def test_a_call_has_the_session_id_of_a_disclosed_caller(network: Network, details: dict[str, int]) -> None:
+    line = network.connect()
+    calls: list[Call] = []
+    network.client.register("work", calls.append)
+    line.confirm(REGISTER, 5)
+    line.send(INVOCATION, 1, 5, details)
+    assert [call.caller_session for call in calls] == [details.get("caller")]
+
+
+@pytest.mark.parametrize("details", [{}, {"publisher": 42}])
+def test_an_event_has_the_session_id_of_a_disclosed_publisher(network: Network, details: dict[str, int]) -> None:
+    line = network.connect()
+    events: list[Event] = []
+    network.client.subscribe("news", events.append)
+    line.answer(POSITION, {})
+    line.confirm(SUBSCRIBE, 5)
+    line.send(EVENT, 5, 1, details)
+    assert [event.publisher_session for event in events] == [details.get("publisher")]
+
+
+def test_a_session_has_the_extra_of_its_welcome_but_does_not_print_it(network: Network) -> None:
+    network.start()
+    line = network.admit(authextra={"key": "secret"})
+    assert network.client.session.extra == {"key": "secret"}
+    assert "secret" not in repr(network.client.session)
+    network.fail_over(line)
+    assert network.client.session.extra == {}
+
+
+def test_each_login_sends_the_authextra_that_the_client_was_given(network: Network) -> None:
+    given: dict[str, Any] = {"rooms": [7], "key": b"\xff"}
+    network.start(authextra=given)
+    given["rooms"].clear()
+    for _ in range(2):
+        line = network.accept()
+        assert line.take(HELLO)[2]["authextra"] == {"rooms": [7], "key": "\0/w=="}
+        line.lose()
+
+
+def test_authextra_cannot_replace_the_keys_of_a_login_method(network: Network) -> None:
+    network.start(private_key="ab" * 32, authextra={"pubkey": "other", "room": 7})
+    sent = network.accept().take(HELLO)[2]["authextra"]
+    assert sent["room"] == 7
+    assert len(sent["pubkey"]) == 64
+
+
+@pytest.mark.parametrize(("authextra", "message"), [("room", "must be a dict"), ({"rooms": {7}}, "type set")])
+def test_unusable_authextra_fails_at_once(authextra: Any, message: str) -> None:
+    with pytest.raises(TypeError, match=message):
+        Client(["ws://a/"], realm="realm1", authextra=authextra)

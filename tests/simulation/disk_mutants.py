@@ -124,7 +124,7 @@ def _nothing(*_: Any) -> None:
 
 
 _replaced("66-holds-both", Storage, "release", _nothing)
-_replaced("66-not-reloaded", Journal, "load_again", _nothing)
+_replaced("66-not-reloaded", journal_load.LoadingPhase, "read_again", _nothing)
 _replaced("74-by-position", data_choice, "_best", lambda ranked, _: next(iter(ranked), None))
 _replaced("75-emptied", Storage, "emptied", False)
 _replaced("75-stalled", storage, "STALLED_S", math.inf)

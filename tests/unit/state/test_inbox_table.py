@@ -288,7 +288,7 @@ def test_a_damaged_snapshot_gives_no_inboxes(tmp_path: Path) -> None:
     (tmp_path / "journal").write_bytes(HEADS[1] + pieces + b"damage" * 20 + pack(frames[-1]))
     process = Process(tmp_path)
     process.end()
-    assert process.journal.damage and not process.machine.tables.kept.inboxes
+    assert process.journal.findings.damage and not process.machine.tables.kept.inboxes
 
 
 def test_a_holder_reads_new_events_after_a_damage_has_lost_earlier_ones(tmp_path: Path) -> None:

@@ -10,34 +10,26 @@ from __future__ import annotations
 import secrets
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from enum import Enum, auto
-from typing import IO, Any, Final, NamedTuple
+from typing import Any, Final
 
 import msgspec
 
 from wampha.base.metrics import Counters
 from wampha.base.problems import Problem
-from wampha.errors import StartError
 from wampha.ledger.disk import displacement, voter_files
 from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.hang_detector import HangDetector
-from wampha.ledger.disk.journal_file import COMMAND, END, FILE, HEADS, NUMBER_BYTES, Frame, pack
-from wampha.ledger.disk.journal_load import JournalLoad, LoadedJournal, directory_error
+from wampha.ledger.disk.journal_file import COMMAND, END, FILE, NUMBER_BYTES, Frame, pack
+from wampha.ledger.disk.journal_load import Findings, LoadingPhase, continue_file, opening
 from wampha.ledger.disk.journal_replay import REPLAY_OWNER, newest_event_index
 from wampha.ledger.disk.journal_rewrite import Rewrite
 from wampha.ledger.disk.journal_writer import JournalWriter
 from wampha.ledger.disk.lineage import Lineage, Version
 from wampha.ledger.disk.rewrite_schedule import RewriteSchedule
 from wampha.ledger.disk.seal import take_seal
-from wampha.ledger.disk.stored_data import (
-    STORED_VERSION,
-    StoredData,
-    describe_content,
-    has_events,
-    next_generation,
-    retained_topics,
-)
+from wampha.ledger.disk.stored_data import STORED_VERSION, ContentSummary, StoredData, next_generation, summarize
 from wampha.ledger.disk.sync_requests import SyncRequests
 from wampha.ledger.disk.voter_files import LINEAGE_FILE, RESTORED, VOTER_FILE, LineageRecord, VoterRecord, read_voter
 from wampha.limits import MIB
@@ -61,7 +53,6 @@ from wampha.system.logger import Logger
 
 HURRY_S: Final = 0.005  # between two steps of a rewrite that clients wait for
 WAITING_BYTES_MAX: Final = 64 * MIB  # queue limit if the disk hangs; a later rewrite saves the skipped commands
-LOAD_WAIT_S: Final = 2.0  # after this time, a voter starts while its journal is still loading (protocol rule 75)
 _CLOSE_S: Final = 3.0  # timeout for the final writes
 _RESCUE_S: Final = 20.0  # the same for a displaced journal, because all its data must be written
 _POLL_S: Final = 0.001  # polling interval during the final writes
@@ -95,21 +86,13 @@ class JournalState(Enum):
         LOADING -> APPENDING <-> REWRITING <-> FAILED
 
     A voter goes from LOADING straight to REWRITING, and a failed write leads from APPENDING to FAILED.
+    A `LoadingPhase` exists only while LOADING, and a `Rewrite` only while REWRITING.
     """
 
     LOADING = auto()  # the file is only read; a voter stays here until it has a cluster's tables
     APPENDING = auto()  # the file and the writer's queue together have every change
     REWRITING = auto()  # a new file gets every change; so does the old one, unless it already lacks one
     FAILED = auto()  # the file lacks changes, and gets no more; only a rewrite repairs that
-
-
-class _Content(NamedTuple):
-    """A summary of the data in the journal file."""
-
-    changed: int = 0  # the log index of the last change to the events
-    topics: int = 0  # retained topics
-    description: str = ""
-    is_worth_keeping: bool = False  # it has events, and is not kept already as a damaged journal
 
 
 class Journal:
@@ -142,17 +125,12 @@ class Journal:
         self._directory: Final = directory
         self._wall_ms: Final = wall_ms
 
-        # The results of loading. `take_loaded` sets them.
-        self.load: JournalLoad | None = None  # until `take_loaded` has returned its data
-        self.damage: str | None = None  # describes the damage that was found at startup
-        self.stopped_ms = 0  # the last time at which the previous run is known to have run
-        self.emptied = False  # at startup, the directory had `voter.json` but no data
-        self.restored_ms = 0  # the time of the `wampha restore` whose mark applies (protocol rule 77)
-        self._is_marked = False  # the file `restored` exists; always True while `restored_ms` is set
-        self._content = _Content()  # valid only while LOADING
+        # The loading, and the facts that outlive it.
+        self.loading_phase: LoadingPhase | None = LoadingPhase(directory)  # set exactly while LOADING
+        self.findings = Findings()  # `take_loaded` sets them, and `end_restore` clears the mark
 
         # The data in memory. The disk may be behind it.
-        self.tables: Tables | None = None  # None exactly while LOADING; only `restart` replaces them
+        self.tables: Tables | None = None  # None exactly while LOADING; only `_follow` sets them
         self.generation: int | None = None  # None in format 1; it never changes during a `Rewrite`
         self.index = 0  # the log index of the last change, written or not; only `restart` can lower it
         self.lineage = Lineage()
@@ -172,7 +150,17 @@ class Journal:
         self.lags = False  # a rewrite is too slow for the new commands, so call `ticked` every `HURRY_S`
         self.needs_pause = False  # the publishers of stored events must pause for that rewrite; implies `lags`
 
-        self._lock_and_open(machine, counters or Counters())
+        counters = counters or Counters()
+        with opening(directory) as opened:
+            if voter:
+                directory.check_writable()
+                self.voter = read_voter(directory, voter)
+            self.seal = take_seal(directory)  # of the last stop, until the data is used; `close` writes it
+            loaded = self.loading_phase.read(machine, self.voter)
+            if voter or loaded is None or loaded.data.damaged:  # the first write is a rewrite
+                self._writer = JournalWriter(directory, None, 0, None, counters)
+            else:
+                self._writer = continue_file(directory, loaded, counters, opened)
         self._syncs: Final = SyncRequests(self._writer)
         self._schedule: Final = RewriteSchedule(self._writer, rewrite_after_changes)
         self._hang_detector: Final = HangDetector(self._writer)
@@ -182,23 +170,10 @@ class Journal:
     def __repr__(self) -> str:
         return f"<Journal {self.state.name} index={self.index}>"
 
-    def _lock_and_open(self, machine: Machine, counters: Counters) -> None:
-        directory = self._directory
-        with ExitStack() as opened:
-            opened.callback(directory.unlock)
-            try:
-                directory.lock()
-                self._open(machine, counters, opened)
-            except OSError as error:
-                raise directory_error(directory, error) from None
-            except RuntimeError as error:  # a thread cannot start, for example at a container's process limit
-                raise StartError(f"node.data_dir: {error}; raise this process's limit on threads (tasks)") from None
-            opened.pop_all()
-
     @property
     def state(self) -> JournalState:
         """The current state. It is derived and not stored, because the writer's thread can fail at any moment."""
-        if self.tables is None:
+        if self.loading_phase:
             return JournalState.LOADING
         if self._rewrite:
             return JournalState.REWRITING
@@ -211,54 +186,22 @@ class Journal:
         return Version(self.lineage, self.generation or 0, self.index)
 
     @property
+    def stopped_ms(self) -> int:
+        """The last time at which the previous run is known to have run."""
+        return self.findings.stopped_ms
+
+    @property
     def _has_deleted_data(self) -> bool:
         return self.tables is not None and self.tables.kept.erased not in (0, self._writer.erased)
 
     # ---- loading
 
-    def _open(self, machine: Machine, counters: Counters, opened: ExitStack) -> None:
-        directory = self._directory
-        if self.voter:
-            directory.check_writable()
-            self.voter = read_voter(directory, self.voter)
-        self.seal = take_seal(directory)  # of the last stop, until the data is used; `close` writes it
-        self.load = load = JournalLoad(directory, machine, self.voter)
-        if self.voter:
-            directory.run(load, LOAD_WAIT_S)
-        else:
-            load.run()
-        loaded = load.result
-        if isinstance(loaded, StartError):
-            raise loaded
-        if self.voter or loaded is None or loaded.data.damaged:
-            self._writer = JournalWriter(directory, None, 0, None, counters)
-        else:
-            appended = self._open_for_appending(loaded.whole_bytes, opened)
-            self._writer = JournalWriter(directory, appended, loaded.snapshot_bytes, loaded.generation, counters)
-
-    def _open_for_appending(self, whole_bytes: int, opened: ExitStack) -> IO[bytes]:
-        file = opened.enter_context(self._directory.open(FILE, "ab"))
-        file.truncate(whole_bytes)  # after a torn write, new records would be unreadable
-        file.seek(whole_bytes)
-        if not whole_bytes:
-            file.write(HEADS[1])
-            file.flush()
-        self._directory.sync_names()
-        return file
-
-    def load_again(self) -> None:
-        """Begin to read the unchanged file once more, in a thread. Raise RuntimeError if the thread cannot start."""
-        load = JournalLoad(self._directory, Machine(Counters()), self.voter)
-        self._directory.run(load, 0.0)
-        self.load = load
-
     def take_loaded(self) -> StoredData | None:
         """Return the data that was read from the disk, only once. Return None while it is loading or if that failed."""
-        loaded = self.load.result if self.load else None
-        if not isinstance(loaded, LoadedJournal):
+        loaded = self.loading_phase.take() if self.loading_phase else None
+        if loaded is None:
             return None
         data = loaded.data
-        self.load = None
         self.generation = self._writer.generation = loaded.generation
         self.index = data.last_index
         self.lineage = data.lineage
@@ -266,16 +209,14 @@ class Journal:
         self.stored_position = data.position
         self._writer.erased = data.erased
         self._schedule.changes = loaded.commands
-        self.restored_ms = loaded.restored_ms
-        self._is_marked = loaded.marked
-        self.emptied = loaded.emptied
-        self.stopped_ms = data.time_ms if loaded.marked else max(data.time_ms, self._directory.stopped_ms)
-        is_worth_keeping = has_events(data.tables) and not loaded.damaged_as
-        self._content = _Content(
-            loaded.changed, retained_topics(data.tables), describe_content(data.tables), is_worth_keeping
-        )
-        self.damage = loaded.report(self.path, is_voter=self.voter is not None)
+        self.findings = loaded.findings
+        loaded.report(self.path)
         return data
+
+    def _follow(self, tables: Tables) -> None:
+        """Record the changes of `tables` from now on. The first call ends the state LOADING."""
+        self.loading_phase = None
+        self.tables = tables
 
     def _resume(self) -> None:
         """Prepare a standalone node's loaded file for appending: expire cookies, and rewrite the file if it is damaged.
@@ -286,7 +227,7 @@ class Journal:
         data = self.take_loaded()
         now_ms = self._wall_ms()
         assert data is not None
-        self.tables = data.tables
+        self._follow(data.tables)
         seal = self.seal
         self.seal = None
         if seal and not data.damaged:
@@ -332,25 +273,27 @@ class Journal:
             self._writer.keep_as_unused()
         self.lineage = version.lineage
         self._switched_at = version.log_index
-        self.load = None
         self._writer.marks_failure = True
         self.seal = None
         self.restart(tables, version.generation, version.log_index)
 
-    def _passed_over_content(self, successor: Version) -> _Content | None:
+    def _passed_over_content(self, successor: Version) -> ContentSummary | None:
         """Summarize the journal's content if it has events that `successor` may lack. Otherwise return None."""
         own = self.version
-        tables = self.tables
-        content = self._content
         is_comparable = self.generation is not None  # all standalone nodes have generation 0
         if is_comparable and successor.contains(own.point):
             return None
-        if tables is not None:
-            changed = self.index if self.index != self._switched_at else newest_event_index(tables)
-            content = _Content(changed, retained_topics(tables), describe_content(tables), has_events(tables))
+        content = self._summarize()
         if is_comparable and any(map(successor.contains, own.points_since(content.changed))):
             return None
         return content if content.is_worth_keeping else None
+
+    def _summarize(self) -> ContentSummary:
+        if self.loading_phase:
+            return self.loading_phase.content
+        assert self.tables is not None
+        changed = self.index if self.index != self._switched_at else newest_event_index(self.tables)
+        return summarize(self.tables, changed)
 
     def set_lineage(self, lineage: Lineage) -> None:
         """Record what this voter has learned about the lineage of the journal's generation."""
@@ -364,9 +307,8 @@ class Journal:
 
     def end_restore(self) -> None:
         """Remove the mark of `wampha restore`, if there is one."""
-        if self._is_marked:
-            self._is_marked = False
-            self.restored_ms = 0
+        if self.findings.has_restore_mark:
+            self.findings = self.findings._replace(has_restore_mark=False, restored_ms=0)
             self._writer.remove(RESTORED)
 
     # ---- appending
@@ -436,7 +378,7 @@ class Journal:
 
         `ticked` continues the work. The old file stays valid until the new one is complete (protocol rule 62).
         """
-        self.tables = tables
+        self._follow(tables)
         self.generation = generation
         self.index = index
         self._has_gap = True
@@ -620,7 +562,7 @@ class Journal:
             "path": str(self.path),
             "position": [generation or 0, index],
             "failure": self.failure,
-            "damage": self.damage,
+            "damage": self.findings.damage,
             "erased": self._writer.erased,  # the last deletion that has left the file and `journal.former`
             "kept": [str(self._directory.place / file.name) for file in survey.kept],
             "journal_bytes": survey.journal_bytes,
@@ -639,9 +581,10 @@ class Journal:
             yield Problem("journal_unwritable", _NOT_REWRITTEN.format(path=self.path, cause=self._rewrite_error))
         elif note := self._displacement_note():  # only a note, because it may be intended (protocol rule 445)
             yield Problem("journal_displaced", note)
+        damage = self.findings.damage
         for problem in self._writer.survey.problems(self._directory.place):
-            if self.damage and self.damage.endswith(f"/{problem.subject}"):
-                yield problem._replace(message=f"{self.damage}. Delete that file to clear this report")
+            if damage and damage.endswith(f"/{problem.subject}"):
+                yield problem._replace(message=f"{damage}. Delete that file to clear this report")
             elif not (self.failure and problem.kind == "disk_nearly_full"):
                 yield problem
 

@@ -1,22 +1,31 @@
-"""Read the journal in `node.data_dir`, together with the files that describe it."""
+"""Open and read the journal in `node.data_dir`, together with the files that describe it.
+
+A journal has a `LoadingPhase` until it begins to record a node's tables. In that phase, a `JournalLoad` reads the file,
+and gives a `LoadedJournal`. The journal takes its data and position from that, and keeps only the `Findings`.
+"""
 
 from __future__ import annotations
 
 import errno
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import IO, Final, NamedTuple
 
 import attrs
 
+from wampha.base.metrics import Counters
 from wampha.errors import StartError
 from wampha.ledger.disk import backup_file
 from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.journal_file import FILE, HEADS, NAME, FrameReader
 from wampha.ledger.disk.journal_replay import Replay
+from wampha.ledger.disk.journal_writer import JournalWriter
 from wampha.ledger.disk.kept_journals import keep_damaged
 from wampha.ledger.disk.lineage import Lineage
 from wampha.ledger.disk.stored_data import (
     NO_DATA,
+    ContentSummary,
     StoredData,
     describe_content,
     drop_cookies,
@@ -25,6 +34,7 @@ from wampha.ledger.disk.stored_data import (
     has_events,
     history_events,
     retained_topics,
+    summarize,
 )
 from wampha.ledger.disk.voter_files import (
     INCOMPLETE,
@@ -39,8 +49,19 @@ from wampha.state.commands import UnreadableError
 from wampha.state.machine import Machine
 from wampha.system.logger import Logger
 
+LOAD_WAIT_S: Final = 2.0  # after this time, a voter starts while its journal is still loading (protocol rule 75)
 _ADVICE: Final = "start the release that wrote it, or move the file away to start without its data"
 _log: Final = Logger(namespace="wampha.ledger")
+
+
+class Findings(NamedTuple):
+    """The facts about the data directory that a node still needs after the loading."""
+
+    damage: str | None = None  # the message about a damaged journal
+    stopped_ms: int = 0  # the last time at which the previous run is known to have run
+    emptied: bool = False  # a voter has used the directory, but its journal is gone
+    has_restore_mark: bool = False  # the file `restored` exists
+    restored_ms: int = 0  # the time in that file, if it applies to this journal (protocol rule 77)
 
 
 class LoadedJournal(NamedTuple):
@@ -55,23 +76,13 @@ class LoadedJournal(NamedTuple):
     commands: int = 0  # after the snapshot
     torn_bytes: int = 0  # the size of an incomplete last write
     damaged_as: str | None = None  # the name under which a damaged file was kept
-    marked: bool = False  # the file `restored` exists
-    restored_ms: int = 0  # the time in that file, if it applies to this journal
-    emptied: bool = False  # a voter has used the directory, but its journal is gone
+    findings: Findings = Findings()
 
-    def report(self, path: Path, *, is_voter: bool) -> str | None:
-        """Log the faults and the content of the journal at `path`. Return the message about its damage, if any."""
+    def report(self, path: Path) -> None:
+        """Log the faults and the content of the journal at `path`."""
         data = self.data
-        damage = None
-        if self.damaged_as:
-            loss = "Some stored events may be missing or outdated, and all login cookies are forgotten"
-            if is_voter:
-                loss += ", unless another voter has the data"
-            damage = (
-                f"{path} was damaged after byte {self.whole_bytes}, and only its intact records were read. "
-                f"{loss}. Check the disk. The original is saved as {path.with_name(self.damaged_as)}"
-            )
-            _log.error("node.data_dir: {sentence}", sentence=damage)
+        if self.findings.damage:
+            _log.error("node.data_dir: {sentence}", sentence=self.findings.damage)
         elif data.damaged:
             _log.warn("{path} lacks recent changes, because the last run could not write it", path=path)
         elif self.torn_bytes:
@@ -87,7 +98,56 @@ class LoadedJournal(NamedTuple):
                 path=path,
                 time=format_time(data.time_ms),
             )
-        return damage
+
+
+class LoadingPhase:
+    """A journal's state while it only reads its file.
+
+    For a standalone node, the phase ends with the first reading. For a voter, it ends when the voter has a cluster's
+    tables. Until then, the voter may free the loaded tables, and read the file again (protocol rule 66).
+    """
+
+    def __init__(self, directory: DataDirectory) -> None:
+        self._directory: Final = directory
+        self.load: JournalLoad | None = None  # the current reading, until `take` or `cancel`; a failed one stays
+        self.content = ContentSummary()  # of the file, as of the last `take`
+
+    def read(self, machine: Machine, voter: VoterRecord | None) -> LoadedJournal | None:
+        """Read the file into the empty `machine`. Raise StartError if that fails.
+
+        A voter reads in a thread, and gets None if that takes longer than `LOAD_WAIT_S`.
+        """
+        load = JournalLoad(self._directory, machine, voter)
+        self.load = load
+        if voter:
+            self._directory.run(load, LOAD_WAIT_S)
+        else:
+            load.run()
+        loaded = load.result
+        if isinstance(loaded, StartError):
+            raise loaded
+        return loaded
+
+    def read_again(self, voter: VoterRecord | None) -> None:
+        """Begin to read the unchanged file once more, in a thread. Raise RuntimeError if the thread cannot start."""
+        load = JournalLoad(self._directory, Machine(Counters()), voter)
+        self._directory.run(load, 0.0)
+        self.load = load
+
+    def take(self) -> LoadedJournal | None:
+        """Return the result of the current reading, only once. Return None while it runs or if it has failed."""
+        loaded = self.load.result if self.load else None
+        if not isinstance(loaded, LoadedJournal):
+            return None
+        self.load = None
+        self.content = summarize(loaded.data.tables, loaded.changed)
+        if loaded.damaged_as:  # the file is kept already
+            self.content = self.content._replace(is_worth_keeping=False)
+        return loaded
+
+    def cancel(self) -> None:
+        """Ignore the result of the current reading. Its thread still runs to the end."""
+        self.load = None
 
 
 class JournalLoad:
@@ -155,11 +215,26 @@ class JournalLoad:
         elif self._voter and directory.exists(INCOMPLETE) and data.position > NO_DATA:
             data = attrs.evolve(data, damaged=True)
             drop_cookies(data.tables)
-        return loaded._replace(
-            data=attrs.evolve(data, lineage=lineage),
-            marked=directory.exists(RESTORED),
-            restored_ms=restored_ms,
+        has_restore_mark = directory.exists(RESTORED)
+        findings = Findings(
+            damage=self._damage_message(loaded),
+            stopped_ms=data.time_ms if has_restore_mark else max(data.time_ms, directory.stopped_ms),
             emptied=data.position == NO_DATA and directory.exists(VOTER_FILE),
+            has_restore_mark=has_restore_mark,
+            restored_ms=restored_ms,
+        )
+        return loaded._replace(data=attrs.evolve(data, lineage=lineage), findings=findings)
+
+    def _damage_message(self, loaded: LoadedJournal) -> str | None:
+        if not loaded.damaged_as:
+            return None
+        path = self._directory.path / FILE
+        loss = "Some stored events may be missing or outdated, and all login cookies are forgotten"
+        if self._voter:
+            loss += ", unless another voter has the data"
+        return (
+            f"{path} was damaged after byte {loaded.whole_bytes}, and only its intact records were read. "
+            f"{loss}. Check the disk. The original is saved as {path.with_name(loaded.damaged_as)}"
         )
 
     def _lineage(self, generation: int | None, known: dict[int, Lineage]) -> Lineage:
@@ -168,6 +243,39 @@ class JournalLoad:
         # An earlier release did not record whether its voter was the only one. Assume that if it left the directory so.
         is_untouched = not known and self._voter is not None and self._voter.generation == generation
         return known.get(generation, Lineage(alone=is_untouched))
+
+
+@contextmanager
+def opening(directory: DataDirectory) -> Iterator[ExitStack]:
+    """Create and lock the directory, for a block that opens the journal. The lock stays after the block.
+
+    If the block fails, close the files on the yielded stack, and unlock the directory. A fault of the disk or a lack of
+    threads then raises StartError.
+    """
+    with ExitStack() as opened:
+        opened.callback(directory.unlock)
+        try:
+            directory.lock()
+            yield opened
+        except OSError as error:
+            raise directory_error(directory, error) from None
+        except RuntimeError as error:  # a thread cannot start, for example at a container's process limit
+            raise StartError(f"node.data_dir: {error}; raise this process's limit on threads (tasks)") from None
+        opened.pop_all()
+
+
+def continue_file(
+    directory: DataDirectory, loaded: LoadedJournal, counters: Counters, opened: ExitStack
+) -> JournalWriter:
+    """Start a writer that appends to the loaded file, or to a new one if there was none. `opened` gets the file."""
+    file = opened.enter_context(directory.open(FILE, "ab"))
+    file.truncate(loaded.whole_bytes)  # after a torn write, new records would be unreadable
+    file.seek(loaded.whole_bytes)
+    if not loaded.whole_bytes:
+        file.write(HEADS[1])
+        file.flush()
+    directory.sync_names()
+    return JournalWriter(directory, file, loaded.snapshot_bytes, loaded.generation, counters)
 
 
 def read_format(file: IO[bytes], path: Path) -> int | None:

@@ -15,6 +15,7 @@ import attrs
 
 from wampha.errors import StartError
 from wampha.ledger.disk.journal import Journal
+from wampha.ledger.disk.journal_load import JournalLoad
 from wampha.ledger.disk.journal_replay import newest_event_index
 from wampha.ledger.disk.lineage import Lineage, Version
 from wampha.ledger.disk.seal import LogEnd, Seal, seal_of
@@ -98,12 +99,12 @@ class Storage:
     @property
     def emptied(self) -> bool:
         """True if this voter has had a journal before, but has no data now."""
-        return self.journal is not None and self.journal.emptied and self.offer.position == NO_DATA
+        return self.journal is not None and self.journal.findings.emptied and self.offer.position == NO_DATA
 
     @property
     def restored_ms(self) -> int:
         """The time of the `wampha restore` whose data no cluster of this voter has used yet, or 0."""
-        return self.journal.restored_ms if self.journal else 0
+        return self.journal.findings.restored_ms if self.journal else 0
 
     @property
     def highest_generation(self) -> int:
@@ -131,7 +132,7 @@ class Storage:
     @property
     def hurries(self) -> bool:
         """True while clients wait for a new journal, so that it should be written at full speed."""
-        return self.writing and self.journal is not None and self.journal.tables is not None and not self.storing
+        return self.writing and self.journal is not None and not self.journal.loading_phase and not self.storing
 
     def accepts(self, generation: int, position: Position, lineage: Lineage) -> bool:
         """Return True if this voter may promise to join a proposed new cluster (protocol rule 64).
@@ -157,12 +158,17 @@ class Storage:
 
     # ---- loading
 
+    @property
+    def _load(self) -> JournalLoad | None:
+        """The current reading of the journal. It may still run, or may have failed."""
+        return self.journal.loading_phase.load if self.journal and self.journal.loading_phase else None
+
     def release(self) -> None:
         """Free the tables that were loaded from the journal, because another voter's data is arriving (rule 66).
 
         `tick` loads them again if the cluster fails before this voter has written a new journal.
         """
-        if self.journal and self.journal.tables is None and self.has_events and not self.loading:
+        if self.journal and self.journal.loading_phase and self.has_events and not self.loading:
             self.offer.tables.kept.replace_archives({})  # in place, because other objects still refer to the tables
             self.offer.tables.kept.inboxes.clear()
             self.loading = True
@@ -172,14 +178,14 @@ class Storage:
         journal = self.journal
         if journal is None:
             return
-        if self.loading:
-            if journal.load is None and not has_leader:
-                journal.load_again()
+        if self.loading and journal.loading_phase:
+            if self._load is None and not has_leader:
+                journal.loading_phase.read_again(journal.voter)
             self._take_loaded()
-            self._watch_load(journal, now)
+            self._watch_load(now)
         journal.ticked(now)
         if not self.storing:
-            self.storing = journal.tables is not None and not (self.writing or journal.is_behind)
+            self.storing = not (journal.loading_phase or self.writing or journal.is_behind)
 
     def _take_loaded(self) -> None:
         if self.journal and (data := self.journal.take_loaded()):
@@ -187,8 +193,8 @@ class Storage:
             self.loading = False
             self._is_known = True
 
-    def _watch_load(self, journal: Journal, now: float) -> None:
-        load = journal.load
+    def _watch_load(self, now: float) -> None:
+        load = self._load
         if load is None:
             self._load_progress = None
             self.stalled = False
@@ -203,9 +209,10 @@ class Storage:
 
     def loading_reason(self) -> str | None:
         """Return a message for the operator while the journal is being read, or if that has failed."""
-        if self.journal is None or self.journal.load is None:
+        load = self._load
+        if load is None:
             return None
-        if isinstance(error := self.journal.load.result, StartError):
+        if isinstance(error := load.result, StartError):
             return f"{error}; then restart this node"
         hangs = "; the disk hangs; repair it, or start this node with another directory" if self.stalled else ""
         read_mb = self._load_progress[0] // 10**6 if self._load_progress else 0
@@ -295,7 +302,7 @@ class Storage:
             self.journal.sync(self.journal.index)
 
     def _replace(self, journal: Journal, tables: Tables, offer: StoredData) -> None:
-        if journal.tables is None and self.offer.position > NO_DATA and tables is not self.offer.tables:
+        if journal.loading_phase and self.offer.position > NO_DATA and tables is not self.offer.tables:
             self._log.info(
                 "replacing {path} with the cluster's data; to restore a backup instead, use `wampha restore`",
                 path=journal.path,
@@ -318,7 +325,9 @@ class Storage:
         )
         if journal:
             self.loading = self.stalled = False
-            journal.load = journal.seal = None
+            journal.seal = None
+            if journal.loading_phase:
+                journal.loading_phase.cancel()
         else:
             self._former = self.offer
             self._former_changed = member.tables.kept.last_index

@@ -62,6 +62,19 @@ class StoredData:
         return True
 
 
+class ContentSummary(NamedTuple):
+    """A summary of a journal's data, to decide if the file is kept when other data replaces it (protocol rule 76)."""
+
+    changed: int = 0  # the log index of the last change to the events
+    topics: int = 0  # retained topics
+    description: str = ""
+    is_worth_keeping: bool = False  # it has events, and is not kept already as a damaged journal
+
+
+def summarize(tables: Tables, changed: int) -> ContentSummary:
+    return ContentSummary(changed, retained_topics(tables), describe_content(tables), has_events(tables))
+
+
 def persistent_part(tables: Tables) -> Tables:
     """Return tables that share the events and cookies of `tables`, but have no nodes, sessions or routes."""
     part = Tables(newest=min(tables.newest, STORED_VERSION), cookies=tables.cookies)

@@ -603,6 +603,6 @@ def test_testaments_that_exceed_a_frame_are_stored_by_a_rewrite(tmp_path: Path) 
     bequeath(process, *["com.large"] * 170, "com.last", data=bytes(100_000))
     process.end()
     again = Process(tmp_path)
-    assert not again.journal.damage
+    assert not again.journal.findings.damage
     assert list(again.machine.tables.kept.archives["realm1"].retained) == ["com.large", "com.last"]
     again.end()

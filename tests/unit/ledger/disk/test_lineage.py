@@ -7,21 +7,24 @@ import shutil
 from pathlib import Path
 from threading import Event
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from twisted.logger import capturedLogs, formatEvent
 
 from tests.unit.ledger.storing import GENERATION, NOW_MS, Process, Voter, copy_sample, publications, retained, soon
 from tests.unit.state.commands import ANN, LIMITS, posted, write
-from wampha.ledger.disk import journal as journal_module
+from wampha.ledger.disk import journal_load
 from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.disk_survey import survey
+from wampha.ledger.disk.journal import JournalState
 from wampha.ledger.disk.journal_load import JournalLoad
 from wampha.ledger.disk.lineage import ANCESTORS_MAX, Lineage, Point, Version
 from wampha.ledger.disk.stored_data import Position, StoredData, has_events
 from wampha.ledger.disk.voter_files import LineageRecord, read_lineages
 from wampha.limits import MIB
 from wampha.state.inbox_requests import Filter, Listen, Open
+from wampha.state.tables import Tables
 
 OURS, THEIRS, UNKNOWN = Lineage(1), Lineage(2), Lineage()
 
@@ -245,16 +248,44 @@ def test_a_voter_starts_while_its_journal_loads(
 ) -> None:
     copy_sample("journal-2", tmp_path)
     may_run, run = Event(), JournalLoad.run
-    monkeypatch.setattr(journal_module, "LOAD_WAIT_S", 0.0)
+    monkeypatch.setattr(journal_load, "LOAD_WAIT_S", 0.0)
     monkeypatch.setattr(JournalLoad, "run", lambda load: may_run.wait(30) and run(load))
     node = Voter(tmp_path)
     assert node.storage.loading and not node.storage.may_join(None)
     if not is_readable:
         (tmp_path / "journal").write_bytes(b"wampha journal 9\n")
     may_run.set()
-    soon(lambda: node.journal.load.result)
+    soon(lambda: node.journal.loading_phase.load.result)
     with capturedLogs():
         node.storage.tick(0.0, has_leader=False)
     node.end()
     assert (node.storage.may_join(None), node.storage.stalled) == (is_readable, not is_readable)
     assert is_readable or "a newer release wrote it" in node.storage.loading_reason()
+
+
+def test_the_loading_phase_ends_when_the_journal_follows_tables(tmp_path: Path) -> None:
+    copy_sample("journal-2", tmp_path)
+    voter = Voter(tmp_path)
+    assert voter.journal.state is JournalState.LOADING
+    assert voter.journal.loading_phase.load is None, "the finished reading would keep its tables in memory"
+    voter.found()
+    voter.end()
+    assert voter.journal.loading_phase is None
+    standalone = Process(tmp_path)
+    standalone.end()
+    assert standalone.journal.loading_phase is None
+
+
+def test_a_voter_that_offers_the_tables_of_its_cluster_ignores_a_running_load(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    copy_sample("journal-2", tmp_path)
+    loads = []
+    monkeypatch.setattr(DataDirectory, "run", lambda _, load, wait_s: loads.append(load))
+    node = Voter(tmp_path)
+    member = Mock(tables=Tables(), cluster=0, engine=Mock(applied=3))
+    node.storage.offer_tables(member, OURS, NOW_MS)
+    loads[0].run()
+    node.end()
+    assert node.storage.loading_reason() is None
+    assert node.journal.take_loaded() is None

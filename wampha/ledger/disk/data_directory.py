@@ -1,4 +1,13 @@
-"""The file operations in `node.data_dir`. The simulation replaces them with a disk that can fail."""
+"""Lock `node.data_dir`, and do all file operations in it. The simulation replaces them with a disk that can fail.
+
+A deployment may delete, move or unmount the directory under a running node, and a restart would then lack the data.
+With `node.protect_data_dir`, the node repairs that:
+
+* It changes no file while the path does not lead to its lock, because those may be another node's files.
+* It creates a deleted directory again, but only on the same volume. Data below an unmounted volume disappears when
+  that volume returns (protocol rule 446).
+* It continues in a moved directory. With a second copy, the operator could restart from the outdated one (rule 447).
+"""
 
 from __future__ import annotations
 

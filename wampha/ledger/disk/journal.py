@@ -3,6 +3,10 @@
 The file holds a snapshot of these tables, followed by the commands applied since (`journal_file.py`). When it has grown
 much larger than its snapshot, the running node rewrites it. Sessions, subscriptions and registrations are not
 persisted; clients recreate them.
+
+A command is written only after the node has applied it. So a journal holds only committed changes, and can be replayed
+without the other voters (protocol rule 60). After a failed write, the file gets no more commands until a rewrite. It
+may then lack the last changes, but never one in between.
 """
 
 from __future__ import annotations

@@ -1,4 +1,13 @@
-"""Write the file that replaces the journal, in small steps (protocol rules 62, 259, 425)."""
+"""Write the file that replaces the journal, in small steps (protocol rules 62, 259, 425).
+
+The new file has a snapshot of the tables, and then the commands that were applied meanwhile. Writing it in one step
+would block the event loop.
+
+* The new file replaces the journal only when it is whole and synced, so a crash leaves the old one valid (rule 62).
+* The new commands wait in memory, and a heavy load could keep the rewrite from ending. So a rewrite that *lags* behind
+  them runs faster, and then asks for a pause of the publishers (rule 259).
+* The rewrite measures its waits for the disk, to tell a slow disk from a heavy load (rule 425).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,11 @@
-"""Write the journal in a background thread, so that a slow disk cannot block the node."""
+"""Write the journal in a background thread, so that a slow disk cannot block the node.
+
+* A failed write stops no voter, because the cluster needs its vote. The thread records the cause, and drops further
+  appends until a new file has replaced the journal (protocol rule 69).
+* A voter then creates `journal.incomplete`, so that no later cluster takes the file for a current one (rule 79).
+* After each sync, the thread checks that the journal's path still leads to its open file. Writes to a deleted or
+  replaced file succeed, but a restart would not find them (rule 445).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The journals that a node has set aside in `node.data_dir` (protocol rule 76).
+"""Set aside the journals that a node replaces, so that an operator's mistake destroys no data (protocol rule 76).
 
     journal.former               the last journal of the previous cluster, whose data the current one continues
     journal.unused-GENERATION    a journal with data that the cluster may lack

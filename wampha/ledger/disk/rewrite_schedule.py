@@ -1,4 +1,14 @@
-"""Decide when the journal is rewritten (protocol rule 259)."""
+"""Decide when the journal is rewritten (protocol rules 204, 259).
+
+A journal only grows, and keeps events that the tables have dropped. A rewrite replaces it with a snapshot:
+
+* when the file is much larger than its snapshot, so that it does not fill the disk;
+* after `REFRESH_S`, so that expired events leave the disk;
+* after `node.rewrite_after_changes` commands in a large store, so that the next start is faster;
+* after a deletion that must leave the disk, and after a failure. `journal.py` notices these two.
+
+A rewrite writes all stored data. To spare the disk, only the first kind may follow the previous one without a pause.
+"""
 
 from __future__ import annotations
 

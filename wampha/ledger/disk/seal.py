@@ -1,4 +1,13 @@
-"""Keep the positions in ordered histories valid across a clean stop of all nodes (protocol rules 261, 262)."""
+"""Keep the positions in ordered histories valid across a clean stop of all nodes (protocol rules 261, 262).
+
+A new cluster usually begins a new *epoch*, in which earlier positions are invalid, because a journal may lack the last
+events. Each subscriber that resumes would then get `missed`.
+
+* A node that stops cleanly writes a *seal*: the end of its log, and the facts about ordered histories that a journal
+  omits. Every start removes that file, so a seal always describes the last run (rule 261).
+* The next cluster accepts the old positions if the seals of a majority show that its journal is complete. Every
+  committed entry is in one of their logs, so no event can be missing (rule 262).
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,11 @@
 
 In a cluster, the voter writes them to its journal. Outside a cluster, its copy is its *offer*: the voters compare their
 offers, and a new cluster starts with the newest one.
+
+* A voter offers its journal after a start, and its newer tables after it has left a cluster. It frees the loaded tables
+  when another voter's data arrives, because it would need memory for two copies (rule 66).
+* A voter joins no cluster until it has read its journal, which may have the newest data. The others stop waiting for it
+  after `STALLED_S` without progress, so that one hanging disk does not stop them (rule 75).
 """
 
 from __future__ import annotations

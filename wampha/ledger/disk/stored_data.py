@@ -1,4 +1,10 @@
-"""The data that survives a restart of all nodes, and how to tell which copy is the newest (protocol rule 61)."""
+"""Define the data that survives a restart of all nodes, and how to tell which copy is the newest (protocol rule 61).
+
+A copy's *position* is its generation and its log index. The *generation* rises whenever the voters found a cluster. It
+counts first, because by log index alone, an abandoned but longer log would win over the one that clients used last.
+
+Positions compare only copies with a common origin. `lineage.py` covers the others.
+"""
 
 from __future__ import annotations
 

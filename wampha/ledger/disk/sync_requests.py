@@ -1,4 +1,11 @@
-"""Sync the journal for the publishers that wait for it (protocol rule 256)."""
+"""Sync the journal for the publishers that wait for it (protocol rule 256).
+
+The journal is usually synced once a second, which is too slow for a publisher with `limits.acknowledge_on_disk`.
+
+* Only one requested sync is pending at a time, so that many publishers share it.
+* After a request, the next few commands are synced as soon as they are written. Their own requests would arrive only a
+  round trip later.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 // Write dist/wampha-client.js, one minified file. Node.js gets a readable copy for its stack traces.
-// `tsc` adds the types.
+// dist/wampha-autobahn.js is the layer for AutobahnJS, for a <script> tag. `tsc` adds the types.
 import { copyFileSync, readFileSync, writeFileSync } from "node:fs";
 
 import { buildSync } from "esbuild";
@@ -18,13 +18,15 @@ const options = {
 buildSync({ ...options, outfile: "dist/wampha-client.js", minify: true });
 buildSync({ ...options, outfile: "dist/readable.js" });
 buildSync({ ...options, entryPoints: ["src/opentelemetry.ts"], outfile: "dist/opentelemetry.js", packages: "external" });
+buildSync({ ...options, entryPoints: ["src/autobahn.ts"], outfile: "dist/autobahn.js" });
+buildSync({ ...options, entryPoints: ["src/autobahn_script.ts"], outfile: "dist/wampha-autobahn.js", format: "iife", minify: true });
 for (const file of ["node.js", "proxy.js", "rotation.js", "webpack.js"]) copyFileSync(`src/${file}`, `dist/${file}`);
 
 // Jest and older versions of Node.js cannot `require` an ES module. package.json gives that module to all that can,
 // so that a program with both `import` and `require` has only one class `WampError`.
-const entryPoints = { index: "src/index.ts", node: "dist/node.js", opentelemetry: "src/opentelemetry.ts" };
+const entryPoints = { index: "src/index.ts", node: "dist/node.js", opentelemetry: "src/opentelemetry.ts", autobahn: "src/autobahn.ts" };
 buildSync({ ...options, entryPoints, outdir: "dist/commonjs", format: "cjs", platform: "node", packages: "external" });
 writeFileSync("dist/commonjs/package.json", '{ "type": "commonjs" }\n');
 
 // Both formats share their declarations. TypeScript would refuse one format's `Client` in place of the other's.
-for (const entry of ["index", "opentelemetry"]) writeFileSync(`dist/${entry}.d.ts`, `export * from "./commonjs/${entry}.js";\n`);
+for (const entry of ["index", "opentelemetry", "autobahn"]) writeFileSync(`dist/${entry}.d.ts`, `export * from "./commonjs/${entry}.js";\n`);

@@ -6,7 +6,7 @@ import { withoutSecrets } from "./urls.js";
 
 const OPEN = 1; // a WebSocket's state
 const TOO_LARGE = 1009; // a WebSocket close code
-const SILENT_BEATS_MAX = 3;
+export const SILENT_BEATS_MAX = 3;
 const PATIENCE_KEPT = 0.98; // at each heartbeat that the node has answered
 const UPLOADED_MIN = 2048; // bytes of a long message that leave in one heartbeat, and so count as a sign of life
 
@@ -32,8 +32,8 @@ export class Patience {
 }
 
 /** The user of a connection. */
-export interface Listener {
-  onMessage(text: string): void;
+export interface Listener<Message = string> {
+  onMessage(message: Message): void;
   /** Make the node show a sign of life. */
   onBeat(): void;
   /** Handle the connection's end. This may be called more than once. */

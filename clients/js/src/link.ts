@@ -1,18 +1,17 @@
 import type { Connection, ConnectionOptions, Listener, Lost } from "./connection.js";
 import { bytesOf, decode, encodePayload } from "./json.js";
+import { ABORT, AUTHENTICATE, CALL, CANCEL, CHALLENGE, ERROR, EVENT, GOODBYE, HELLO, INTERRUPT, INVOCATION, PUBLISH, PUBLISHED } from "./kinds.js";
+import { REGISTER, REGISTERED, RESULT, SUBSCRIBE, SUBSCRIBED, UNREGISTER, UNREGISTERED, UNSUBSCRIBE, UNSUBSCRIBED, WELCOME, YIELD } from "./kinds.js";
 import { metaOf } from "./meta.js";
 import type { Method } from "./methods.js";
+import type { MovingLink } from "./move.js";
 import { Pacer } from "./pacer.js";
 import { Flag, ignore, Scope } from "./scope.js";
 import { Phase, Place } from "./states.js";
-import { FLUSH, Tail } from "./tail.js";
+import { FLUSH, type MovedLink, Tail } from "./tail.js";
 import type { Args, ClientOptions, Cursor, IncomingCall, Kwargs, Match, Session } from "./types.js";
 import { failure, hasUri, UNAVAILABLE, unknownOutcome, valueOf, WampError } from "./values.js";
 
-export const [HELLO, WELCOME, ABORT, CHALLENGE, AUTHENTICATE, GOODBYE, ERROR] = [1, 2, 3, 4, 5, 6, 8];
-const [PUBLISH, PUBLISHED, SUBSCRIBE, SUBSCRIBED, UNSUBSCRIBE, UNSUBSCRIBED, EVENT] = [16, 17, 32, 33, 34, 35, 36];
-export const [CALL, CANCEL, RESULT, REGISTER, REGISTERED, UNREGISTER, UNREGISTERED] = [48, 49, 50, 64, 65, 66, 67];
-const [INVOCATION, INTERRUPT, YIELD] = [68, 69, 70];
 const role = (features: string) => ({ features: Object.fromEntries(features.split(" ").map((name) => [name, true])) });
 const ROLES = {
   caller: role("call_canceling progressive_call_results x_close_notice"),
@@ -23,6 +22,7 @@ const ROLES = {
 const DENIALS = ["wamp.error.not_authorized", "wamp.error.authorization_failed"];
 const DRAIN = "wampha.session.drain";
 const POSITION = "wampha.history.position";
+const CALL_ERROR = /^\[8, ?48, ?(\d+),/; // finds the request id without decoding each message twice
 const GOODBYE_S = 1;
 const LAST_MESSAGES_S = 2; // before the GOODBYE of a session that moves
 
@@ -97,10 +97,10 @@ interface Topic {
 const canFailAlone = ({ head, uri }: Message) => head[0] === CALL && (uri === FLUSH || !uri!.startsWith("wampha."));
 
 /** A WAMP session. It lasts as long as its connection, unless it moves. Its end fails all its requests with `Lost`. */
-export class Link extends Scope implements Listener {
+export class Link extends Scope implements Listener, MovingLink<string, Connection>, MovedLink<string, Connection> {
   connection: Connection;
   /** Set after a move, until the old connection has ended. */
-  tail?: Tail;
+  tail?: Tail<string, Connection>;
   /** After the end: the requests that have certainly had no effect. */
   readonly untaken = new Set<number>();
   readonly pacer = new Pacer<Message>((message) => this.#sendInTurn(message));
@@ -283,6 +283,15 @@ export class Link extends Scope implements Listener {
     return this.#place === Place.Moving ? this.connection : this.tail?.connection;
   }
 
+  decode(text: string): any[] {
+    return JSON.parse(text);
+  }
+
+  failedCall(text: string): number | undefined {
+    const error = CALL_ERROR.exec(text);
+    return error ? Number(error[1]) : undefined;
+  }
+
   /** Keep all further messages until `release`. */
   hold(): void {
     this.#place = Place.Moving;
@@ -306,7 +315,7 @@ export class Link extends Scope implements Listener {
     const { repeat, dropped } = details.x_handover;
     const old = this.connection;
     this.connection = next;
-    this.tail = new Tail(this, old);
+    this.tail = new Tail<string, Connection>(this, old);
     for (const request of repeat) {
       const message = this.#asked.get(request)?.message; // it has only waited at the old node
       if (!message) continue;

@@ -1,15 +1,17 @@
-import type { Connection, Listener } from "./connection.js";
+import type { Listener } from "./connection.js";
+import type { MovingConnection } from "./move.js";
 import { Flag, ignore } from "./scope.js";
 
 export const FLUSH = "wampha.session.flush";
 const WINDOWS_AHEAD = 4; // of one stream, which wait for a flush; that takes up to two round trips, plus the nodes'
-const CALL_ERROR = /^\[8, ?48, ?(\d+),/; // finds the request id without decoding each message twice
 
-/** The `Link` methods that a tail calls. */
-export interface MovedLink {
+/** The methods of a session that its tail calls. */
+export interface MovedLink<Message, Connection> {
   readonly lastRequest: number;
   guard(promise?: Promise<void>): Promise<void>;
-  onMessage(text: string, source: Connection): void;
+  onMessage(message: Message, source: Connection): void;
+  /** Return the request id if the message is a call's ERROR. */
+  failedCall(message: Message): number | undefined;
   callNow(procedure: string, how?: { connection: Connection }): Promise<unknown>;
   endCallsOn(old: Connection): void;
 }
@@ -19,24 +21,24 @@ export interface MovedLink {
  * Each message to or from it waits for a later `flush` on the new connection. So a result follows the events that were
  * published before it (G10).
  */
-export class Tail implements Listener {
+export class Tail<Message, Connection extends MovingConnection<Message>> implements Listener<Message> {
   readonly connection: Connection;
   readonly isFinished = new Flag();
   readonly #steps: (() => void)[] = []; // each sends or handles a message; oldest first
   readonly #windows = new Map<number, Promise<void>[]>(); // INVOCATION id -> the sending of its last windows
   readonly #pings = new Set<number>(); // the unanswered requests of `pace`
-  readonly #link: MovedLink;
+  readonly #link: MovedLink<Message, Connection>;
   #isFlushing = false;
 
-  constructor(link: MovedLink, connection: Connection) {
+  constructor(link: MovedLink<Message, Connection>, connection: Connection) {
     this.#link = link;
     this.connection = connection;
   }
 
-  onMessage(text: string): void {
-    const handle = () => this.#link.onMessage(text, this.connection);
-    const error = CALL_ERROR.exec(text);
-    if (error && this.#pings.delete(Number(error[1]))) handle();
+  onMessage(message: Message): void {
+    const handle = () => this.#link.onMessage(message, this.connection);
+    const failed = this.#link.failedCall(message);
+    if (failed && this.#pings.delete(failed)) handle();
     else this.add(handle);
   }
 

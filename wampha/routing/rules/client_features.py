@@ -145,6 +145,7 @@ _AUTOBAHN_JS: Final = {
     "publisher": frozenset(("publisher_identification", "subscriber_blackwhite_listing", "publisher_exclusion")),
     "subscriber": frozenset(("publisher_identification", "pattern_based_subscription", "subscription_revocation")),
 }
+_MOVING_AUTOBAHN_JS: Final = _AUTOBAHN_JS | {"caller": _AUTOBAHN_JS["caller"] | {"x_handover"}}
 # Only Autobahn|Python announces these, 17.10 to at least 26.11 (`DEFAULT_CLIENT_ROLES` in wamp/role.py).
 _AUTOBAHN_PYTHON: Final = frozenset(("payload_transparency", "payload_encryption_cryptobox"))
 
@@ -167,9 +168,9 @@ def _is_autobahn_js(announced: Mapping[str, frozenset[str]]) -> bool:
 
     It forgets a call that it cancels, except in mode `kill`, and closes the connection if the router answers that call.
     Over RawSocket it keeps its half of the stream open (`allowHalfOpen` in lib/transport/rawsocket.js), so it notices a
-    closed connection only after a TCP reset.
+    closed connection only after a TCP reset. Our layer for it adds the feature `x_handover`.
     """
-    return announced == _AUTOBAHN_JS
+    return announced in (_AUTOBAHN_JS, _MOVING_AUTOBAHN_JS)
 
 
 def wants_abort(roles: Mapping[str, Any]) -> bool:

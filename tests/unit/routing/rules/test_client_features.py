@@ -120,6 +120,7 @@ def test_each_library_is_recognized_without_false_matches() -> None:
         return features.caller_forgets, features.caller_counts_seconds
 
     assert known(AUTOBAHN_JS) == (True, False)
+    assert known(with_feature("caller", "x_handover", True)) == (True, False)
     assert known(AUTOBAHN_PYTHON) == (False, True)
     assert {name: known(details) for name, details in STRANGERS.items()} == dict.fromkeys(STRANGERS, (False, False))
 

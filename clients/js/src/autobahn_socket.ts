@@ -1,0 +1,183 @@
+// All that the layer knows about the inside of AutobahnJS: its transport factories, and the sockets that they open.
+import { ignore } from "./scope.js";
+
+/** A decoded WAMP message. */
+export type Message = any[];
+/** A serialized message. */
+export type Payload = string | { readonly length: number };
+
+export interface Closing {
+  readonly code: number;
+  readonly reason: string;
+  readonly wasClean: boolean;
+}
+
+interface Serializer {
+  readonly SERIALIZER_ID: string;
+  readonly BINARY: boolean;
+  /** The newer CBOR serializer returns a promise. */
+  serialize(message: Message): Payload | Promise<Payload>;
+}
+
+/** A connection, as AutobahnJS's session uses it. */
+export interface Transport {
+  serializer?: Serializer;
+  /** Newer versions return a promise, which rejects where older ones throw. */
+  send(message: Message): unknown;
+  close(code?: number, reason?: string): void;
+  onopen(): void;
+  onmessage(message: Message): void;
+  onclose(closing: Closing): void;
+}
+
+export interface Factory {
+  create(): Transport;
+}
+
+export type FactoryClass = new (options: { url?: unknown }) => Factory;
+
+/** The object `autobahn.transports`. */
+export interface Registry {
+  get(type: string): FactoryClass;
+  register(type: string, factory: FactoryClass): void;
+}
+
+/** A transport of AutobahnJS, with the operations that it lacks. */
+export interface Socket {
+  readonly transport: Transport;
+  /** A missing name without which no session can move. A WebSocket knows that only once it is open. */
+  readonly missingName: string | undefined;
+  readonly serializerId: string | undefined;
+  serialize(message: Message): Payload | Promise<Payload>;
+  /** Send the result of `serialize`. `isFresh` says that the application cannot have changed the message since. */
+  send(message: Message, payload: Payload, isFresh: boolean): unknown;
+  /** Return true if a part of a long message has passed since the last call. */
+  hasProgressed(): boolean;
+  /** End the connection in any state, without waiting for the node. */
+  destroy(): void;
+}
+
+const UPLOADED_MIN = 2048; // bytes of a long message that leave in one heartbeat, and so count as a sign of life
+const NEW_STREAMS = "net.client.socket"; // a diagnostics channel of Node.js
+
+/** The transport types that can move. */
+export const OPENERS: Record<string, (factory: Factory) => Socket> = {
+  websocket: (factory) => new AutobahnWebSocket(factory),
+  rawsocket: (factory) => new AutobahnRawSocket(factory),
+};
+
+class AutobahnWebSocket implements Socket {
+  readonly transport: Transport;
+  #native?: WebSocket & { terminate?(): void }; // absent if an old AutobahnJS loads the package `ws` itself
+  #buffered = 0;
+
+  constructor(factory: Factory) {
+    const Native = globalThis.WebSocket;
+    if (typeof Native !== "function") {
+      this.transport = factory.create();
+      return;
+    }
+    const construct = (_: unknown, args: unknown[]) => (this.#native = Reflect.construct(Native, args) as WebSocket);
+    Reflect.set(globalThis, "WebSocket", new Proxy(Native, { construct }));
+    try {
+      this.transport = factory.create();
+    } finally {
+      Reflect.set(globalThis, "WebSocket", Native);
+    }
+    // With the package `ws`, a failed attempt to move would otherwise end the program.
+    this.#native?.addEventListener?.("error", ignore);
+  }
+
+  get missingName(): string | undefined {
+    return typeof this.transport.serializer?.serialize === "function" ? undefined : "transport.serializer";
+  }
+
+  get serializerId(): string | undefined {
+    return this.transport.serializer?.SERIALIZER_ID;
+  }
+
+  serialize(message: Message): Payload | Promise<Payload> {
+    return this.transport.serializer!.serialize(message);
+  }
+
+  send(message: Message, payload: Payload): unknown {
+    const { transport } = this;
+    const serializer = transport.serializer!;
+    transport.serializer = { SERIALIZER_ID: serializer.SERIALIZER_ID, BINARY: serializer.BINARY, serialize: () => payload };
+    try {
+      return transport.send(message);
+    } finally {
+      transport.serializer = serializer;
+    }
+  }
+
+  hasProgressed(): boolean {
+    const before = this.#buffered;
+    this.#buffered = this.#native?.bufferedAmount ?? 0;
+    return this.#buffered + UPLOADED_MIN < before;
+  }
+
+  destroy(): void {
+    if (this.#native?.terminate) this.#native.terminate();
+    else this.transport.close();
+  }
+}
+
+/** The used members of Node.js's `net.Socket`. */
+interface Stream {
+  readonly bytesRead: number;
+  readonly writableEnded: boolean;
+  on(event: "end", listener: () => void): void;
+  destroy(error?: Error): void;
+}
+
+/** It needs the stream, because AutobahnJS's own `close` ends the program if the stream connects or gets data afterwards. */
+class AutobahnRawSocket implements Socket {
+  readonly transport: Transport;
+  readonly serializerId = "json";
+  #stream?: Stream;
+  #bytesRead = 0;
+
+  constructor(factory: Factory) {
+    const channels = (globalThis as any).process?.getBuiltinModule?.("node:diagnostics_channel");
+    const onStream = ({ socket }: { socket: Stream }) => (this.#stream = socket);
+    channels?.subscribe(NEW_STREAMS, onStream);
+    try {
+      this.transport = factory.create();
+    } finally {
+      channels?.unsubscribe(NEW_STREAMS, onStream);
+    }
+    this.#stream?.on("end", () => this.#onEnd());
+  }
+
+  get missingName(): string | undefined {
+    return this.#stream ? undefined : "process.getBuiltinModule";
+  }
+
+  serialize(message: Message): Payload {
+    return JSON.stringify(message);
+  }
+
+  /** AutobahnJS takes no serializer for RawSocket, so a copy of the message stands in for its payload. */
+  send(message: Message, payload: Payload, isFresh: boolean): unknown {
+    return this.transport.send(isFresh ? message : JSON.parse(payload as string));
+  }
+
+  hasProgressed(): boolean {
+    const before = this.#bytesRead;
+    this.#bytesRead = this.#stream?.bytesRead ?? 0;
+    return this.#bytesRead > before;
+  }
+
+  destroy(): void {
+    this.#stream?.destroy();
+  }
+
+  /**
+   * Close a stream that the node has ended, because AutobahnJS would keep it half open.
+   * A node that recognizes AutobahnJS resets it instead. One of 0.14.0 does not recognize it with the layer.
+   */
+  #onEnd(): void {
+    if (!this.#stream!.writableEnded) this.#stream!.destroy(new Error("The node has closed the connection."));
+  }
+}

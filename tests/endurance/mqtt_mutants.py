@@ -14,7 +14,7 @@ _MUTANT, _arrival, _after_flush = os.environ["MUTANT"], Moves.arrival, ProtocolC
 
 
 async def arrival(self: Moves, holder: Any) -> None:
-    has_copied = "copies" in sys._getframe(2).f_locals  # of `Opening._copy`
+    has_copied = "copies" in sys._getframe(2).f_locals  # of `Opener._copy`
     if ("no-flush-after-copying" if has_copied else "no-flush-before-subscribing") != _MUTANT:
         await _arrival(self, holder)
 

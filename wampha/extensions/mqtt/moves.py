@@ -17,7 +17,8 @@ from twisted.internet import defer
 from wampha.errors import Unavailable, WamphaError
 from wampha.extensions.interface import Host
 from wampha.extensions.mqtt.message import Copy, Message
-from wampha.extensions.mqtt.session import MqttSession, State
+from wampha.extensions.mqtt.session import MqttSession
+from wampha.extensions.mqtt.session_states import ONLINE, Offline, Opening
 from wampha.extensions.mqtt.waiting import Slots, Waiting, run
 from wampha.extensions.mqtt.wire.packets import NO_RETAINED, Filter, Reason, Refused
 from wampha.extensions.protocol_hooks import ProtocolClients
@@ -29,7 +30,6 @@ from wampha.state.session_table import SessionRow
 # Each kind of work below has at most this many questions pending; the node needs the rest of `limits.gathers_max`.
 # Further clients wait without a timeout. If all began at once, all would finish late, or time out together.
 _ASKING_MAX: Final = 300
-_TAKERS_MAX: Final = 4  # new sessions that copy one queue at once, such as a hand-over and the returning client
 _INPUT_S: Final = 0.2  # time for the old connection's unhandled input
 _SETTLE_S: Final = 1.0  # time for the holder's opening or publications to finish
 _CLEAN_WAIT_S: Final = 0.5  # a client that wants no state waits no longer for the holder's node
@@ -77,7 +77,7 @@ class Piece(msgspec.Struct, frozen=True, array_like=True):
 
     data: bytes
     is_last: bool
-    has_gap: bool = False  # see `MqttSession`
+    has_gap: bool = False  # see `BaseSession`
     was_chosen_by_role: bool = True  # see `Session`; release 0.8 does not know
 
 
@@ -149,14 +149,12 @@ class Moves:
         """Make the subscribers with QoS 1 or 2 reconnect. Their next CONNACK reports the loss (rule 202)."""
         sessions: list[MqttSession] = self.protocol_clients.all()
         for session in sessions:
-            session.has_gap = True
-        for number, session in enumerate(each for each in sessions if each.state is State.ONLINE):
+            session.note_gap()
+        for number, session in enumerate(each for each in sessions if each.state is ONLINE):
             if not number % _CLOSED_AT_ONCE:
                 await self.waiting.sleep()
-            if session.state is State.ONLINE and session.has_gap:
-                session.has_gap = session.relies_on_delivery()
-                if session.has_gap:
-                    session.close(Refused(_GAP, Reason.SERVER_UNAVAILABLE))
+            if session.state is ONLINE and session.has_gap:
+                session.close_for_gap(Refused(_GAP, Reason.SERVER_UNAVAILABLE))
 
     # ---- the new session's side
 
@@ -191,7 +189,8 @@ class Moves:
             if piece is None:
                 raise MoveFailed
             data += piece.data
-            taker.has_gap |= piece.has_gap
+            if piece.has_gap:
+                taker.note_gap()
             session.was_chosen_by_role |= piece.was_chosen_by_role and bool(piece.data)
             is_first = False
             while data and len(data) >= (end := _LENGTH_BYTES + int.from_bytes(data[:_LENGTH_BYTES])):
@@ -216,9 +215,9 @@ class Moves:
 
     async def has_opened(self, session: MqttSession, timeout_s: float) -> bool:
         """Wait until the session is no longer opening. Return False if the time is up first."""
-        if session.state is State.OPENING:
+        if isinstance(session.state, Opening):
             await self.waiting.callback(session.when_opened, timeout_s)
-        return session.state is not State.OPENING
+        return not isinstance(session.state, Opening)
 
     async def _on_release(self, release: Release, answer: Callable[[Released], None]) -> None:
         """Close the connection, and answer once its messages, will or DISCONNECT are in the log."""
@@ -235,7 +234,7 @@ class Moves:
                 answer(Released(is_busy=True))
                 return
         await self.waiting.callback(self.protocol_clients.after_updates)
-        answer(Released(_state_of(session) if session is not None and session.state is State.OFFLINE else None))
+        answer(Released(_state_of(session) if session is not None and isinstance(session.state, Offline) else None))
 
     async def _on_fetch(self, fetch: Fetch, answer: Callable[[Piece | None], None]) -> None:
         session: MqttSession | None = self.protocol_clients.find(fetch.session)
@@ -243,17 +242,18 @@ class Moves:
             skipped = await self.waiting.callback(
                 self.protocol_clients.after_flush
             )  # for the events that were sent only here
-            session.has_gap |= bool(skipped)
-        if session is None or session.state is not State.OFFLINE:
+            if skipped:
+                session.note_gap()
+        if session is None or not isinstance(session.state, Offline):
             answer(None)
             return
-        exports: dict[int, _Export] = session.export or {}  # by taker, least recently used first
-        export = exports.pop(fetch.taker, None)
+        offline = session.state
+        export: _Export | None = offline.take_export(fetch.taker)
         if fetch.is_first:
             export = _Export(session.outgoing.copies())
         piece = None if export is None else await self._next_piece(session, export)
         if export is not None and piece is not None and not piece.is_last:
-            session.export = dict([*(session.export or {}).items(), (fetch.taker, export)][-_TAKERS_MAX:])
+            offline.keep_export(fetch.taker, export)
         answer(piece)
 
     async def _next_piece(self, session: MqttSession, export: _Export) -> Piece | None:
@@ -261,7 +261,7 @@ class Moves:
         wamp = session.session
         is_exhausted = False
         for _ in range(_PIECE_STEPS):
-            if session.state is not State.OFFLINE:
+            if not isinstance(session.state, Offline):
                 return None
             if len(export.unsent) >= size or (is_exhausted := (copy := next(export.copies, False)) is False):
                 break

@@ -9,7 +9,8 @@ import pytest
 from tests.support.mqtt import Message, connect_packet
 from tests.support.mqtt_node import MqttNode
 from wampha.extensions.mqtt import moves
-from wampha.extensions.mqtt.session import MqttSession, State
+from wampha.extensions.mqtt.session import MqttSession
+from wampha.extensions.mqtt.session_states import Opening
 from wampha.extensions.mqtt.waiting import Waiting
 from wampha.routing.sessions.end_reasons import LOGGED_OUT
 
@@ -66,7 +67,7 @@ def test_an_interrupted_takeover_causes_no_error_and_loses_no_kept_message(monke
         node = take_over(iterations, INTERRUPTIONS[name], is_durable)
         if node is None:
             break
-        assert [each.state is State.OPENING for each in sessions_of(node)] in ([], [False]), iterations
+        assert [isinstance(each.state, Opening) for each in sessions_of(node)] in ([], [False]), iterations
         if "killed" not in name:
             client = node.connect("device", **KEPT)
             assert [client.message().payload for _ in QUEUED] == QUEUED and not client.pending(), iterations

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from functools import partial
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 from twisted.internet import defer
 
 from tests.support.core import FakeClock
-from wampha.extensions.mqtt.opening import Opening
-from wampha.extensions.mqtt.session import MqttSession, State
+from wampha.extensions.mqtt.opening import Opener
+from wampha.extensions.mqtt.session import MqttSession
+from wampha.extensions.mqtt.session_states import ENDED, Opening
 from wampha.extensions.mqtt.waiting import Slots, Waiting, run
 from wampha.routing.runtime.work import Work
 from wampha.routing.sessions.end_reasons import LOST
@@ -82,11 +84,12 @@ def test_a_reset_frees_the_slots_of_coroutines_that_may_never_finish():
 
 def test_an_opening_finishes_when_its_session_ends_although_the_router_never_answers():
     loop = Loop()
-    session = Mock(state=State.OPENING)
-    opening = Opening(session, Mock(waiting=waiting_on(loop)))
-    finished = defer.Deferred.fromCoroutine(opening.run("HELLO", will=None))
+    session = Mock(state=Opening())
+    session.wake_on_end = partial(MqttSession.wake_on_end, session)
+    opener = Opener(session, Mock(waiting=waiting_on(loop)))
+    finished = defer.Deferred.fromCoroutine(opener.run("HELLO", will=None))
     MqttSession._end(session, LOST)
-    session.state = State.ENDED
+    session.state = ENDED
     loop.iterate()
     assert finished.called
 
@@ -94,8 +97,9 @@ def test_an_opening_finishes_when_its_session_ends_although_the_router_never_ans
 @pytest.mark.parametrize(("is_continued", "expiry_s"), [(True, 60), (False, 0)])
 def test_a_new_session_is_not_kept_for_a_client_that_left_before_connack(monkeypatch, is_continued, expiry_s):
     session = Mock(connection=None, expiry_s=60)
+    session.set_expiry = partial(MqttSession.set_expiry, session)
     for name, result in (("_log_in", None), ("_wait", None), ("_take_in_time", is_continued)):
-        monkeypatch.setattr(Opening, name, AsyncMock(return_value=result))
-    opening = Opening(session, Mock())
-    defer.Deferred.fromCoroutine(opening.run("HELLO", will=None, clean=True))
+        monkeypatch.setattr(Opener, name, AsyncMock(return_value=result))
+    opener = Opener(session, Mock())
+    defer.Deferred.fromCoroutine(opener.run("HELLO", will=None, clean=True))
     assert session.opened.called and session.expiry_s == expiry_s

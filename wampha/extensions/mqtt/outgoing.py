@@ -1,4 +1,9 @@
-"""Queue a session's messages, and send them as fast as its client reads and acknowledges them (4.3, 4.4, 4.9)."""
+"""Queue a session's messages, and send them as fast as its client reads and acknowledges them (4.3, 4.4, 4.9).
+
+A durable session's messages stay in its inbox (`durable.py`), and enter this queue one at a time. With QoS 2, PUBLISH
+waits until the inbox has the packet identifier, and PUBREL until the inbox shows the message as received. Otherwise the
+next session could repeat the message as a new one (protocol rule 233).
+"""
 
 from __future__ import annotations
 

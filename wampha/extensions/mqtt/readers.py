@@ -1,4 +1,11 @@
-"""Let a persistent session lose only the messages and filters that all nodes refuse (rules 177, 238)."""
+"""Let a persistent session lose only the messages and filters that all nodes refuse (rules 177, 238).
+
+The nodes' configurations can differ, for example during a rollout. A client that returns at a node with outdated
+permissions must not lose its queue there.
+
+So each node declares the settings that decide what a session may read (`read_rules.py`). Before a node drops a message
+or a filter, it checks here if another node might keep it. Its own configuration alone decides what it delivers.
+"""
 
 from __future__ import annotations
 

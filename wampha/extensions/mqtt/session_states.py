@@ -16,7 +16,8 @@ No other module writes to the fields that are declared here.
 
 A session has at most one connection in its life. A client that returns gets a new session, which copies the old one's
 state and then replaces it. A session that opens without a connection passes through `Online` at once. That happens if
-another node hands it over, or if its client leaves while it takes the client id.
+another node hands it over, or if its client leaves while it takes the client id. It may then already have the only copy
+of the state (protocol rule 174).
 
 A durable session keeps its state in an inbox (`durable.py`), and a member of a group has an inbox too. The inbox
 changes independently of the states above:
@@ -28,6 +29,9 @@ changes independently of the states above:
     adding    none      _on_inbox_added    That has failed, or the client has left.
     open      closing   close_inbox        The session goes offline or ends.            _after_closing
     closing   none      _on_inbox_closed   The log has closed the inbox.
+
+A session saves and closes its inbox before it ends, or each reconnect would repeat acknowledged messages (rule 235). A
+session in memory gets an inbox late if it joins a group, or once its queue is empty (rule 236).
 """
 
 from __future__ import annotations

@@ -1,4 +1,11 @@
-"""Map a session's topic filters to WAMP subscriptions, and select the messages that match them (3.8, 3.10)."""
+"""Map a session's topic filters to WAMP subscriptions, and select the messages that match them (3.8, 3.10).
+
+The WAMP subscriptions authorize the filters. They can be wider than those, and can overlap. So this module checks each
+event against the filters, and queues it once, with the highest QoS of those that match.
+
+A durable session's SUBACK waits until its inbox has the filters, but not for the disks. The session's messages wait for
+that SUBACK, so hanging disks would stop their delivery (protocol rules 231, 443).
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,9 @@
-"""Turns testaments into stored events, in the log entry that ends or detaches their session (protocol rules 150-154).
+"""Turns testaments into stored events, in the log entry that ends or detaches their session (protocol rules 150-155).
 
 That applies to all due testaments of a session that has a key or a retained testament. Nodes then deliver them from the
 log, in one order with all retained events. Other testaments stay meta events (`routing/meta/testaments.py`).
+
+A stored one with the detail `_acknowledge` also enters the matching inboxes, so that offline clients get it (rule 225).
 """
 
 from __future__ import annotations

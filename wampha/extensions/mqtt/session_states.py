@@ -31,7 +31,8 @@ changes independently of the states above:
     closing   none      _on_inbox_closed   The log has closed the inbox.
 
 A session saves and closes its inbox before it ends, or each reconnect would repeat acknowledged messages (rule 235). A
-session in memory gets an inbox late if it joins a group, or once its queue is empty (rule 236).
+session in memory gets an inbox late if it joins a group. With `mqtt.durable_sessions`, a persistent one also gets
+one once its queue is empty (rule 236).
 """
 
 from __future__ import annotations

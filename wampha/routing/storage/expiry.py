@@ -2,6 +2,8 @@
 
 The leader compares the cluster's time with the events' times, and writes the deletions to the log. So all nodes drop
 the same events, also in a quiet history or without an MQTT listener, and the time during which no node ran counts.
+
+The leader also logs the deletions that a shortened `age_s` causes, because the operator may not expect them (rule 356).
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 A stored event takes the log, but a plain event takes the data links. Neither may overtake the other (protocol rules 81,
 102). So a session has a queue while one of its events is being stored, and its plain events join that queue too.
+
+A stored event may enter the log before its turn (rule 109), but not while its session waits for the disks. All nodes'
+deliveries would wait with it (rule 258).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Combine the nodes' settings for stored data (G23).
+"""Combine the nodes' settings for stored data (protocol rule 341, guarantee G23).
 
 The files of the running nodes decide which histories and queues exist. Each of those gets the limits that keep the
 most, and only here does an absent voter's file count too.

@@ -246,9 +246,10 @@ ENTRIES: Final = (
         release="0.14",
         former="A client library repeats a `repeatable` call until its timeout, even if that call [crashes each "
         "backend](repetitions.md#a-call-that-ends-its-backend) that runs it.",
-        price="Callees often lose their connection during a call, as devices on a mobile network do. Or an `on_missed` "
-        "or `sequential` handler makes such calls, and must be retried within seconds. With this setting, its pauses "
-        "grow to five minutes.",
+        price="Callees often lose their connection during a call, as devices on a mobile network do. Or a "
+        "deployment ends instances [without a drain](../build/backends.md#deploy-without-failed-calls), so that a long "
+        "call can lose three of them. Or an `on_missed` or `sequential` handler makes such calls, and must be retried "
+        "within seconds. With this setting, its pauses grow to five minutes.",
     ),
     Entry(
         setting="node.rewrite_after_changes",

@@ -162,7 +162,7 @@ class WaitPolicy:
             return history.lost_error()
         return history.lost_error(
             f" This happened {losses} times, so the router stopped repeating the call. Check if the call crashes its "
-            "callees."
+            "callees, or if a deployment ends them without a drain."
         )
 
     def refusal(self, pending: PendingCall, registration: Registration | None) -> WampError | None:

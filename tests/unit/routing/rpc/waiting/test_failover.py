@@ -593,7 +593,7 @@ def test_a_call_that_kills_its_callees_is_repeated_only_twice(scene: Scene) -> N
         assert invoked(backend) == [1]
         backend.client_leaves()
         scene.run()
-    assert "Check if the call crashes its callees" in scene.caller.one().payload.args()[0]
+    assert "crashes its callees, or if a deployment ends them without a drain" in scene.caller.one().payload.args()[0]
     assert invoked(backends[-1]) == []
     assert scene["a"].counters["call_repeats_reached"] == 1
 

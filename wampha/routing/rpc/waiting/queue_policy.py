@@ -11,7 +11,7 @@ from wampha.routing.rpc.call_order import is_overtaken
 from wampha.routing.rpc.call_states import PendingCall
 from wampha.routing.rpc.calls import Calls
 from wampha.routing.rpc.choice.away_callees import AwayCallees
-from wampha.routing.rpc.choice.invocation_policy import SPREADING
+from wampha.routing.rpc.choice.invocation_policy import SPREADING, has_limits
 from wampha.routing.rpc.waiting.failover import Failovers
 from wampha.routing.rpc.waiting.failover_policy import WaitPolicy
 from wampha.routing.rpc.waiting.for_any_slot import CallQueues
@@ -93,6 +93,17 @@ class QueuePolicy:
             and self._waits.rules.has_one_queue(row.match, row.procedure)
             and not (self._rpc.failovers.outages and self._rpc.failovers.outage_since(row) is not None)
         )
+
+    def must_not_return(self, row: Registration) -> bool:
+        """Return True if a call must wait at its chosen callee, because other calls would overtake it if it came back.
+
+        With one queue, those are the queued calls. If only some callees have a `concurrency`, they are the caller's
+        later calls. Each callee may have one of them by then, so that none could take the returned call (promise P3).
+        """
+        is_mixed = has_limits(row.callees) and not all(callee.concurrency for callee in row.callees)
+        if is_mixed:
+            return self._callee_queues.queue_max > 0
+        return self.has_one_queue(row)
 
     def takes_any_slot(self, pending: PendingCall, row: Registration) -> bool:
         """Return True if every callee that can offer a slot may get the call, and one has not failed to take it."""

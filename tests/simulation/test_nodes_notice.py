@@ -51,7 +51,7 @@ def delivers_calls_by_the_caller_s_table(patch: Patch) -> None:
     def invoke(self: IncomingCalls, source: Any, invoke: Any) -> None:
         for local in list(self._active.values()):
             if local.key.uri == invoke.procedure:
-                served = IncomingCall(source, invoke.call, invoke.caller)
+                served = IncomingCall(source, invoke.call, invoke.caller, invoke.procedure)
                 self._calls.add_incoming(served)
                 self._invocations.send(local, served, invoke.details, invoke.payload)
 

@@ -190,6 +190,12 @@ class ProcedureSettings(UriEntry):
         description="let any free callee take a queued call; with false, each call waits at one callee, which is "
         "faster if calls are shorter than a round trip between nodes",
     )
+    pause_streams: Added[bool | None] = Field(
+        None,
+        description="true, for downloads: a stream waits for a slow caller, and keeps its `concurrency` slot. false, "
+        "for live feeds: that caller's stream fails instead. By default, a stream waits until another call needs its "
+        "slot",
+    )
 
 
 class ResumableSessions(Section):

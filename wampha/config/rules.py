@@ -74,6 +74,7 @@ def _procedure_rule(entry: realms.ProcedureSettings) -> ProcedureRule:
         timeout_s=entry.timeout_s,
         least_busy=entry.balance != "policy",
         one_queue=entry.one_queue,
+        pauses_streams=entry.pause_streams,
         local=entry.balance == "local",
     )
 

@@ -97,6 +97,12 @@ def test_an_explicit_old_default_differs_from_the_new_default() -> None:
     assert differing(stated) == ["realms"]
 
 
+def test_nodes_compare_each_value_of_pause_streams() -> None:
+    entries = [{"uri": "a"}, {"uri": "a", "pause_streams": True}, {"uri": "a", "pause_streams": False}]
+    digests = {fingerprint(changed(("realms", 0, "procedures"), [entry]))["realms"] for entry in entries}
+    assert len(digests) == len(entries)
+
+
 def test_a_standalone_node_has_a_fingerprint() -> None:
     assert set(fingerprint(changed(("cluster",), None))) == set(MINE)
 

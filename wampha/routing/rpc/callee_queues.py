@@ -141,6 +141,10 @@ class CalleeQueues:
         if local.id in self._free_slots.demands:
             self._free_slots.offer(local.id)
 
+    def pauses_streams(self, procedure: str) -> bool | None:
+        """Return the current `pause_streams` for a called URI, or None if it is not stated."""
+        return self._waits.rules.pauses_streams(procedure)
+
     def is_slot_needed(self, running: Running) -> bool:
         """Return True if other calls wait for a running call's concurrency slot, or would be refused for lack of it."""
         callee = running.callee

@@ -90,7 +90,7 @@ class IncomingCalls:
                 return
             if BINARY in details:
                 payload = payload.readable(takes_binary=local.session.features.callee_takes_binary)
-        served = IncomingCall(source, invoke.call, invoke.caller)
+        served = IncomingCall(source, invoke.call, invoke.caller, invoke.procedure)
         is_refused = invoke.has_queue and self._refuses(source, invoke, local)
         if not is_refused and self._delivery.deliver(
             local, served, details, payload, registration=invoke.registration, waits=invoke.waits or invoke.has_queue

@@ -24,6 +24,7 @@ class ProcedureRule(NamedTuple):
     one_queue: bool = True
     local: bool = False  # only together with `least_busy`, whose rules apply if no local callee is usable
     limits_repeats: bool = False
+    pauses_streams: bool | None = None  # None: only while no other call needs the stream's slot
 
 
 class ProcedureRules:
@@ -51,6 +52,14 @@ class ProcedureRules:
 
     def limits_repeats(self, procedure: str) -> bool:
         return any(rule.limits_repeats for rule in self.of(procedure))
+
+    def pauses_streams(self, procedure: str) -> bool | None:
+        """Return `pause_streams` for a called URI, or None if it is not stated.
+
+        Among equally specific entries, false wins, because a paused live feed harms all its callers.
+        """
+        stated = [rule.pauses_streams for rule in self.of(procedure) if rule.pauses_streams is not None]
+        return all(stated) if stated else None
 
     def of_registration(self, match: str, uri: str) -> Sequence[ProcedureRule]:
         """Return the entries that can apply to the calls of a registered procedure or pattern."""

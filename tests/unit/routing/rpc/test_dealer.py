@@ -259,4 +259,4 @@ def test_sessions_and_calls_show_their_state_in_a_debugger(node: Node) -> None:
     caller.client_handler.lost()
     assert repr(session) == f"<Session {session.id} closed {names}>"
     assert repr(pending) == f"<PendingCall {request} ended procedure='p' caller={session.id}>"
-    assert repr(IncomingCall(Incarnation("b", 1), 7, THE_ROUTER)) == "<IncomingCall 7 from='b' callee=None>"
+    assert repr(IncomingCall(Incarnation("b", 1), 7, THE_ROUTER, "a")) == "<IncomingCall 7 from='b' callee=None>"

@@ -71,7 +71,7 @@ class HeldCalls(Part):
         self.is_busy = True
         self._counters.add("calls_held")
         self._bytes += size
-        served = IncomingCall(source, invoke.call, invoke.caller)
+        served = IncomingCall(source, invoke.call, invoke.caller, invoke.procedure)
         self._queue[served] = HeldCall(invoke, deliver, size)
         served.queue_in(self)
         self._calls.add_incoming(served)

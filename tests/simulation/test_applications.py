@@ -25,7 +25,7 @@ from tests.simulation.applications.model.run import run
 from tests.simulation.applications.model.site import Site
 from tests.simulation.applications.scenes import SCENES
 from tests.simulation.applications.trees import CannotRun, Commit, Tree, digest
-from tests.simulation.applications.verdicts import Runs, compare, errors, p95_s, verdict
+from tests.simulation.applications.verdicts import Difference, Runs, compare, errors, p95_s, verdict
 from tests.support import releases
 from tests.support.profiles import PROFILES
 from wampha.config.defaults import NEWEST, TABLES
@@ -39,6 +39,7 @@ pytestmark = pytest.mark.slow
 SEEDS = (*range(10), *range(40, 46), 108, 120502, "bad-inputs", "slow-logins")
 SHARED_QUEUE = 220
 HUNG_JOB = 321
+FROZEN_FEED = 1_000_004
 SMALL = replace(generate(28), load=Load("crowd", users=2, from_s=0, over_s=1), greed=None)
 REGRESSIONS_OF_0_11 = [
     pytest.param(332, "login", id="a slow device stalls its backend"),
@@ -193,6 +194,30 @@ def test_change_of_the_checklist_applies_despite_the_cache(
     (after,) = Runs(release, "user").first(1)
     assert not errors(before.outcomes["call"])
     assert errors(after.outcomes["call"])
+
+
+@pytest.mark.parametrize(
+    ("seed", "kind"),
+    [
+        pytest.param(FROZEN_FEED, "stream", id="a slow viewer freezes a live feed"),
+        pytest.param(1_000_005, "call", id="calls fail if only some copies have a limit"),
+    ],
+)
+def test_fault_of_0_14_is_noticed_and_gone(cache: Path, checkout: Tree, seed: int, kind: str) -> None:
+    with Commit("0.14.0", cache, {}) as faulty:
+        old = Side(faulty, "0.14").runs(seed)
+        new = Side(checkout, "0.14").runs(seed)
+        differences = compare(old, new)
+    assert Difference(kind, is_loss=False, figures="") in differences
+    assert not errors(new.records[0].outcomes[kind])
+    assert not old.violations + new.violations
+
+
+@pytest.mark.long(".venv/bin/pytest tests/simulation/test_applications.py")
+def test_frozen_feed_is_noticed_as_a_regression_of_0_14(cache: Path) -> None:
+    with Commit("0.13.0", cache, {}) as old, Commit("0.14.0", cache, {}) as new:
+        differences = compare(Runs(old, FROZEN_FEED), Runs(new, FROZEN_FEED))
+    assert Difference("stream", is_loss=True, figures="") in differences
 
 
 @pytest.mark.release

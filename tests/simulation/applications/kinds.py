@@ -1,4 +1,7 @@
-"""Draw an application from a seed. The seed's last digit chooses its kind, so ten seeds in a row have all kinds."""
+"""Draw an application from a seed. The seed's last digit chooses its kind, so ten seeds in a row have all kinds.
+
+Two further kinds have their own range of seeds, so that each seed keeps its application.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +14,7 @@ from tests.simulation.applications.model.application import (
     UNLIMITED,
     Application,
     Backend,
+    Feed,
     Gateway,
     Greed,
     Jobs,
@@ -29,6 +33,7 @@ BUDGET_BYTES = 16 * 1024 * 1024
 USER_CALLS_MAX = 20  # as in the production checklist
 CHECKLIST_TENS = (4, 5, 6)  # a seed's last digit but one
 PIECE_BYTES = 750_000  # an application with larger payloads cannot follow the checklist
+FURTHER_KINDS_FROM = 1_000_000  # the first seed of `_FURTHER_KINDS`
 
 Seed = int | str  # a string names a scene
 
@@ -36,7 +41,8 @@ Seed = int | str  # a string names a scene
 def generate(seed: Seed) -> Application:
     if isinstance(seed, str):
         return SCENES[seed]
-    application = _KINDS[seed % len(_KINDS)](seed)
+    kinds = _KINDS if seed < FURTHER_KINDS_FROM else _FURTHER_KINDS
+    application = kinds[seed % len(kinds)](seed)
     tens = seed // 10 % 10
     return replace(application, checklist=tens in CHECKLIST_TENS and _largest_payload_bytes(application) <= PIECE_BYTES)
 
@@ -197,6 +203,49 @@ def _with_provider_down(draw: Draw, application: Application) -> Application:
     return replace(application, backends={"worker": worker}, jobs=jobs, incident=incident)
 
 
+def _feed(seed: int) -> Application:
+    """Draw a live feed with one slow viewer, beside users who call another service."""
+    draw = Draw(f"{seed} feed")
+    work = _parallel_backend(draw, draw.scale(0.005, 0.5))
+    frames_per_s = draw.pick(5, 10, 20)
+    feed = Feed(
+        viewers=draw.randint(1, 2),
+        frames_per_s=frames_per_s,
+        frame_bytes=round(draw.scale(1, 2) * MB / frames_per_s),
+        queue_frames=round(draw.scale(2, 50)),
+        link_bytes_per_s=round(draw.scale(0.1, 0.5) * MB),
+    )
+    return replace(
+        _deployment(draw, seed, "feed", {"work": work}),
+        backends={"work": work, "camera": Backend(1, "parallel", UNLIMITED, duration_s=1 / frames_per_s)},
+        feed=feed,
+        visit=_brief_visit(draw, work),
+        load=Load(users=20, from_s=2, over_s=STEADY_S),
+    )
+
+
+def _mixed(seed: int) -> Application:
+    """Draw copies with and without `concurrency` on three nodes, and users who send small batches."""
+    draw = Draw(f"{seed} mixed")
+    copies = draw.randint(2, 4)
+    work = replace(
+        _parallel_backend(draw, draw.scale(0.05, 0.5)),
+        copies=copies,
+        invoke=draw.pick("roundrobin", "roundrobin", "random", "first"),
+        concurrency=draw.pick(1, 2, 4),
+        unlimited_copies=draw.randint(1, copies - 1),
+    )
+    visit = replace(_brief_visit(draw, work), calls=draw.randint(3, 8), together=True)
+    users = 60
+    calls_per_s = work.calls_per_s * draw.uniform(0.4, 1)
+    return replace(
+        _deployment(draw, seed, "mixed", {"work": work}),
+        nodes=3,
+        visit=visit,
+        load=Load(users=users, from_s=1, over_s=round(min(users * visit.calls / calls_per_s, 2 * STEADY_S), 1)),
+    )
+
+
 def _deployment(draw: Draw, seed: int, kind: str, backends: dict[str, Backend]) -> Application:
     """Draw the nodes, and an incident that leaves no lasting lag."""
     incident = replace(draw_incident(draw), service=draw.pick(*backends), at_s=draw.scale(3, 12), lag_s=0)
@@ -225,3 +274,4 @@ def _brief_visit(draw: Draw, work: Backend) -> Visit:
 
 
 _KINDS = (_gateway, _jobs, _devices, draw_visits, _gateway, _batch, _jobs, draw_visits, draw_visits, _batch)
+_FURTHER_KINDS = (_feed, _mixed)

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+REGISTERING_S = 3  # backends have this long before the site opens
 LOAD_S = 50  # steady users arrive for this long
 UNLIMITED = 10_000  # more handlers than a run can start
 CRASH = "wamp.error.runtime_error"  # a library's answer to an uncaught exception
 NO_DATABASE = "app.error.no_database"
 EXISTS = "app.error.exists"
+FEED_URI = "app.feed"
 
 
 @dataclass(frozen=True)
@@ -24,6 +26,7 @@ class Backend:
     concurrency: int = 0  # 0 sets no limit
     one_node: bool = False  # all copies try the same node first
     transport: str = "websocket"
+    unlimited_copies: int = 0  # this many copies lack the `concurrency`, as in a deployment that adds it
 
     @property
     def handlers(self) -> int:
@@ -133,6 +136,17 @@ class Transfer:
 
 
 @dataclass(frozen=True)
+class Feed:
+    """A live feed of the service "camera". Its source cannot wait, and its file says so if the release allows that."""
+
+    viewers: int  # with a good link; one more has a slow link
+    frames_per_s: int
+    frame_bytes: int
+    queue_frames: int  # the camera keeps this many for each viewer
+    link_bytes_per_s: int  # of the slow viewer
+
+
+@dataclass(frozen=True)
 class Jobs:
     """A job queue with its load. The service "worker" runs the jobs."""
 
@@ -174,3 +188,4 @@ class Application:
     gateway: Gateway | None = None
     transfer: Transfer | None = None
     jobs: Jobs | None = None
+    feed: Feed | None = None

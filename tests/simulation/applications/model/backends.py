@@ -57,6 +57,7 @@ class Copy(Client):
         super().__init__(site, f"{service}{number}", 0 if backend.one_node else number, backend.transport)
         self._handlers: dict[int, Handler] = {}  # registration id -> handler
         self._backend = backend
+        self._concurrency = backend.concurrency if number < backend.copies - backend.unlimited_copies else 0
         self._slots = DeferredSemaphore(backend.slots)
         self.has_registered = False
         site.record.invocations[self.name] = 0
@@ -88,8 +89,8 @@ class Copy(Client):
 
     async def _register(self, uri: str, handler: Handler, *, is_limited: bool = True) -> None:
         options: dict[str, Any] = {"invoke": self._backend.invoke}
-        if is_limited and self._backend.concurrency:
-            options["concurrency"] = self._backend.concurrency
+        if is_limited and self._concurrency:
+            options["concurrency"] = self._concurrency
         registered = await self.ask(REGISTER, options, uri)
         self._handlers[registered[2]] = handler
 

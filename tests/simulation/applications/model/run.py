@@ -9,10 +9,11 @@ from typing import Any
 from twisted.internet.defer import gatherResults
 
 from tests.simulation.applications.model import incidents
-from tests.simulation.applications.model.application import LOAD_S, Application
+from tests.simulation.applications.model.application import FEED_URI, LOAD_S, REGISTERING_S, Application
 from tests.simulation.applications.model.backends import Authenticator, Authorizer, Copy, Device, Lookup, Work
 from tests.simulation.applications.model.changes import Changes
 from tests.simulation.applications.model.client import PATIENCE_S, spawn
+from tests.simulation.applications.model.feeds import Camera, SlowViewer
 from tests.simulation.applications.model.jobs import Publisher, Worker
 from tests.simulation.applications.model.package import simulated_package
 from tests.simulation.applications.model.record import Record
@@ -20,7 +21,6 @@ from tests.simulation.applications.model.site import Site
 from tests.simulation.applications.model.transfers import send_transfer
 from tests.simulation.applications.model.users import GatewaySession, Greedy, LongCaller, User, Viewer
 
-REGISTERING_S = 3
 RUN_S_MAX = LOAD_S + 2 * PATIENCE_S
 SERVICES = {
     "work": Work,
@@ -29,6 +29,7 @@ SERVICES = {
     "lookup": Lookup,
     "device": Device,
     "worker": Worker,
+    "camera": Camera,
 }
 
 
@@ -55,7 +56,7 @@ def _with_second_instance(application: Application) -> Application:
     """Spread the copies of each service over at least two nodes."""
     backends = dict(application.backends)
     for service, backend in backends.items():
-        if service != "device" and backend.is_on_one_node:
+        if service not in ("device", "camera") and backend.is_on_one_node:
             backends[service] = replace(backend, copies=max(backend.copies, 2), invoke="roundrobin", one_node=False)
     return replace(application, backends=backends)
 
@@ -68,7 +69,11 @@ def _activities(site: Site, copies: dict[str, list[Copy]]) -> Iterator[Coroutine
         for number in range(application.greed.sessions):
             yield Greedy(site, application.greed, number).run()
     if application.stream:
-        yield Viewer(site).run()
+        yield Viewer(site, "viewer", application.seed, "app.stream").run()
+    if application.feed:
+        yield SlowViewer(site, application.feed).run()
+        for number in range(application.feed.viewers):
+            yield Viewer(site, f"viewer{number}", number, FEED_URI).run()
     if application.long_call_s:
         yield LongCaller(site, "long", 0).run()
     if application.gateway:

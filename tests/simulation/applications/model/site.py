@@ -8,13 +8,14 @@ from __future__ import annotations
 import json
 import math
 from collections import Counter
+from functools import cache
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
 from websockets.speedups import apply_mask
 
-from tests.simulation.applications.model.application import Application
+from tests.simulation.applications.model.application import FEED_URI, Application
 from tests.simulation.applications.model.changes import Changes
 from tests.simulation.applications.model.disk import SteadyDirectory
 from tests.simulation.applications.model.record import Record
@@ -44,6 +45,12 @@ def _write_in_pieces(socket: Socket, data: bytes) -> None:
     """Save CPU time, because a socket copies the rest of a large piece for each segment."""
     for start in range(0, len(data), BUFFER_BYTES):
         _write(socket, data[start : start + BUFFER_BYTES])
+
+
+@cache
+def _knows_live_feeds() -> bool:
+    """Return True if the commit under test has the setting for live feeds, which 0.14.0 lacks."""
+    return "pause_streams" in json.dumps(Settings.model_json_schema())
 
 
 class _NoWatch:
@@ -95,7 +102,7 @@ class Site(world.World):
             "node": {"name": name},
             "monitoring": None,
             "limits": self._own_limits() | self._changes.limits,
-            "realms": [self._realm() | self._changes.realm],
+            "realms": [self._with_feed(self._realm() | self._changes.realm)],
             "listeners": [
                 {"endpoint": f"tcp:{BACKEND_PORT}", "auth": _BACKEND_LOGINS},
                 {"endpoint": f"tcp:{USER_PORT}", "auth": logins},
@@ -125,6 +132,12 @@ class Site(world.World):
             retries = {"timeout_s": jobs.timeout_s, "retry_s": jobs.retry_s, "attempts": jobs.attempts}
             realm["queues"] = [{"name": "jobs", "uri": "app.jobs", "call": "app.job", **retries}]
         return realm
+
+    def _with_feed(self, realm: dict[str, Any]) -> dict[str, Any]:
+        if not (self.application.feed and _knows_live_feeds()):
+            return realm
+        entry = {"uri": FEED_URI, "pause_streams": False}
+        return realm | {"procedures": [*realm.get("procedures", ()), entry]}
 
     def _user_role(self) -> dict[str, Any]:
         role = {"name": "user", **self._changes.roles}

@@ -22,18 +22,18 @@ async def send_transfer(site: Site, transfer: Transfer, copies: dict[str, list[C
     else:
         sender = copies[transfer.sender][0]
     slow, *others = copies["device"]
-    _slow_down(slow, transfer.link_bytes_per_s)
+    slow_down(slow, transfer.link_bytes_per_s)
     activities = [Chatter(sender, "sender").run(), _send(sender, slow, transfer, "slow transfer")]
     activities += [_send(sender, device, transfer, "transfer") for device in others]
     await gatherResults([spawn(activity) for activity in activities])
 
 
-def _slow_down(device: Copy, bytes_per_s: int) -> None:
-    """Delay the paths to a device, so that TCP's window allows only this rate."""
-    network = device.site.network
+def slow_down(client: Client, bytes_per_s: int) -> None:
+    """Delay the paths to a client, so that TCP's window allows only this rate."""
+    network = client.site.network
     delay_s = network.window_bytes / bytes_per_s
-    for node in device.site.hosts:
-        network.path(node, device.name).delay_s = (delay_s, delay_s)
+    for node in client.site.hosts:
+        network.path(node, client.name).delay_s = (delay_s, delay_s)
 
 
 async def _send(sender: Client, device: Copy, transfer: Transfer, kind: str) -> None:

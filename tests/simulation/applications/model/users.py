@@ -242,8 +242,9 @@ class LongCaller(Requester):
 class Viewer(Client):
     """A client that follows a stream, and calls it again if it breaks. Each period without a part is a failure."""
 
-    def __init__(self, site: Site) -> None:
-        super().__init__(site, "viewer", site.application.seed)
+    def __init__(self, site: Site, name: str, home: int, uri: str) -> None:
+        super().__init__(site, name, home)
+        self._uri = uri
         self._periods = [site.record.plan("stream") for _ in range(WATCHED_S // PERIOD_S)]
 
     def on_progress(self) -> None:
@@ -260,6 +261,6 @@ class Viewer(Client):
         while self.site.now() < LOAD_S:
             with suppress(Failed):
                 await self.join(BACKEND_PORT)
-                await self.ask(CALL, {"receive_progress": True}, "app.stream", [self.name])
+                await self.ask(CALL, {"receive_progress": True}, self._uri, [self.name])
             self.leave()
             await self.sleep(1)

@@ -31,6 +31,7 @@ source.
 The [library's page](../../clients/python/README.md) has the installation and a first program.
 [The client libraries](client-packages.md) has the rules for failovers, timeouts and
 [`serve`](client-packages.md#serve).
+The [layer for Autobahn](../../clients/python/README.md#autobahn) replaces two of Autobahn's classes.
 The [test fixtures](development.md) have their own page."""
 
 
@@ -47,6 +48,11 @@ def page() -> str:
     blocks.append("## wampha_client")
     for name in package.exports:
         blocks += _describe(package[name], name, level=3)
+    for module in ("autobahn.asyncio", "autobahn.twisted"):
+        blocks.append(f"## wampha_client.{module}")
+        blocks += _docstring(package[module])
+        for name in ("Component", "ApplicationRunner"):
+            blocks += _constructor(package[module][name], name)
     blocks.append("## wampha_client.opentelemetry")
     blocks += _describe(package["opentelemetry.tracing"], "tracing", level=3)
     return "\n\n".join([*blocks, LINKS])
@@ -60,6 +66,14 @@ def _describe(item: griffe.Object, name: str, level: int) -> Iterator[str]:
         if "__init__" in item.members:
             yield from _docstring(item["__init__"])
         yield from _members(item.all_members, level + 1)
+
+
+def _constructor(item: griffe.Class, name: str) -> Iterator[str]:
+    """Describe a subclass whose methods are those of another library."""
+    yield f"### {name}"
+    yield f"```python\n{_class_declaration(item, name)}\n```"
+    yield from _docstring(item)
+    yield from _docstring(item["__init__"])
 
 
 def _members(members: dict[str, griffe.Object], level: int) -> Iterator[str]:

@@ -12,8 +12,8 @@ from functools import partial
 from typing import Any, Final, Literal, Self
 
 from wampha_client._attachment import Attachment, EventSubscription, Presence, Registration
+from wampha_client._channel import Lost
 from wampha_client._commands import Command, Replies
-from wampha_client._connection import Lost
 from wampha_client._dialer import Dialer
 from wampha_client._feed import Feed
 from wampha_client._host import LOG, Host, log_error

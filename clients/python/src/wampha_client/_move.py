@@ -11,14 +11,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final, Generic, Protocol
 
-from wampha_client._connection import Connection, Lost
-from wampha_client._json import decode
-from wampha_client._link import Link
+from wampha_client._channel import Listener, Lost
 from wampha_client._message_types import ERROR, GOODBYE, RESULT
-from wampha_client._race import Race
-from wampha_client._scope import run
+from wampha_client._scope import Outcome, T, run
+from wampha_client._tail import AnyChannel, Tail
 from wampha_client._values import WampError
 
 _MOVE: Final = "wampha.session.move"
@@ -26,10 +24,60 @@ _STAY: Final = "wampha.session.stay"
 _TRIES: Final = 3  # a load balancer may choose another node each time
 
 
-class Move:
+class MovingLink(Listener[Any], Protocol[AnyChannel]):
+    """A session that can move. Its messages have the type that its connections deliver."""
+
+    connection: AnyChannel
+    tail: Tail[AnyChannel] | None
+    last_request: int  # the id of the latest `call_now`
+
+    @property
+    def may_move(self) -> bool:
+        """True until the session leaves or ends."""
+
+    def guard(
+        self, awaited: Outcome[T], seconds: float | None = ..., expired: Callable[[], Exception | None] = ...
+    ) -> Outcome[T]: ...
+
+    def sleep(self, seconds: float) -> Outcome[None]: ...
+
+    def call_now(self, procedure: str) -> Outcome[Any]:
+        """Send a call ahead of the held messages."""
+
+    def decode(self, message: Any, /) -> list[Any]:
+        """Return a received message as the list that WAMP specifies."""
+
+    def hold(self) -> None:
+        """Keep all further messages until `release`."""
+
+    def release(self) -> None: ...
+
+    def ask_to_resume(self, new: AnyChannel, token: str) -> None: ...
+
+    def resume_on(self, new: AnyChannel) -> bool:
+        """Continue on a connection that has answered `ask_to_resume`. Return False if it has refused."""
+
+    def drop(self, reason: str) -> None:
+        """End the session at once."""
+
+
+class Attempt(Protocol[AnyChannel]):
+    """The opening of a second connection."""
+
+    @property
+    def winner(self) -> Outcome[AnyChannel]:
+        """The connection to use. It may not be open yet."""
+
+    def abort(self, reason: str) -> None:
+        """End all its connections."""
+
+
+class Move(Generic[AnyChannel]):
     """The answer to one offer of a node."""
 
-    def __init__(self, link: Link, offer_s: float, dial: Callable[[str], Race]) -> None:
+    def __init__(
+        self, link: MovingLink[AnyChannel], offer_s: float, dial: Callable[[str], Attempt[AnyChannel]]
+    ) -> None:
         """The node waits `offer_s` for the request for a token, and then as long for its use."""
         self._link: Final = link
         self._offer_s: Final = offer_s
@@ -51,7 +99,7 @@ class Move:
         link = self._link
         if link.tail is not None:
             await link.guard(link.tail.finished)
-        first = urls.index(link.url) + 1
+        first = urls.index(link.connection.url) + 1
         for attempt in range(max(len(urls), _TRIES)):
             if self._expired.is_done or self._refusals == _TRIES or not link.may_move:
                 return
@@ -63,7 +111,7 @@ class Move:
                 if link.connection is not race.winner.value:
                     race.abort("The session has not moved.")
 
-    async def _try(self, race: Race) -> bool:
+    async def _try(self, race: Attempt[AnyChannel]) -> bool:
         """Return True if the session has moved. Raises Lost or WampError if no other connection may be tried."""
         link = self._link
         try:
@@ -94,7 +142,7 @@ class Move:
             link.release()
 
 
-async def _opened(race: Race) -> Connection:
+async def _opened(race: Attempt[AnyChannel]) -> AnyChannel:
     winner = await race.winner
     await winner.opened
     return winner
@@ -106,8 +154,8 @@ class _Doubt:
     Otherwise its results must not count, because earlier parts of them may have gone to the other node.
     """
 
-    def __init__(self, link: Link, request: int) -> None:
-        self._messages: Final[list[bytes]] = []
+    def __init__(self, link: MovingLink[Any], request: int) -> None:
+        self._messages: Final[list[Any]] = []
         self._link: Final = link
         self._request: Final = request  # the id of `stay`
         self.on_lost: Final = link.on_lost
@@ -115,12 +163,12 @@ class _Doubt:
     def on_beat(self) -> None:
         """Send nothing, since `stay` awaits its answer."""
 
-    def on_message(self, data: bytes) -> None:
+    def on_message(self, message: Any) -> None:
         link = self._link
-        kind, *fields = decode(data)
-        self._messages.append(data)
+        kind, *fields = link.decode(message)
+        self._messages.append(message)
         if kind == GOODBYE:
-            link.on_message(data)
+            link.on_message(message)
         elif kind == ERROR and fields[1] == self._request:
             link.drop("The session was lost on its way to another node.")
         elif kind == RESULT and fields[0] in (self._request, 0):  # only a node that has the session sends notices

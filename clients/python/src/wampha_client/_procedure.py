@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from wampha_client._attachment import Attachment
 from wampha_client._authenticators import is_unknown_user
-from wampha_client._connection import Lost
+from wampha_client._channel import Lost
 from wampha_client._host import Host
 from wampha_client._jobs import Jobs, Run
 from wampha_client._json import encode, encode_payload

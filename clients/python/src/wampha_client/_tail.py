@@ -2,40 +2,44 @@
 
 from __future__ import annotations
 
-import re
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, Protocol
+from typing import Any, Final, Generic, Protocol, TypeVar
 
-from wampha_client._connection import Connection
+from wampha_client._channel import Channel
 from wampha_client._scope import Outcome, run
 from wampha_client._values import WampError
 
 FLUSH: Final = "wampha.session.flush"
 _WINDOWS_AHEAD: Final = 4  # of one stream, which wait for a flush; that takes up to two round trips, plus the nodes'
-_CALL_ERROR: Final = re.compile(rb"\[8, ?48, ?(\d+),")  # finds the request id without decoding each message twice
+
+AnyChannel = TypeVar("AnyChannel", bound=Channel[Any])
+Channel_contra = TypeVar("Channel_contra", bound=Channel[Any], contravariant=True)
 
 
-class MovedLink(Protocol):
-    """The `Link` methods that a tail calls."""
+class MovedLink(Protocol[Channel_contra]):
+    """The session of a tail. Its messages have the type that its connections deliver."""
 
     last_request: int
 
     def guard(self, awaited: Outcome[None]) -> Outcome[None]: ...
-    def handle(self, data: bytes, source: Connection) -> None: ...
-    def call_now(self, procedure: str, connection: Connection | None = None) -> Outcome[Any]: ...
+    def handle(self, message: Any, source: Channel_contra, /) -> None: ...
+    def call_now(self, procedure: str, connection: Channel_contra | None = None) -> Outcome[Any]: ...
+
+    def refused_call(self, message: Any, /) -> int | None:
+        """Return the request id if the message is the ERROR for a call."""
 
 
-class Tail:
+class Tail(Generic[AnyChannel]):
     """The listener of the old connection.
 
     Each message to or from it waits for a later `flush` on the new connection. So a result follows the events that
     were published before it (G10).
     """
 
-    def __init__(self, link: MovedLink, connection: Connection) -> None:
+    def __init__(self, link: MovedLink[AnyChannel], connection: AnyChannel) -> None:
         self._steps: Final[deque[Callable[[], object]]] = deque()  # each sends or handles a message; oldest first
         self._windows: Final[dict[int, deque[Outcome[None]]]] = {}  # INVOCATION id -> the sending of its last windows
         self._pings: Final[set[int]] = set()  # the unanswered requests of `pace`
@@ -44,13 +48,13 @@ class Tail:
         self._link: Final = link
         self._is_flushing = False
 
-    def on_message(self, data: bytes) -> None:
-        error = _CALL_ERROR.match(data)
-        if error and int(error[1]) in self._pings:
-            self._pings.remove(int(error[1]))
-            self._link.handle(data, self.connection)
+    def on_message(self, message: Any) -> None:
+        request = self._link.refused_call(message)
+        if request in self._pings:
+            self._pings.remove(request)
+            self._link.handle(message, self.connection)
         else:
-            self.add(partial(self._link.handle, data, self.connection))
+            self.add(partial(self._link.handle, message, self.connection))
 
     def on_beat(self) -> None:
         self._link.call_now(FLUSH, self.connection)

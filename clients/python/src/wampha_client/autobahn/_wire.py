@@ -1,0 +1,165 @@
+"""The layer between an Autobahn session object and Autobahn's connections."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, Final
+
+from autobahn.wamp import message as wamp
+from autobahn.wamp.exception import ApplicationError, TransportLost
+
+from wampha_client._host import LOG
+from wampha_client._message_types import RESULT
+from wampha_client._scope import Outcome
+from wampha_client.autobahn import _internals
+from wampha_client.autobahn._leg import Leg
+from wampha_client.autobahn._messages import ResultParser, movable_hello
+from wampha_client.autobahn._session import MovableSession
+from wampha_client.autobahn._transport import Transport
+from wampha_client.autobahn._txaio import txaio
+
+Connect = Callable[[Leg], Any]  # lets Autobahn open a connection for `leg.handler`, and returns a future
+
+
+class Wire:
+    """The thing that the application takes for one connection. It lasts through all moves.
+
+    It passes each message on unchanged, except HELLO. Only a WELCOME of Wampha begins a `MovableSession`.
+    """
+
+    def __init__(self, url: str, urls: Sequence[str], connect: Connect, heartbeat_s: float | None) -> None:
+        """`url` is that of the first connection. The caller opens that one, with the result of `adopt`."""
+        self.urls = list(urls)
+        self.heartbeat_s = heartbeat_s
+        self.session: Any = None  # Autobahn's
+        self.transport: Final = Transport(self)
+        self.ended: Final[Outcome[None]] = Outcome()  # settled after the session's `onClose`
+        self.has_ended = False
+        self._connect: Final = connect
+        self._connection = Leg(url)  # unless `_movable` has one
+        self._movable: MovableSession | None = None
+        self._roles: dict[str, Any] | None = None  # of the latest HELLO, if that has asked for offers
+        self._is_wampha = False
+        self._connection.listen(self)
+        self._connection.opened.when_done(self._on_open)
+
+    def __repr__(self) -> str:
+        return f"<Wire on {self.connection!r}>"
+
+    @property
+    def connection(self) -> Leg:
+        return self._connection if self._movable is None else self._movable.connection
+
+    @property
+    def is_open(self) -> bool:
+        return self.session is not None and not self.has_ended
+
+    def adopt(self, session: Any) -> Any:
+        """Take the application's new session. Return the object that the first connection gets in its place."""
+        self.session = session
+        self._connection.session = session
+        return self._connection.handler
+
+    def _on_open(self) -> None:
+        if not self._connection.error:
+            _internals.open_session(self.session, self.transport)
+
+    def dial(self, url: str) -> Leg:
+        leg = Leg(url, self.session)
+        leg.opened.when_done(lambda: None if leg.error else _read_offers(leg))
+        txaio.add_callbacks(txaio.as_future(self._connect, leg), None, partial(_on_connect_failure, leg))
+        return leg
+
+    # ---- the application's side
+
+    def send(self, message: Any) -> None:
+        if self.has_ended:
+            raise TransportLost()
+        if self._movable is not None:
+            self._movable.send(message)
+        elif type(message) is wamp.Hello:
+            self._connection.protocol.send(self._announce(message))
+        else:
+            self._connection.protocol.send(message)
+
+    def _announce(self, hello: Any) -> Any:
+        """Return the HELLO to send. A move needs calls, and FlatBuffers cannot carry further details."""
+        self._roles = None
+        leg = self._connection
+        if "caller" not in hello.roles or not _internals.has_serializer(leg.protocol):
+            return hello
+        if leg.codec.NAME == "flatbuffers":
+            return hello
+        _read_offers(leg)
+        movable = movable_hello(hello)
+        self._roles = movable.marshal()[2]["roles"]
+        return movable
+
+    def close_with(self, close: Callable[[Any], object]) -> None:
+        """Call `close` with Autobahn's connection, once that has sent all earlier messages."""
+
+        def close_if_open() -> None:
+            if not self.connection.error:
+                close(self.connection.protocol)
+
+        if self._movable is None:
+            close_if_open()
+        else:
+            self._movable.leave_with(close_if_open)
+
+    def abort(self) -> None:
+        """End the session at once, even while a move has paused its connection."""
+        self.connection.drop("The application has aborted the connection.")
+        if self._movable is not None:
+            self._movable.on_lost()
+
+    # ---- the router's side, while there is no `MovableSession`
+
+    def on_message(self, message: Any) -> None:
+        if type(message) is wamp.Welcome and self._roles is not None and "x_handle" in message.custom:
+            self._is_wampha = True
+            self._movable = MovableSession(self, self._connection, self._roles, message)
+            self._connection.listen(self._movable)
+        self.session.onMessage(message)
+
+    def on_beat(self) -> None:
+        raise AssertionError("only a `MovableSession` starts the heartbeat")
+
+    def on_goodbye(self, goodbye: Any) -> None:
+        """Pass GOODBYE on. The application may then join again, on the same connection."""
+        self._connection = self.connection
+        self._movable = None
+        self.session.onMessage(goodbye)
+        self._connection.listen(self)
+
+    def on_lost(self) -> None:
+        if self.has_ended:
+            return
+        self.has_ended = True
+        leg = self.connection
+        if self._is_wampha and not leg.has_closed:
+            LOG.warning("The session has ended. %s", leg.error)
+        if not txaio.is_called(self.transport.is_closed):  # the application may have canceled it
+            txaio.resolve(self.transport.is_closed, self.transport)
+        try:
+            self._close_session(leg)
+        finally:
+            leg.session_closed.settle()
+            self.ended.settle()
+
+    def _close_session(self, leg: Leg) -> None:
+        if self.session is None:
+            return
+        self.session.onClose(leg.was_clean)
+        if self._is_wampha:  # `ApplicationSession` has failed them, but a component's `Session` leaves them waiting
+            reason = "The connection was lost. The request may have taken effect."
+            _internals.fail_requests(self.session, ApplicationError("wamp.close.transport_lost", reason))
+
+
+def _read_offers(leg: Leg) -> None:
+    _internals.replace_parser(leg.protocol, RESULT, ResultParser)
+
+
+def _on_connect_failure(leg: Leg, failure: Any) -> None:
+    leg.drop(f"Cannot connect: {failure.value!r}")

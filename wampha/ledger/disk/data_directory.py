@@ -7,6 +7,7 @@ With `node.protect_data_dir`, the node repairs that:
 * It creates a deleted directory again, but only on the same volume. Data below an unmounted volume disappears when
   that volume returns (protocol rule 446).
 * It continues in a moved directory. With a second copy, the operator could restart from the outdated one (rule 447).
+* It does not do so if another directory has replaced the parent, because a deployment soon deletes the former one.
 """
 
 from __future__ import annotations
@@ -62,6 +63,7 @@ class DataDirectory:
         self._renews_at = 0.0
         self._other_files: Sequence[Callable[[], None]] = ()
         self._mount: Mount | None = None  # as `lock` found it
+        self._parent: tuple[int, int] | None = None  # of `path`, when the lock was taken or last found there
         self._is_new = False
         self._lock: IO[bytes] | None = None
         self._thread: Thread | None = None
@@ -112,6 +114,7 @@ class DataDirectory:
         found.remove()
 
     def _take_lock(self) -> None:
+        self._parent = _identity_of(self.path.parent)  # first, so that no swap can pass unnoticed between the steps
         self._lock = _open_private(self.place / "lock", "ab")
         try:
             fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -138,6 +141,7 @@ class DataDirectory:
         Never call this between the steps of one file operation, which must all see the same directory.
         """
         try:
+            self._note_parent()
             place = self.find_moved() or self.path
         except OSError:  # a lack of file descriptors, for example, says nothing about the place
             return
@@ -148,6 +152,13 @@ class DataDirectory:
         self.place = place
         if not self.is_moved:
             self._end_forwarding()
+
+    def _note_parent(self) -> None:
+        """Accept a new parent into which a deployment has carried or linked the locked directory."""
+        parent = _identity_of(self.path.parent)
+        lock = self._lock
+        if lock and not lock.closed and _leads_to(self.path / "lock", lock):
+            self._parent = parent
 
     def _end_forwarding(self) -> None:
         """Remove the forwarding file, but only once a start would find this node's journal without it."""
@@ -180,10 +191,17 @@ class DataDirectory:
         # A restart would use any journal at the configured path, so that one must not become outdated.
         if (self.path / FILE).exists() or _leads_to(self.path / "lock", lock):
             return None
+        if self._has_new_parent():  # a deployment, which will soon delete the former one
+            return None
         place = directory_of(lock)
         if _leads_to(place / "lock", lock) and mount_of(self.path) == self._mount:
             return place
         return None
+
+    def _has_new_parent(self) -> bool:
+        """Return True if another directory has replaced the parent of the configured path."""
+        parent = _identity_of(self.path.parent)
+        return parent is not None and parent != self._parent
 
     def stop_following(self) -> None:
         """Treat a moved directory as deleted from now on."""
@@ -372,6 +390,15 @@ class DataDirectory:
             path=self.path,
             seconds=_SLOW_START_S,
         )
+
+
+def _identity_of(directory: Path) -> tuple[int, int] | None:
+    """Return the numbers of the directory's device and inode, or None if the directory is missing or inaccessible."""
+    try:
+        found = directory.stat()
+    except OSError:
+        return None
+    return found.st_dev, found.st_ino
 
 
 def _leads_to(path: Path | str, file: IO[bytes], length: int | None = None) -> bool:

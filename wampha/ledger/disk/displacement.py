@@ -7,7 +7,8 @@ from typing import Final
 CHANGED: Final = "another process has moved or changed the file"
 DELETED: Final = "its directory was deleted or replaced"
 TAKEN: Final = "another process has locked its directory"
-UNMOUNTED: Final = "its volume was unmounted, or another one hides it"
+# Under systemd's `StateDirectory=`, the directory is a mount point, and a move takes that mount along.
+UNMOUNTED: Final = "its volume was unmounted, moved, or hidden by another one"
 
 _RISK: Final = "node.data_dir: a restart may not find the stored data in {path}: {failure}"
 _BACKUP: Final = "run `wampha backup` before you stop this node"
@@ -16,7 +17,7 @@ MESSAGES: Final = {
     CHANGED: _REPAIR,
     DELETED: _REPAIR,
     TAKEN: f"{_RISK}; stop that process, or {_BACKUP}",
-    UNMOUNTED: f"{_RISK}; mount the volume again, or {_BACKUP}",
+    UNMOUNTED: f"{_RISK}; move the directory back if you have moved it, or mount the volume again, or {_BACKUP}",
 }
 RESCUE_FAILS: Final = (
     "node.data_dir: a restart may not find the stored data in {path}: the file was deleted, replaced or unmounted, and "

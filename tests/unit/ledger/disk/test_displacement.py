@@ -9,6 +9,7 @@ import subprocess
 import sys
 from itertools import count
 from pathlib import Path
+from typing import IO
 from unittest.mock import Mock
 
 import pytest
@@ -231,7 +232,115 @@ def notes_of(node: Process) -> str:
     return "".join(each.message for each in node.journal.problems() if each.kind == "journal_displaced")
 
 
-@pytest.mark.parametrize("change", ["move", "move the parent", "switch the link"])
+def deploy(app: Path, old_name: str) -> Path:
+    """Put an empty directory in the place of `app`, or switch that link to one. Return the former directory."""
+    build = app.with_name(f"after {old_name}")
+    build.mkdir()
+    if app.is_symlink():
+        old = app.resolve()
+        app.unlink()
+        app.symlink_to(build)
+    else:
+        old = app.rename(app.with_name(old_name))
+        build.rename(app)
+    return old
+
+
+def stored_after_crash(node: Process, data: Path) -> list[int]:
+    crash(node)
+    restarted = Process(data, is_protected=True)
+    restarted.end()
+    return publications(restarted)
+
+
+@pytest.mark.parametrize("is_link", [False, True])
+@pytest.mark.parametrize("noticed_by", ["idle check", "sync"])
+def test_a_node_writes_its_data_into_a_new_parent(tmp_path: Path, noticed_by: str, is_link: bool) -> None:
+    journal_writer._SURVEY_S = 1000
+    data = tmp_path / "app/data"
+    if is_link:
+        (tmp_path / "first").mkdir()
+        data.parent.symlink_to("first")
+    node = IdleNode(data)
+    check_place(node)  # the thread's first check must not race with the change
+    old = deploy(data.parent, "old")
+    node.keep(retained(2, "com.h.2"))
+    if noticed_by == "sync":
+        assert not node.journal.sync(node.index)
+    else:
+        check_place(node)
+    node.retry()
+    node.acknowledge(3)
+    assert "has written it again" in node.problem("journal_displaced")
+    assert stored(old / "data") != [1, 2, 3]
+    shutil.rmtree(old)
+    assert stored_after_crash(node, data) == [1, 2, 3]
+
+
+def test_a_node_leaves_its_moved_directory_for_a_new_parent(tmp_path: Path) -> None:
+    data = tmp_path / "app/data"
+    node = moved_node(data, tmp_path / "safe")
+    deploy(data.parent, "old")
+    check_place(node)
+    node.retry()
+    node.acknowledge(3)
+    shutil.rmtree(tmp_path / "safe")
+    assert stored_after_crash(node, data) == [1, 2, 3]
+
+
+@pytest.mark.parametrize("second_swap", ["at once", "before the lock", "after the lock", "after the rescue", "back"])
+def test_a_parent_that_is_swapped_twice(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, second_swap: str) -> None:
+    journal_writer._SURVEY_S = 1000
+    app = tmp_path / "app"
+    node = IdleNode(app / "data")
+    node.acknowledge(2)
+    check_place(node)
+    deploy(app, "old 1")
+    open_private = data_directory._open_private
+
+    def open_during_swap(path: Path, mode: str) -> IO[bytes]:
+        monkeypatch.setattr(data_directory, "_open_private", open_private)
+        if second_swap == "before the lock":
+            deploy(app, "old 2")
+        lock = open_private(path, mode)
+        deploy(app, "old 2")
+        return lock
+
+    if second_swap == "at once":
+        deploy(app, "old 2")
+    elif second_swap.endswith("the lock"):
+        monkeypatch.setattr(data_directory, "_open_private", open_during_swap)
+    check_place(node)
+    node.retry()
+    if second_swap == "after the rescue":
+        deploy(app, "old 2")
+    elif second_swap == "back":
+        app.rename(tmp_path / "old 2")
+        (tmp_path / "old 1").rename(app)
+    if second_swap != "at once":
+        check_place(node)
+        node.retry()
+    node.acknowledge(3)
+    assert not node.problem()
+    for old in tmp_path.glob("old *"):
+        shutil.rmtree(old)
+    assert stored_after_crash(node, app / "data") == [1, 2, 3]
+
+
+def test_a_node_still_follows_a_move_after_a_deployment_has_carried_its_data_over(tmp_path: Path) -> None:
+    journal_writer._SURVEY_S = 1000
+    data = tmp_path / "app/data"
+    node = IdleNode(data)
+    check_place(node)
+    (deploy(data.parent, "old") / "data").rename(data)
+    check_place(node)
+    place = data.rename(tmp_path / "safe")
+    node.acknowledge(2)
+    assert f"was moved to {place}," in notes_of(node) and not data.exists()
+    node.end()
+
+
+@pytest.mark.parametrize("change", ["move", "move the parent"])
 def test_a_start_after_a_crash_finds_the_only_copy(tmp_path: Path, change: str) -> None:
     journal_writer._SURVEY_S = 1000
     current, first = tmp_path / "current", tmp_path / "first"
@@ -242,12 +351,8 @@ def test_a_start_after_a_crash_finds_the_only_copy(tmp_path: Path, change: str) 
     check_place(node)  # the thread's first check must not race with the change
     if change == "move":
         data.rename(tmp_path / "safe")
-    elif change == "move the parent":
-        first.rename(tmp_path / "safe")
     else:
-        (tmp_path / "second").mkdir()
-        current.unlink()
-        current.symlink_to("second")
+        first.rename(tmp_path / "safe")
     node.acknowledge(2)
     crash(node)
     crash(Process(data, is_protected=True))
@@ -258,7 +363,7 @@ def test_a_start_after_a_crash_finds_the_only_copy(tmp_path: Path, change: str) 
     assert stored(data) == [1, 2] and not list(tmp_path.rglob("*.wampha-*"))
 
 
-@pytest.mark.parametrize("change", ["delete the file", "switch the link", "move the parent, and link to it"])
+@pytest.mark.parametrize("change", ["delete the file", "move the parent, and link to it"])
 def test_a_moved_node_renews_the_forwarding_file(tmp_path: Path, change: str) -> None:
     current, first, second = tmp_path / "current", tmp_path / "first", tmp_path / "second"
     first.mkdir()
@@ -267,10 +372,6 @@ def test_a_moved_node_renews_the_forwarding_file(tmp_path: Path, change: str) ->
     node = moved_node(data, tmp_path / "safe")
     if change == "delete the file":
         (first / "data.wampha-moved").unlink()
-    elif change == "switch the link":
-        second.mkdir()
-        current.unlink()
-        current.symlink_to(second)
     else:
         first.rename(second)
         first.symlink_to(second)
@@ -328,7 +429,7 @@ def test_a_renewed_forwarding_file_replaces_the_former_one(tmp_path: Path) -> No
     data.parent.rename(tmp_path / "old")
     check_place(node)
     assert (tmp_path / "app%2Fdata.wampha-moved").exists()
-    data.parent.mkdir()
+    (tmp_path / "old").rename(data.parent)
     (data.parent / "data.wampha-moved").write_bytes(b"wampha moved 1\n/outdated\n")
     check_place(node)
     assert not (tmp_path / "app%2Fdata.wampha-moved").exists()
@@ -547,6 +648,27 @@ def unmount_volumes(directory: str) -> None:
     unmount(Path(directory, "the mount point"), ".", is_protected=True)
     unmount(Path(directory, "below it"), "data", is_protected=True)
     unmount(Path(directory, "unprotected"), ".", is_protected=False)
+    move_state_directory(Path(directory, "state"))
+
+
+def move_state_directory(data: Path) -> None:
+    """Imitate systemd's `StateDirectory=`, which is a mount point for the service, but not for the operator."""
+    data.mkdir()
+    subprocess.run(["mount", "--bind", data, data], check=True)
+    node = IdleNode(data)
+    place = data.with_name("moved state")
+    move_as_operator = [*OWN_MOUNTS, "sh", "-ec", 'umount --lazy "$1"; mv "$1" "$2"', "sh"]
+    subprocess.run([*move_as_operator, data, place], check=True)
+    node.keep(retained(2, "com.h.b"))
+    node.journal.sync(node.index)
+    node.retry()
+    assert "move the directory back" in node.problem() and not node.journal.sync(node.index)
+    subprocess.run([*move_as_operator, place, data], check=True)
+    node.retry()
+    node.acknowledge(3)
+    assert not node.problem()
+    node.end()
+    assert stored(data) == [1, 2, 3]
 
 
 def unmount(directory: Path, name: str, *, is_protected: bool) -> None:

@@ -15,6 +15,7 @@ from jwt.utils import base64url_encode
 from twisted.logger import capturedLogs, formatEvent
 
 from tests.support.core import Node
+from tests.support.manual import blocks
 from tests.support.provider import Provider
 from tests.unit.extensions.tokens.files import pem
 from tests.unit.extensions.tokens.site import BACKEND, ISSUER, USERS, Identity, Site
@@ -226,6 +227,19 @@ def test_secrets_rotate_without_ending_sessions(site: Site) -> None:
     site.reload({"users": {**USERS, "secret": "n" * 32}})
     assert (user.outcome, site.log_in(jwt.encode(claims(site), SECRET)).outcome) == ("ann", FAILED)
     assert SECRET not in str(site.node.audit)
+
+
+@pytest.mark.filterwarnings("error")  # overrides the project's filter for raw keys
+def test_the_manuals_example_signs_a_token_without_a_warning(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    pytest.importorskip("jwt", minversion="2.16")
+    site.reload({"users": {**USERS, "issuer": "shop", "secret": SECRET}})
+    (code,) = blocks("docs/reference/tokens.md", "python")
+    variables: dict[str, Any] = {}
+    with monkeypatch.context() as patch:
+        patch.setenv("TOKEN_SECRET", SECRET)
+        patch.setattr("time.time", lambda: site.now_s)
+        exec(code, variables)
+    assert site.log_in(variables["token"]).outcome == "ann"
 
 
 @pytest.mark.parametrize(

@@ -116,7 +116,7 @@ def cases_of(library: str) -> dict[str, Case]:
         "authorizer-hangs-for-backend": Case(_call("slow", 2), allowed=_unlimited(FAILED_CALLS)),
         "download": Case(_request("stream", 40, 1_000_000), PASSED if is_package else None, once),
         "large-reads": Case(_call("result", 1_000_000, count=40), PASSED, {RUNS: 40}),
-        "device-upload": Case(devices.upload, allowed=_unlimited(LOST_BACKENDS, FAILED_CALLS)),
+        "device-upload": Case(devices.upload, allowed=_unlimited(FAILED_CALLS)),
     }
     if library == "autobahn-python":  # it closes its own connection when it gets this keyword
         cases["keyword-self"] = Case(cases["keyword-self"].act, _CANCELED, three_losses)

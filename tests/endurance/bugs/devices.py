@@ -69,9 +69,9 @@ async def _command(incident: Incident, device: Device) -> None:
 
 
 async def upload(incident: Incident) -> None:
-    """Send 56 MB to backends that need 16 s for them."""
+    """Send a burst of the largest messages that the checklist allows, to backends that need 16 s for them."""
     device = await _start(incident, CARELESS_DEVICE)
-    picture = os.urandom(700_000)
+    picture = os.urandom(65_000)
     for _ in range(80):  # in a thread, so that the ordinary calls continue
         await asyncio.to_thread(device.client.publish, _STATE, picture, 1)
     await until("the upload's end", lambda: device.counts["publish"] == 80)

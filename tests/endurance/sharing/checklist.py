@@ -112,7 +112,7 @@ def _add_users(listeners: list[Section]) -> None:
     for listener in listeners:
         listener["auth"]["ticket"]["principals"] |= principals
         if "mqtt" in listener.get("protocols", ()):
-            listener["mqtt"] = {"realm": REALM, "kept_sessions_max": KEPT_SESSIONS}
+            listener["mqtt"] |= {"realm": REALM, "kept_sessions_max": KEPT_SESSIONS}
 
 
 def _tenants(realm: Section) -> Section:

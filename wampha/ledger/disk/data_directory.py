@@ -58,6 +58,7 @@ class DataDirectory:
         self.stopped_ms = 0  # the time of the last `note_stop`, or of the first `lock`; 0 in a new directory
         self.forwarding: ForwardingFile | None = None  # from a move until `path` has this node's journal again
         self.left_behind: Path | None = None  # the place of an earlier run's moved data, if this run does not use it
+        self.new_parent: tuple[int, int] | None = None  # the last directory that replaced the parent of `path`
         self.is_protected = False
         self._follows_moves = False
         self._renews_at = 0.0
@@ -154,11 +155,15 @@ class DataDirectory:
             self._end_forwarding()
 
     def _note_parent(self) -> None:
-        """Accept a new parent into which a deployment has carried or linked the locked directory."""
-        parent = _identity_of(self.path.parent)
+        """Record a new parent. Accept it at once if a deployment has carried or linked the locked directory there."""
         lock = self._lock
-        if lock and not lock.closed and _leads_to(self.path / "lock", lock):
+        if lock is None or not self.is_protected:
+            return
+        parent = _identity_of(self.path.parent)
+        if not lock.closed and _leads_to(self.path / "lock", lock):
             self._parent = parent
+        elif self._has_new_parent():
+            self.new_parent = parent
 
     def _end_forwarding(self) -> None:
         """Remove the forwarding file, but only once a start would find this node's journal without it."""

@@ -479,6 +479,7 @@ class Journal:
             self._begin_rewrite()
 
     def _retry_rewrite(self, now: float) -> None:
+        self._schedule.note_new_parent(self._directory.new_parent)
         if self._schedule.allows_rewrite(now):
             self._schedule.delay_retry(now)
             self._begin_rewrite()

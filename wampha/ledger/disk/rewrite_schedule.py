@@ -7,7 +7,8 @@ A journal only grows, and keeps events that the tables have dropped. A rewrite r
 * after `node.rewrite_after_changes` commands in a large store, so that the next start is faster;
 * after a deletion that must leave the disk, and after a failure. `journal.py` notices these two.
 
-A rewrite writes all stored data. To spare the disk, only the first kind may follow the previous one without a pause.
+A rewrite writes all stored data. To spare the disk, it follows the previous one only after a pause. The exceptions are
+the first kind, and the first attempt after a deployment has replaced the directory's parent (rule 447).
 """
 
 from __future__ import annotations
@@ -37,6 +38,7 @@ class RewriteSchedule:
         self._writer: Final = writer
         self._changes_max: Final = changes_max
         self._allowed_at = 0.0  # before this time, only a file that is too long is rewritten
+        self._new_parent: tuple[int, int] | None = None  # the last one that has ended a pause
         self._refresh_at = 0.0  # 0 until the first tick
         self._resting_since = 0.0  # the end of the last rewrite, or the first tick
 
@@ -71,6 +73,12 @@ class RewriteSchedule:
     def delay_next(self, now: float) -> None:
         """Let the disk rest after the rewrite that begins now."""
         self._allowed_at = now + (1 + self._writer.snapshot_bytes / _ERASED_BYTES_PER_S)
+
+    def note_new_parent(self, parent: tuple[int, int] | None) -> None:
+        """End the pause once for each new parent of the data directory, because the former one may soon be deleted."""
+        if parent != self._new_parent:
+            self._new_parent = parent
+            self._allowed_at = 0.0
 
     def delay_retry(self, now: float) -> None:
         self._allowed_at = now + RETRY_S

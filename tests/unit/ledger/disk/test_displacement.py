@@ -7,6 +7,7 @@ import os
 import shutil
 import subprocess
 import sys
+from collections.abc import Iterator
 from itertools import count
 from pathlib import Path
 from typing import IO
@@ -41,7 +42,7 @@ class IdleNode(Process):
         earlier.keep(retained(1))
         earlier.end()
         super().__init__(data, is_protected=is_protected)
-        self._times = count(step=RETRY_S)
+        self._times: Iterator[float] = count(step=RETRY_S)
 
     def problem(self, kind: str = "journal_unwritable") -> str:
         return "".join(each.message for each in self.journal.problems() if each.kind == kind)
@@ -288,6 +289,17 @@ def test_a_node_leaves_its_moved_directory_for_a_new_parent(tmp_path: Path) -> N
     assert stored_after_crash(node, data) == [1, 2, 3]
 
 
+def rescue_without_pause(node: IdleNode) -> None:
+    """Let the node check its place, and rewrite its journal. Its clock stands still, so no pause can end."""
+    writer = node.journal._writer
+    check_place(node)
+    soon(lambda: writer.is_idle)
+    node.journal.ticked(1.0)
+    node.settle(1.0)
+    soon(lambda: writer.is_idle)
+    node.journal.ticked(1.0)
+
+
 @pytest.mark.parametrize("second_swap", ["at once", "before the lock", "after the lock", "after the rescue", "back"])
 def test_a_parent_that_is_swapped_twice(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, second_swap: str) -> None:
     journal_writer._SURVEY_S = 1000
@@ -310,21 +322,37 @@ def test_a_parent_that_is_swapped_twice(tmp_path: Path, monkeypatch: pytest.Monk
         deploy(app, "old 2")
     elif second_swap.endswith("the lock"):
         monkeypatch.setattr(data_directory, "_open_private", open_during_swap)
-    check_place(node)
-    node.retry()
+    rescue_without_pause(node)
     if second_swap == "after the rescue":
         deploy(app, "old 2")
     elif second_swap == "back":
         app.rename(tmp_path / "old 2")
         (tmp_path / "old 1").rename(app)
-    if second_swap != "at once":
-        check_place(node)
-        node.retry()
+    rescue_without_pause(node)
     node.acknowledge(3)
     assert not node.problem()
     for old in tmp_path.glob("old *"):
         shutil.rmtree(old)
     assert stored_after_crash(node, app / "data") == [1, 2, 3]
+
+
+def test_a_new_parent_ends_the_pause_between_two_attempts_only_once(tmp_path: Path) -> None:
+    journal_writer._SURVEY_S = 1000
+    data = tmp_path / "app/data"
+    node = IdleNode(data)
+    node._times = iter([1.0, 2.0, 1.0 + RETRY_S])
+    check_place(node)
+    deploy(data.parent, "old")
+    data.write_text("in the way")
+    check_place(node)
+    node.retry()
+    data.unlink()
+    check_place(node)
+    node.retry()
+    assert not data.exists()
+    node.retry()
+    assert not node.problem()
+    node.end()
 
 
 def test_a_node_still_follows_a_move_after_a_deployment_has_carried_its_data_over(tmp_path: Path) -> None:

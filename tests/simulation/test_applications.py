@@ -229,7 +229,7 @@ def test_regression_of_0_11_is_gone(regressed: tuple[Tree, Tree], checkout: Tree
     assert not _fails(old, checkout, seed)
 
 
-# The two long tests run only released routers. Run them after each change to `applications/`.
+# The long tests run only released routers. Run them after each change to `applications/`.
 @pytest.mark.long(".venv/bin/pytest tests/simulation/test_applications.py")
 @pytest.mark.parametrize(
     ("seed", "kind"),

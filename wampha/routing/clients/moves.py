@@ -53,6 +53,7 @@ _AVERAGED_OFFERS: Final = 10
 _CHECK_S: Final = 0.05
 _STEP_MOVES: Final = 50
 _LATE_STAY_S: Final = 2 * STEP_S  # a client library waits this long for WELCOME, before it calls `stay`
+HELD_S: Final = 1.0  # after `stay`, for the messages that the client has held back during a failed move
 _PAUSE_SHARE: Final = 0.25  # of a client's queue, for an optional move; the migration may need the rest
 
 
@@ -116,6 +117,7 @@ class Moves:
     _offers: dict[Move, None] = attrs.Factory(dict)  # the unfinished ones (rules 401, 451)
     # session -> the time at which its optional move failed, until its client has called `stay`
     _awaited_stays: dict[Session, float] = attrs.Factory(dict)
+    _drain_delays: dict[Session, float] = attrs.Factory(dict)  # session -> the earliest start of its ordinary drain
     _usual_bytes: float = _FIRST_GUESS_BYTES  # the moving average of the finished offers' `queued_bytes`
     _unanswered: int = 0  # questions `TakesSessions`
     _has_successor: bool = False
@@ -161,8 +163,13 @@ class Moves:
 
     def on_session_ended(self, session: Session) -> None:
         self._awaited_stays.pop(session, None)
+        self._drain_delays.pop(session, None)
 
     # ---- called by the drain
+
+    def delays_drain(self, session: Session) -> bool:
+        """Return True during the session's move, and after a failure until its held messages could arrive."""
+        return session in self or self._ports.clock.now() < self._drain_delays.get(session, 0.0)
 
     def is_trying_optional(self, session: Session) -> bool:
         """Return True while the client follows an optional offer. Its `stay` would cancel a further offer too."""
@@ -213,6 +220,7 @@ class Moves:
         """Forget all moves, because this node closes all its connections."""
         self._moves.clear()
         self._awaited_stays.clear()
+        self._drain_delays.clear()
         self._offers.clear()
         self._unanswered = 0
         self._ports.work.drop(self)
@@ -264,6 +272,7 @@ class Moves:
         self._awaited_stays.pop(call.caller, None)
         move = self._moves.get(call.caller.id)
         if move is None:
+            self._shorten_drain_delay(call.caller)
             call.answer()
             return
         if move.staying is not None:
@@ -384,11 +393,24 @@ class Moves:
         if not move.is_optional:
             self._ports.counters.add("moves_failed")
             self._ports.audit.record("move_failed", {**audit_fields(move.session), "why": failure.value})
+            self._delay_drain(move)
         elif move.staying is None:
             self._awaited_stays[move.session] = self._ports.clock.now()
         self._forget(move)
         if move.staying is not None:
             move.staying.answer()
+
+    def _delay_drain(self, move: Move) -> None:
+        """Wait for the messages that the client has held back, unless it would send them again after the close."""
+        is_holding = move.stage is Stage.PAUSED or move.failure is Failure.BUSY
+        if not is_holding or move.session.features.caller_takes_close_notice:
+            return
+        delay_s = _LATE_STAY_S if move.staying is None else HELD_S
+        self._drain_delays[move.session] = self._ports.clock.now() + delay_s
+
+    def _shorten_drain_delay(self, session: Session) -> None:
+        if session in self._drain_delays:
+            self._drain_delays[session] = min(self._drain_delays[session], self._ports.clock.now() + HELD_S)
 
     def _close(self, move: Move) -> None:
         self._forget(move)

@@ -23,6 +23,7 @@ from wampha.routing.rpc.call_limit import UPKEEP_CALLS_MAX
 from wampha.state.apply_registrations import FORCED
 
 PACKAGE = {"caller": ("x_handover", "x_close_notice"), "callee": ("call_canceling", "registration_revocation")}
+AUTOBAHN_LAYER = {"caller": ("x_handover",)}
 OFFER = notice({"x_handover": moves.STEP_S})
 CLOSE_NOTICE = notice({"x_taken": []})
 NO_SUCH_SESSION = "wamp.error.no_such_session"
@@ -467,6 +468,43 @@ def test_a_client_that_stays_gets_its_queue_and_then_the_drain(cluster: Cluster,
     old.call(SESSION_STAY)
     run(cluster)
     assert (kinds(old), ended) == ([Event, Result, Result, Reconnect], [True])
+
+
+@pytest.mark.parametrize("failure", ["declined", "refused", "timeout", "busy"])
+def test_the_drain_awaits_the_held_messages_of_a_client_that_repeats_none(cluster: Cluster, failure: str) -> None:
+    subscriber = cluster.subscribed("c", "t")
+    old = cluster["a"].join(features=AUTOBAHN_LAYER)
+    ended = stop(cluster)
+    if failure == "busy":
+        old.subscribe("unconfirmed")
+        old.call(SESSION_MOVE)
+    else:
+        token = accept(old)
+    if failure == "refused":
+        assert refusal(resume(cluster, old, token, role="guest"))
+    if failure != "declined":
+        run(cluster, moves.STEP_S + 1)
+    old.call(SESSION_STAY)
+    run(cluster, moves.HELD_S / 2)
+    old.publish("t", number(1))
+    run(cluster, moves.HELD_S)
+    assert (numbers(subscriber.take()), ended) == ([1], [True])
+
+
+def test_the_drain_waits_only_briefly_for_a_client_that_never_stays(cluster: Cluster) -> None:
+    old = cluster["a"].join(features=AUTOBAHN_LAYER)
+    ended = stop(cluster)
+    accept(old)
+    run(cluster, 3 * moves.STEP_S + 0.5)
+    assert ended
+
+
+def test_the_drain_does_not_wait_for_a_client_that_has_held_nothing(cluster: Cluster) -> None:
+    old = cluster["a"].join(features=AUTOBAHN_LAYER)
+    ended = stop(cluster)
+    old.call(SESSION_STAY)
+    run(cluster, moves.HELD_S / 2)
+    assert ended
 
 
 def test_there_is_no_token_without_an_offer(old: Peer) -> None:

@@ -22,7 +22,7 @@ const HEARTBEAT_MAX_S = 86_400; // a timer of over 24 days would fire at once
 const PLAIN = Symbol.for("wampha.plainFactory"); // shared by all copies of this file
 const missingNames = new Set<string>(); // those that the layer has warned of
 
-const warn = (text: string) => console.warn(`wampha: ${text}`);
+const warn = (text: string) => console.warn(`Wampha client: ${text}`);
 
 /**
  * Let the sessions of each later `autobahn.Connection` move to another node in a restart, a drain or a rebalance.

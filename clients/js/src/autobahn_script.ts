@@ -10,5 +10,5 @@ if (autobahn) {
     failPending: failPending !== undefined && failPending !== "false",
   });
 } else {
-  console.warn("wampha: Sessions will not move, because the page has no `autobahn` yet. Load AutobahnJS before this file.");
+  console.warn("Wampha client: Sessions will not move, because the page has no `autobahn` yet. Load AutobahnJS before this file.");
 }

@@ -12,7 +12,7 @@ export const SESSION = 7;
 export const warnings = [];
 export const sockets = [];
 
-console.warn = (text) => String(text).startsWith("wampha:") && warnings.push(text);
+console.warn = (text) => String(text).startsWith("Wampha client:") && warnings.push(text);
 autobahn.log.warn = () => {};
 
 const SERIALIZERS = { json: new autobahn.serializer.JSONSerializer(), cbor: new autobahn.serializer.CBORSerializer() };

@@ -22,7 +22,7 @@ if (!hasOwnWebSocket) {
   };
 }
 
-console.warn = (text) => String(text).startsWith("wampha:") && warnings.push(text);
+console.warn = (text) => String(text).startsWith("Wampha client:") && warnings.push(text);
 autobahn.log.warn = () => {};
 
 const SERIALIZERS = { json: "JSONSerializer", msgpack: "MsgpackSerializer", cbor: "CBORSerializer" };

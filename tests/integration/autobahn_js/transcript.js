@@ -108,7 +108,7 @@ class Application {
   }
 
   async #calls(say, session) {
-    const values = [1, 2 ** 40, -0.5, "ü\u{1F600}", null, true, [], { deep: [{}] }, Buffer.from([0, 255]), "x".repeat(70_000)];
+    const values = [1, 2 ** 40, -0.5, "ü\u{1F600}", null, true, [], { deep: [{}] }, Buffer.from([0, 255]), "x".repeat(7000)]; // AutobahnJS of 2020 cuts CBOR at 16 kB
     say("values", await session.call(this.uri("echo"), values, { key: 1 }));
     say("no value", await session.call(this.uri("echo")));
     say("error", await outcomeOf(session.call(this.uri("fail"))));

@@ -1,0 +1,56 @@
+"""The layer for AutobahnJS makes nothing worse on Crossbar.io, or on a node that does not recognize it."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from bench.rig.routers import Crossbar
+from tests.integration.autobahn_js.scene import LOGINS, NEWEST, OLDEST, RECOMMENDED, ROLE, SERIALIZERS, Program
+from tests.integration.rolling_restart import use_code
+from tests.support.nodes import NodeProcess
+from tests.support.releases import COMMITS, newest_profile, unpacked
+
+pytestmark = [pytest.mark.javascript, pytest.mark.release]
+
+
+@pytest.mark.parametrize("modules", [NEWEST, OLDEST], ids=["newest", "oldest"])
+def test_the_transcripts_are_equal_on_crossbar(modules: Path) -> None:
+    router = Crossbar().node()
+    file = router.directory / "config.json"
+    config = json.loads(file.read_text())
+    (worker,) = config["workers"]
+    (transport,) = worker["transports"]
+    worker["realms"][0]["roles"] = [ROLE]
+    auth = {method: {"type": "static", **settings} for method, settings in LOGINS.items()}
+    transport["rawsocket"]["auth"] = auth
+    transport["websocket"]["ws"]["auth"] = auth
+    file.write_text(json.dumps(config))
+    styles: dict[str, Any] = {each: {"url": router.url, "serializer": each} for each in SERIALIZERS}
+    styles["rawsocket"] = {"port": router.port}
+    with ExitStack() as stack:
+        stack.callback(router.end)
+        router.launch().wait_until_serving()
+        # AutobahnJS closes its connection if the router answers a canceled call, so cancel none.
+        program = Program(stack, "transcript.js", modules, styles=styles, options=RECOMMENDED, cancelModes=[])
+        transcripts = program.ask("transcripts")
+        for style in styles:
+            assert transcripts[f"{style}_layer"] == transcripts[f"{style}_plain"]
+        assert program.ask("warnings") == []
+
+
+@pytest.mark.defaults(newest_profile(COMMITS["0.14.0"]))
+def test_rawsocket_notices_the_stop_of_a_node_of_0_14_0(fresh_node: Callable[..., NodeProcess], tmp_path: Path) -> None:
+    """That node resets the connection of plain AutobahnJS, but only ends its own half for the layer."""
+    node = fresh_node()
+    use_code([node], unpacked(COMMITS["0.14.0"], tmp_path / "release"))
+    node.launch().wait_until_serving()
+    with ExitStack() as stack:
+        program = Program(stack, "idle.js", styles={"rawsocket": {"port": node.port}}, options={})
+        node.stop()
+        assert program.ask("ends") == {"rawsocket": {"reason": "lost"}}

@@ -26,7 +26,7 @@ OBSTACLES: Final = {  # why a process takes no sessions
     "older_release": "it runs an older release, or its link is overloaded",
 }
 REASONS: Final = {  # why a session stays
-    "cannot_move": "MQTT, another library, a component, or a client that has turned moves off",
+    "cannot_move": "MQTT, a component, a client with moves off, or another library; Autobahn needs Wampha's layer",
     "moves_off": "node.drain.move_sessions is off",
     "other_host": "their host was not named",
     "busy": "a job, a running call or another unfinished request",

@@ -8,6 +8,7 @@ globalThis.WebSocket ??= class extends require("websocket").w3cwebsocket {
 };
 
 const autobahn = require("autobahn");
+require("@wampha/client/autobahn").install(autobahn, { heartbeatS: 2 });
 
 const connection = new autobahn.Connection({ url: process.argv[2] ?? "ws://127.0.0.1:8083/ws", realm: "realm1" });
 

@@ -8,6 +8,7 @@ globalThis.WebSocket ??= class extends require("websocket").w3cwebsocket {
 };
 
 const autobahn = require("autobahn");
+require("@wampha/client/autobahn").install(autobahn);
 
 const [url = "ws://127.0.0.1:8082/ws", text = "hello"] = process.argv.slice(2);
 const connection = new autobahn.Connection({ url, realm: "realm1" });

@@ -42,7 +42,19 @@ def command(language: str, name: str, *arguments: str) -> list[str]:
 
 def environment() -> dict[str, str]:
     """Return an environment with the tests' JavaScript packages, and the checkout for `python -m examples...`."""
-    return {**os.environ, "NODE_PATH": str(ROOT / "tests" / "integration" / "js" / "node_modules")}
+    modules = [str(ROOT / "tests" / "integration" / "js" / "node_modules"), os.environ["NODE_PATH"]]
+    return {**os.environ, "NODE_PATH": os.pathsep.join(modules)}
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _javascript_client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Let the examples find the checkout's package `@wampha/client`."""
+    modules = tmp_path_factory.mktemp("modules")
+    (modules / "@wampha").mkdir()
+    (modules / "@wampha/client").symlink_to(ROOT / "clients/js")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("NODE_PATH", str(modules))
+        yield
 
 
 @contextmanager

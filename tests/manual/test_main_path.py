@@ -32,6 +32,7 @@ RUN_BY: Final = {
     "start/wamp": "integration/test_main_path_examples.py",
     "start/quickstart": "integration/test_quickstart.py",
     "build/failover": "integration/test_quickstart.py",
+    "build/autobahn": "integration/autobahn_js/test_guide.py",
     "build/libraries": "integration/test_quickstart.py",
     "build/logins": "integration/test_quickstart.py",
     "build/browsers": "manual/test_inbox_pages.py",

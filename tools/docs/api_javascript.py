@@ -13,12 +13,12 @@ from tools.docs.api_links import LINKS
 _ROOT: Final = Path(__file__).parents[2]
 PAGE: Final = _ROOT / "docs/reference/api-javascript.md"
 _TYPEDOC: Final = _ROOT / "tools/docs/typedoc"
-_PUBLIC_MODULES: Final = ("client", "index", "opentelemetry", "types", "values")
+_PUBLIC_MODULES: Final = ("autobahn", "client", "index", "opentelemetry", "types", "values")
 _HEAD: Final = """\
 # JavaScript API
 
-This page lists the exports of `@wampha/client`, and `tracing` and `TracingOptions` from
-`@wampha/client/opentelemetry`. Most programs need
+This page lists the exports of `@wampha/client`. `tracing` and `TracingOptions` come from
+`@wampha/client/opentelemetry`, and `install` and `AutobahnOptions` from `@wampha/client/autobahn`. Most programs need
 only the [client](#client) and its [options](#clientoptions). `make reference` generates the page from the source.
 
 The [library's page](../../clients/js/README.md) has the installation and a first program.

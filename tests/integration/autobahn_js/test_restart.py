@@ -14,6 +14,7 @@ import pytest
 from tests.integration.autobahn_js.scene import HERE, NEWEST, OLDEST, RECOMMENDED, SERIALIZERS, Program, Scene
 from tests.integration.packages.web import site
 from tests.support import browser
+from tests.support.manual import blocks
 from tests.support.releases import COMMITS, ROOT
 
 pytestmark = pytest.mark.javascript
@@ -22,8 +23,7 @@ TRANSCRIPT_STYLES: Final = (*SERIALIZERS, "rawsocket")
 BUSY_STYLES: Final = (*SERIALIZERS, "haproxy", "certificate", "rawsocket")
 PAGE: Final = """
 <link rel="icon" href="data:,">
-<script src="autobahn.min.js"></script>
-<script src="wampha-autobahn.js" data-heartbeat-s="2" data-fail-pending></script>
+SCRIPTS
 <script src="pair.js"></script>
 <script>
   // The first login sets the cookie, and the second has only that.
@@ -48,7 +48,8 @@ class Outcome:
 def open_page(folder: Path, stack: ExitStack, urls: list[str]) -> browser.Page:
     www = folder / "www"
     www.mkdir()
-    (www / "index.html").write_text(PAGE.replace("URLS", json.dumps(urls)))
+    (scripts,) = blocks("docs/build/autobahn.md", "html")
+    (www / "index.html").write_text(PAGE.replace("SCRIPTS", scripts).replace("URLS", json.dumps(urls)))
     shutil.copy(NEWEST / "node_modules/autobahn-browser/autobahn.min.js", www)
     shutil.copy(ROOT / "clients/js/dist/wampha-autobahn.js", www)
     shutil.copy(HERE / "pair.js", www)

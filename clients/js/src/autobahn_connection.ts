@@ -73,7 +73,8 @@ export class AutobahnConnection extends Scope implements MovingConnection<Messag
   inTurn(payload: Payload | Promise<Payload>, write: (payload: Payload) => unknown): unknown {
     const writeIfOpen = (ready: Payload) => (this.isOpen ? write(ready) : undefined);
     if (!this.#lastWrite && !(payload instanceof Promise)) return writeIfOpen(payload);
-    const written = Promise.allSettled([this.#lastWrite, payload]).then(async () => writeIfOpen(await payload));
+    const ready = this.#lastWrite ? Promise.allSettled([this.#lastWrite, payload]).then(() => payload) : Promise.resolve(payload);
+    const written = ready.then(writeIfOpen);
     const forget = () => {
       if (this.#lastWrite === lastWrite) this.#lastWrite = undefined;
     };

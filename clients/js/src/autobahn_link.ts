@@ -89,7 +89,7 @@ export class AutobahnLink
     else if (kind === CANCEL && options.mode !== "kill") this.#requests.delete(id); // AutobahnJS forgets that call
     else if (kind === GOODBYE) this.#isLeaving = true;
     if (!this.#isWampha) return this.connection.socket.transport.send(message);
-    if (!this.#held) return this.#route(outgoing, true);
+    if (!this.#held) return this.#route(outgoing);
     this.#held.push(outgoing);
     this.#unconfirmed++;
   }
@@ -111,11 +111,11 @@ export class AutobahnLink
     if (request.payload instanceof Promise) request.payload.catch(() => this.#requests.delete(id)); // it never leaves
   }
 
-  #route(outgoing: Outgoing, isFresh: boolean): unknown {
+  #route(outgoing: Outgoing): unknown {
     const { tail } = this;
     if (tail && outgoing.message[0] === GOODBYE) return this.#leaveBehind(tail, outgoing);
     const connection = this.#connectionFor(outgoing);
-    if (connection === this.connection) return this.#write(outgoing, connection, isFresh);
+    if (connection === this.connection) return this.#write(outgoing, connection);
     // Without its connection, the call has ended, and its caller has got an error.
     if (tail && connection === tail.connection) tail.add(() => this.#writeLate(outgoing, tail.connection));
   }
@@ -134,20 +134,27 @@ export class AutobahnLink
     this.guard(flushed, LAST_MESSAGES_S, ignore).then(() => this.#writeLate(goodbye, this.connection), ignore);
   }
 
-  #write(outgoing: Outgoing, connection: AutobahnConnection, isFresh: boolean): unknown {
+  #write(outgoing: Outgoing, connection: AutobahnConnection): unknown {
     const { message } = outgoing;
     outgoing.connection = connection;
     if (message[0] === GOODBYE) this.#hasLeft = true;
     return connection.inTurn(outgoing.payload, (payload) => {
-      if (fits(payload, connection.messageBytesMax)) return connection.socket.send(message, payload, isFresh);
+      if (fits(payload, connection.messageBytesMax)) return connection.socket.send(message, payload);
       this.#refuse(message, connection);
     });
   }
 
   /** Write a message whose sender has returned, and so cannot get an exception. */
   #writeLate(outgoing: Outgoing, connection: AutobahnConnection): void {
-    const write = async () => this.#write(outgoing, connection, false);
-    write().catch((error) => this.#host.warn(`A message that has waited for a move is lost: ${error}`));
+    this.#reportFailure(() => this.#write(outgoing, connection));
+  }
+
+  async #reportFailure(send: () => unknown): Promise<void> {
+    try {
+      await send();
+    } catch (error) {
+      this.#host.warn(`A message that has waited for a move is lost: ${error}`);
+    }
   }
 
   /** Report a message that the session's new node would not take. Over RawSocket, AutobahnJS would drop it silently. */
@@ -170,7 +177,7 @@ export class AutobahnLink
   /** Write a message, and ignore a failure, because the connection's end follows. */
   #writeOwn(message: Message, connection: AutobahnConnection): void {
     const { socket } = connection;
-    const write = async () => connection.inTurn(socket.serialize(message), (payload) => socket.send(message, payload, true));
+    const write = async () => connection.inTurn(socket.serialize(message), (payload) => socket.send(message, payload));
     write().catch(ignore);
   }
 
@@ -307,10 +314,7 @@ export class AutobahnLink
     const held = this.#held;
     this.#held = undefined;
     if (!held?.length) return;
-    for (const outgoing of held) {
-      const route = async () => this.#route(outgoing, false);
-      route().catch((error) => this.#host.warn(`A message that has waited for a move is lost: ${error}`));
-    }
+    for (const outgoing of held) this.#reportFailure(() => this.#route(outgoing));
     this.#ping().then((isAnswered) => {
       if (isAnswered) this.#unconfirmed -= held.length;
     });

@@ -49,8 +49,8 @@ export interface Socket {
   readonly missingName: string | undefined;
   readonly serializerId: string | undefined;
   serialize(message: Message): Payload | Promise<Payload>;
-  /** Send the result of `serialize`. `isFresh` says that the application cannot have changed the message since. */
-  send(message: Message, payload: Payload, isFresh: boolean): unknown;
+  /** Send the result of `serialize`, even if the application has changed the message since. */
+  send(message: Message, payload: Payload): unknown;
   /** Return true if a part of a long message has passed since the last call. */
   hasProgressed(): boolean;
   /** End the connection in any state, without waiting for the node. */
@@ -58,6 +58,7 @@ export interface Socket {
 }
 
 const UPLOADED_MIN = 2048; // bytes of a long message that leave in one heartbeat, and so count as a sign of life
+const FRAME_HEADER_BYTES = 4; // of RawSocket
 const NEW_STREAMS = "net.client.socket"; // a diagnostics channel of Node.js
 
 /** The transport types that can move. */
@@ -128,6 +129,8 @@ interface Stream {
   readonly bytesRead: number;
   readonly writableEnded: boolean;
   on(event: "end", listener: () => void): void;
+  once(event: "data", listener: (bytes: Uint8Array) => void): void;
+  write(bytes: Uint8Array): void;
   destroy(error?: Error): void;
 }
 
@@ -137,6 +140,7 @@ class AutobahnRawSocket implements Socket {
   readonly serializerId = "json";
   #stream?: Stream;
   #bytesRead = 0;
+  #frameBytesMax = 0; // from the node's handshake
 
   constructor(factory: Factory) {
     const channels = (globalThis as any).process?.getBuiltinModule?.("node:diagnostics_channel");
@@ -148,6 +152,7 @@ class AutobahnRawSocket implements Socket {
       channels?.unsubscribe(NEW_STREAMS, onStream);
     }
     this.#stream?.on("end", () => this.#onEnd());
+    this.#stream?.once("data", ([, limits = 0]) => (this.#frameBytesMax = 2 ** (9 + (limits >> 4))));
   }
 
   get missingName(): string | undefined {
@@ -158,9 +163,15 @@ class AutobahnRawSocket implements Socket {
     return JSON.stringify(message);
   }
 
-  /** AutobahnJS takes no serializer for RawSocket, so a copy of the message stands in for its payload. */
-  send(message: Message, payload: Payload, isFresh: boolean): unknown {
-    return this.transport.send(isFresh ? message : JSON.parse(payload as string));
+  /** Write the frame, because AutobahnJS would serialize the message again. Leave one that may be too long to AutobahnJS. */
+  send(_message: Message, payload: Payload): unknown {
+    const { Buffer } = globalThis as any;
+    const length = Buffer.byteLength(payload);
+    if (length >= this.#frameBytesMax) return this.transport.send(JSON.parse(payload as string));
+    const frame = Buffer.allocUnsafe(FRAME_HEADER_BYTES + length);
+    frame.writeUInt32BE(length); // its first byte is the frame's type, which is 0
+    frame.write(payload, FRAME_HEADER_BYTES);
+    return this.#stream!.write(frame);
   }
 
   hasProgressed(): boolean {

@@ -353,6 +353,15 @@ const badMessages = {
     }
   },
 
+  async "a held message that the socket refuses is reported"() {
+    const scene = await start();
+    const next = await scene.pause();
+    scene.session.publish("held");
+    next.send = () => assert.fail("not connected");
+    await scene.welcome(next);
+    warned(/is lost.*not connected/);
+  },
+
   async "the answer to a canceled call is dropped"() {
     const scene = await start(); // a node of 0.14.0 sends it, because it does not recognize AutobahnJS with the layer
     const call = scene.session.call("slow");

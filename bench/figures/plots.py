@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from html import escape
-from math import ceil, log10
+from math import ceil, inf, log10
 from typing import Final
 
 from msgspec.structs import replace
@@ -20,8 +20,10 @@ _COLOURS: Final = {"Crossbar.io": "#db6d28", "NATS": "#2da44e", "Mosquitto": "#a
 _LEFT, _RIGHT = 48, WIDTH - 16  # of a curve
 _CALLS: Final = "#bf8700"
 _LOST: Final = "#e5534b"
+_UNANSWERED: Final = "#a371f7"
 _FIRST_S: Final = -2  # of a failover's plot
 _LAST_S: Final = 14
+_GAP_S: Final = 0.5  # a curve ends where no message of such a period arrived
 _CELL_WIDTH: Final = 112
 _CELL_HEIGHT: Final = 56
 _STYLE: Final = (
@@ -71,19 +73,19 @@ def bar_columns(
     corner: str, headings: Sequence[str], groups: Mapping[str, Mapping[str, Sequence[float]]]
 ) -> Iterator[Panel]:
     """Draw a table whose cells are bars of one scale. Each group has a title, and rows with labels."""
-    left = 146
+    left = 188
     step = (WIDTH - left) / len(headings)
     most = max(max(values) for rows in groups.values() for values in rows.values()) or 1
-    elements = [_text(8, 34, corner)]
+    elements = [_text(8, 49, corner)]
     for column, heading in enumerate(headings):
-        for y, words in zip((19, 34), heading.capitalize().rsplit(maxsplit=1), strict=False):
+        for y, words in zip((19, 34, 49), heading.capitalize().split(maxsplit=2), strict=False):
             elements.append(_text(left + step * column, y, words, style="font-weight:bold"))
-    yield 42, elements
+    yield 57, elements
     for title, rows in groups.items():
         elements = [f'<line x1="8" x2="{WIDTH - 8}"/>', _title(title)]
         for row, (label, values) in enumerate(rows.items()):
             y = 28 + 19 * row
-            colour = _COLOURS.get(label, _OURS)
+            colour = _COLOURS.get(label.partition(",")[0], _OURS)
             elements.append(_text(8, y + 11, label))
             for column, value in enumerate(values):
                 x = left + step * column
@@ -138,9 +140,9 @@ def failover(figures: Sequence[Figure]) -> Iterator[Panel]:
     longest_s = max((wait for each in figures for _, wait in each.points), default=1)
     top_s = 2 * ceil(longest_s / 2)
     legend = [_title("How long a message takes when a node fails")]
-    for x, label, colour in ((8, "call", _CALLS), (68, "stored event", _OURS), (184, "stored events lost", _LOST)):
-        legend += [f'<rect x="{x}" y="33" width="14" height="5" fill="{colour}"/>', _text(x + 19, 40, label)]
-    yield 46, legend
+    legend += [*_key(8, 40, "call", _CALLS), *_key(148, 40, "stored event", _OURS)]
+    legend += [*_key(8, 57, "unanswered calls", _UNANSWERED), *_key(148, 57, "stored events lost", _LOST)]
+    yield 63, legend
     columns = list(dict.fromkeys(failure for cells in rows.values() for failure in cells))
     for setup, cells in rows.items():
         elements = [_title(setup), _text(36, 46, f"{top_s} s", "end"), _text(36, 46 + _CELL_HEIGHT, "0 s", "end")]
@@ -150,6 +152,10 @@ def failover(figures: Sequence[Figure]) -> Iterator[Panel]:
             elements.append(f'<g transform="translate({42 + column * (_CELL_WIDTH + 16)} 42)">{cell}</g>')
         yield _CELL_HEIGHT + 66, elements
     yield 22, [_text(WIDTH / 2, 14, "time of sending, in seconds after the failure", "middle")]
+
+
+def _key(x: int, y: int, label: str, colour: str) -> list[str]:
+    return [f'<rect x="{x}" y="{y - 7}" width="14" height="5" fill="{colour}"/>', _text(x + 19, y, label)]
 
 
 def _failover_cell(failure: str, calls: Figure, stored: Figure, top_s: float) -> Iterator[str]:
@@ -162,13 +168,27 @@ def _failover_cell(failure: str, calls: Figure, stored: Figure, top_s: float) ->
     for seconds in range(0, _LAST_S, 5):
         yield f'<line x1="{x_of(seconds)}" x2="{x_of(seconds)}" y2="{_CELL_HEIGHT}"/>'
         yield _text(x_of(seconds), _CELL_HEIGHT + 20, str(seconds), "middle")
-    for start, end, _ in stored.spans:
-        if _FIRST_S <= start < _LAST_S:
-            width = x_of(end) - x_of(start) + 0.5  # neighbours overlap, or seams would show
-            yield f'<rect x="{x_of(start)}" y="{_CELL_HEIGHT + 3}" width="{width}" height="5" fill="{_LOST}"/>'
+    for figure, colour, y in ((calls, _UNANSWERED, 0), (stored, _LOST, _CELL_HEIGHT + 3)):
+        for start, end, _ in figure.spans:
+            if _FIRST_S <= start < _LAST_S:
+                width = x_of(end) - x_of(start) + 0.5  # neighbours overlap, or seams would show
+                yield f'<rect x="{x_of(start)}" y="{y}" width="{width}" height="5" fill="{colour}"/>'
     for figure, colour, width in ((calls, _CALLS, 3.4), (stored, _OURS, 1.6)):  # they often coincide
         shown = [(at, wait) for at, wait in figure.points if _FIRST_S <= at <= _LAST_S]
-        yield _curve(((x_of(at), _CELL_HEIGHT * (1 - wait / top_s)) for at, wait in shown), colour, width)
+        for piece in _split_at_gaps(shown):
+            yield _curve(((x_of(at), _CELL_HEIGHT * (1 - wait / top_s)) for at, wait in piece), colour, width)
+
+
+def _split_at_gaps(points: Sequence[tuple[float, float]]) -> list[list[tuple[float, float]]]:
+    """Split a curve, because a line across lost messages would show waits that no message had."""
+    pieces: list[list[tuple[float, float]]] = []
+    previous_at = -inf
+    for at, wait in points:
+        if at - previous_at > _GAP_S:
+            pieces.append([])
+        pieces[-1].append((at, wait))
+        previous_at = at
+    return pieces
 
 
 KINDS: Final[dict[str, Callable[[Sequence[Figure]], Iterator[Panel]]]] = {

@@ -13,19 +13,28 @@ from bench.figures.tables import number
 Medians = dict[tuple[str, str], float]  # (`FAILURE: SETUP`, case) -> its rounded median
 
 _FAILURES: Final = ("Planned restart", "Crash", "Power failure")
-# The failures and cases whose times the table shows. Only in a crash do stored events wait much longer than calls.
-_WAITS: Final = (
-    ("Planned restart", "Slowest call"),
-    ("Crash", "Slowest call"),
-    ("Crash", "Slowest stored event"),
-    ("Power failure", "Slowest call"),
-)
-# Recorded name -> its label.
+# Failure -> the times that the table shows. Only in a crash do stored events wait much longer than calls.
+_WAITS: Final = {
+    "Planned restart": ("Slowest call",),
+    "Crash": ("Slowest call", "Slowest stored event"),
+    "Power failure": ("Slowest call",),
+}
+# Failure -> the counts that the table shows. The chart has all of them.
+_COUNTS: Final = {
+    "Planned restart": ("Calls to retry", "Stored events lost"),
+    "Crash": (),
+    "Power failure": ("Calls to retry", "Stored events lost", "Plain events lost"),
+}
+# Recorded name -> its label. A setup without figures gets no column.
 _SETUPS: Final = {
     "Wampha, own client": "Wampha, own client",
-    "Wampha, Autobahn": "Wampha, Autobahn",
-    "Crossbar.io, Autobahn": "Crossbar.io",
-    "NATS, nats-py": "NATS",
+    "Wampha, Autobahn with the layer": "Wampha, Autobahn + layer",
+    "Wampha, default Autobahn": "Wampha, default Autobahn",
+    "Crossbar.io, tuned Autobahn": "Crossbar.io, tuned Autobahn",
+    "NATS, tuned nats-py": "NATS, tuned client",
+    "Wampha, Autobahn": "Wampha, tuned Autobahn",
+    "Crossbar.io, Autobahn": "Crossbar.io, tuned Autobahn",
+    "NATS, nats-py": "NATS, tuned client",
 }
 _LOSSES: Final = {
     "Calls to retry": "calls to retry",
@@ -45,7 +54,7 @@ def chart(figures: Sequence[Figure]) -> str:
     medians = _medians(figures)
     groups: dict[str, dict[str, list[float]]] = {failure: {} for failure in _FAILURES}
     for failure, rows in groups.items():
-        for setup, label in _SETUPS.items():
+        for setup, label in _measured_setups(medians).items():
             rows[label] = [medians[f"{failure}: {setup}", case] for case in _LOSSES]
     return plots.image(plots.bar_columns("Fewer is better", list(_LOSSES.values()), groups))
 
@@ -54,14 +63,30 @@ def _medians(figures: Sequence[Figure]) -> Medians:
     return {(each.name, each.case): summary.two_digits(each.value) for each in figures if each.value is not None}
 
 
+def _measured_setups(medians: Medians) -> dict[str, str]:
+    recorded = {name.partition(": ")[2] for name, _ in medians}
+    return {setup: label for setup, label in _SETUPS.items() if setup in recorded}
+
+
 def _table(medians: Medians) -> Iterator[str]:
-    yield _row("Median of three rounds", list(_SETUPS.values()))
-    yield "|---" + "|--:" * len(_SETUPS) + "|"
-    for failure, case in _WAITS:
-        waits_s = [medians[f"{failure}: {setup}", f"{case}, s"] for setup in _SETUPS]
-        yield _row(f"{failure}: {case.lower()}", [f"{number(each)}&nbsp;s" for each in waits_s])
-    for case, label in _LOSSES.items():
-        yield _row(f"Power failure: {label}", [number(medians[f"Power failure: {setup}", case]) for setup in _SETUPS])
+    setups = _measured_setups(medians)
+    yield _row("Median of three rounds", list(setups.values()))
+    yield "|---" + "|--:" * len(setups) + "|"
+    for failure in _FAILURES:
+        names = [f"{failure}: {setup}" for setup in setups]
+        for case in _WAITS[failure]:
+            yield _row(f"{failure}: {case.lower()}", [_wait(medians, name, case) for name in names])
+        for case in _COUNTS[failure]:
+            yield _row(f"{failure}: {_LOSSES[case]}", [number(medians[name, case]) for name in names])
+
+
+def _wait(medians: Medians, name: str, case: str) -> str:
+    """Format a time. An unanswered call has none, so the slowest call's time alone would hide it."""
+    cell = f"{number(medians[name, f'{case}, s'])}&nbsp;s"
+    unanswered = medians.get((name, "Unanswered calls"))
+    if case == "Slowest call" and unanswered:
+        return f"{cell}, and {number(unanswered)}&nbsp;unanswered"
+    return cell
 
 
 def _row(label: str, cells: Sequence[str]) -> str:

@@ -9,7 +9,6 @@ The case `bystanders` puts both clients on healthy nodes, and a busy backend on 
 from __future__ import annotations
 
 import asyncio
-import itertools
 import sys
 import time
 from collections import defaultdict
@@ -19,7 +18,7 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from bench.rig.brokers import Nats
+from bench.rig import brokers
 from bench.rig.command import Report
 from bench.rig.errors import BenchError
 from bench.rig.process import new_directory
@@ -31,21 +30,21 @@ from bench.scenarios.failover_clients import (
     PING_S,
     PLAIN,
     STORED,
-    Client,
     PackageClient,
     install_nats_py,
 )
+from bench.scenarios.failover_pair import Pair
 from bench.scenarios.failover_servers import (
     CRASH,
     POWER,
     RESTART,
+    BalancedWamphaServers,
     CrossbarServers,
     ImpatientWamphaServers,
     NatsServers,
     Servers,
     WamphaServers,
 )
-from bench.scenarios.failover_tally import Message, Tally
 from bench.scenarios.recorder import Recorder
 from bench.scenarios.setup import Setup
 from tests.chaos.mass import run_on_clients_host
@@ -55,76 +54,11 @@ from tests.support import profiles, releases
 
 FAILURES: Final = {"restart": RESTART, "crash": CRASH, "power": POWER}  # by the name of their case
 ROUNDS: Final = 3
-EVERY_S: Final = 0.1  # each client sends one message of each kind, and repeats a failed one, after this time
 CALM_S: Final = 2.0  # of traffic before the failure, and after the node's return
 DOWN_S: Final = 12.0  # from the failure to the node's next start
-PATIENCE_S: Final = 30.0  # for the first messages and the last ones
 BUSY_S: Final = 4.0  # of measuring the backend's rate
 BYSTANDER_GOAL_S: Final = 1.5
 RATE_GOAL: Final = 0.9  # of the last release's rate
-_PROBE: Final = -1  # the number of a message that is not counted
-_names: Final = (f"client{number}" for number in itertools.count())
-
-
-class Pair:
-    """The two clients of one library in one trial, and their messages."""
-
-    def __init__(
-        self, library: type[Client], addresses: Sequence[str], kinds: Sequence[str] = (PLAIN, CALL, STORED)
-    ) -> None:
-        """One client starts at the first address, and the other at the last."""
-        self.tallies: Final = {kind: Tally() for kind in kinds}
-        self.failed_at = 0.0
-        self._clients: Final = [library(next(_names), order, self._arrived) for order in (addresses, addresses[::-1])]
-        self._catches_up: Final = library.catches_up
-        self._sending: Final[list[asyncio.Task[None]]] = []
-
-    async def open(self) -> None:
-        """Connect, and wait until the clients can call each other."""
-        async with asyncio.timeout(PATIENCE_S):
-            for client in self._clients:
-                await client.open()
-            for sender, receiver in itertools.permutations(self._clients):
-                await self._send(sender, receiver, CALL, _PROBE, Message(0))
-
-    async def talk(self) -> None:
-        """Send on schedule until canceled, without waiting for answers."""
-        due = time.monotonic()
-        for sender, receiver in itertools.cycle(itertools.permutations(self._clients)):
-            for kind, tally in self.tallies.items():
-                message = Message(time.monotonic())
-                number = len(tally.messages)
-                tally.messages.append(message)
-                self._sending.append(asyncio.create_task(self._send(sender, receiver, kind, number, message)))
-            due += EVERY_S / len(self._clients)
-            await asyncio.sleep(due - time.monotonic())
-
-    async def close(self) -> None:
-        """Wait for the last messages, and disconnect. Raises TimeoutError if a request never succeeds."""
-        await asyncio.wait_for(asyncio.gather(*self._sending), PATIENCE_S)
-        deadline = time.monotonic() + PATIENCE_S
-        while self._catches_up and self.tallies[STORED].lost() and time.monotonic() < deadline:
-            await asyncio.sleep(EVERY_S)
-        await asyncio.sleep(0.5)  # for events on their way
-        for client in self._clients:
-            await asyncio.wait_for(client.close(), PATIENCE_S)
-
-    async def _send(self, sender: Client, receiver: Client, kind: str, number: int, message: Message) -> None:
-        """Send a plain event once. Repeat a call or a stored event until it succeeds."""
-        while True:
-            try:
-                await sender.send(kind, receiver.name, number)
-                break
-            except sender.errors:
-                message.has_failed = True
-            if kind == PLAIN:
-                return
-            await asyncio.sleep(EVERY_S)
-        if kind == CALL:
-            message.arrivals.append(time.monotonic())
-
-    def _arrived(self, kind: str, number: int) -> None:
-        self.tallies[kind].messages[number].arrivals.append(time.monotonic())
 
 
 async def _trial(servers: Servers, failure: str, *, start_s: float, before_s: float) -> dict[str, Pair]:
@@ -159,7 +93,8 @@ def _add_figures(report: Report, name: str, rounds: Sequence[Pair]) -> None:
         figure = report.add(name, [round(pair.tallies[kind].longest_wait_s(), 3) for pair in rounds], case=case)
         figure.points = shown.tallies[kind].waits(shown.failed_at)
         figure.spans = shown.tallies[kind].losses(shown.failed_at)
-    report.add(name, [each.failed() for each in calls], case="Calls to retry")
+    report.add(name, [each.to_retry() for each in calls], case="Calls to retry")
+    report.add(name, [each.lost() for each in calls], case="Unanswered calls")
     report.add(name, [each.lost() for each in plain], case="Plain events lost")
     report.add(name, [each.lost() for each in stored], case="Stored events lost")
     report.add(name, [each.duplicated() for each in stored], case="Stored events duplicated")
@@ -254,11 +189,20 @@ def measure(setup: Setup, record: Recorder) -> None:
         _measure_bystanders(record, rounds)
 
 
+def _wampha(cluster: HostCluster, record: Recorder) -> WamphaServers:
+    """Return Wampha's servers with HAProxy, or record that it is missing."""
+    if not brokers.program("haproxy"):
+        record.absent("default Autobahn", "on Debian: apt-get install haproxy")
+        return WamphaServers(cluster)
+    record.report.software.append(f"HAProxy {brokers.version('haproxy', '-v')}")
+    return BalancedWamphaServers(cluster)
+
+
 def _measure_beside_peers(setup: Setup, record: Recorder, failures: Sequence[str], rounds: int) -> None:
     with HostCluster(new_directory()) as cluster:  # its network also ends the peers
-        products: list[Servers] = [WamphaServers(cluster)]
+        products: list[Servers] = [_wampha(cluster, record)]
         for peer in setup.peers:
-            if isinstance(peer, Nats):
+            if isinstance(peer, brokers.Nats):
                 install_nats_py()
                 record.report.software.append(f"nats-py {NATS_PY_VERSION}")
                 products.append(NatsServers(cluster.network))

@@ -1,20 +1,13 @@
-"""The client libraries of `failover.py` behind one interface. Most leave a silent node after 6 to 8 s."""
+"""The interface of the clients in `failover.py`, Wampha's own client, and that of NATS."""
 
 from __future__ import annotations
 
 import asyncio
-import logging
 import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, Final
-
-from autobahn.asyncio.component import Component
-from autobahn.exception import Disconnected
-from autobahn.wamp.exception import Error
-from autobahn.wamp.protocol import ApplicationSession
-from autobahn.wamp.types import PublishOptions, RegisterOptions
 
 from bench.rig.routers import REPOSITORY, output
 from tests.support.nodes import REALM
@@ -44,6 +37,7 @@ class Client(ABC):
 
     errors: tuple[type[Exception], ...]  # that a failover may cause in `send`
     catches_up = True  # it fetches the stored events that it has missed
+    may_hang = False  # its library leaves the requests of a lost connection pending forever
 
     def __init__(self, name: str, addresses: Sequence[str], on_event: Callable[[str, int], None]) -> None:
         """It tries the `addresses` in order. `on_event` gets each event's kind and number."""
@@ -64,7 +58,11 @@ class Client(ABC):
         """Disconnect."""
 
 
-async def _work(_: object) -> None:
+Library = Callable[[str, Sequence[str], Callable[[str, int], None]], Client]  # takes the arguments of `Client`
+
+
+async def work(_: object) -> None:
+    """Be the procedure of each client."""
     await asyncio.sleep(WORK_S)
 
 
@@ -84,7 +82,7 @@ class PackageClient(Client):
         self._client.start()
         for kind in (PLAIN, STORED):
             await self._client.subscribe(f"{kind}.{self.name}", self._receive, on_missed=lambda: None).ready()
-        await self._client.register(f"{CALL}.{self.name}", _work, replace=True).ready()
+        await self._client.register(f"{CALL}.{self.name}", work, replace=True).ready()
 
     def _receive(self, event: Any) -> None:
         self._on_event(*event.args)
@@ -99,75 +97,10 @@ class PackageClient(Client):
         await self._client.close()
 
 
-class AutobahnClient(Client):
-    """Autobahn's `Component`, with the fixes of docs/build/libraries.md. Requests wait while it has no session."""
-
-    errors = (Error, Disconnected, TimeoutError)
-    catches_up = False
-    attempt_s: float | None = None
-    ping_s = PING_S
-    ping_timeout_s = PING_S * PINGS_MISSED
-
-    async def open(self) -> None:
-        logging.getLogger("autobahn").setLevel(logging.CRITICAL)  # it logs each lost connection and canceled call
-        pings = {"autoPingInterval": self.ping_s, "autoPingTimeout": self.ping_timeout_s}
-        settings = {"max_retries": -1, "max_retry_delay": 1, "serializers": ["json"], "options": pings}
-        transports = [{"url": f"ws://{address}/ws", **settings} for address in self._addresses]
-        self._joined = asyncio.Event()
-        self._component = Component(transports=transports, realm=REALM)
-        self._component.on("join", self._join)
-        self._component.on("leave", self._leave)
-        self._done = self._component.start(asyncio.get_running_loop())
-        await self._joined.wait()
-
-    async def _join(self, session: ApplicationSession, _details: object) -> None:
-        self._session = session
-        await asyncio.gather(
-            session.subscribe(self._on_event, f"{PLAIN}.{self.name}"),
-            session.subscribe(self._on_event, f"{STORED}.{self.name}"),
-            session.register(_work, f"{CALL}.{self.name}", RegisterOptions(force_reregister=True)),
-        )
-        self._joined.set()
-
-    def _leave(self, session: ApplicationSession, _details: object) -> None:
-        self._joined.clear()
-        ApplicationSession.onDisconnect(session)  # fails the pending requests
-
-    async def send(self, kind: str, receiver: str, number: int) -> None:
-        await self._joined.wait()
-        uri = f"{kind}.{receiver}"
-        if kind == PLAIN:
-            self._session.publish(uri, kind, number)
-            return
-        if kind == CALL:
-            answer = self._session.call(uri, number)
-        else:
-            answer = self._session.publish(uri, kind, number, options=PublishOptions(acknowledge=True))
-        answer.add_done_callback(asyncio.Future.exception)  # or asyncio would log an error that follows the timeout
-        await asyncio.wait_for(asyncio.shield(answer), self.attempt_s)
-
-    async def close(self) -> None:
-        self._component.stop()
-        await self._done
-
-
 class ImpatientPackageClient(PackageClient):
     """The package with the heartbeat that the manual gives for `cluster.dead_after_s`."""
 
     heartbeat_s = 0.5
-
-
-class ImpatientAutobahnClient(AutobahnClient):
-    """Autobahn with the pings that the manual gives for `cluster.dead_after_s`."""
-
-    ping_s = 1
-    ping_timeout_s = 1
-
-
-class CrossbarClient(AutobahnClient):
-    """Autobahn with a timeout, because a call over a dead router link may get no answer."""
-
-    attempt_s = ATTEMPT_S
 
 
 class NatsPyClient(Client):
@@ -205,7 +138,7 @@ class NatsPyClient(Client):
         self._answers.append(asyncio.create_task(self._answer(request)))
 
     async def _answer(self, request: Any) -> None:
-        await _work(request)
+        await work(request)
         with suppress(*self.errors):
             await request.respond(b"")
 

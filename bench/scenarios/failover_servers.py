@@ -6,27 +6,32 @@ import os
 import signal
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
+from functools import partial
 from typing import Final
 
 from bench.peers.stored_load import NatsClient
 from bench.rig.brokers import Nats
+from bench.rig.process import Peer
 from bench.rig.routers import Crossbar
 from bench.scenarios import crossbar_links
+from bench.scenarios import failover_autobahn as autobahn
 from bench.scenarios import failover_clients as clients
 from tests.chaos.namespaces import Network
 from tests.chaos.nodes import PEER_PORT, HostCluster
+from tests.integration import proxies
 from tests.support.nodes import ALL_RIGHTS, START_S, NodeProcess, eventually
 
 RESTART: Final = "Planned restart"
 CRASH: Final = "Crash"
 POWER: Final = "Power failure"
 _ANY_ADDRESS: Final = "0.0.0.0"  # of the node's own network namespace
+_MONITORING_PORT: Final = 9180  # the manual's HAProxy checks it
 
 
 class Servers(ABC):
     """The nodes of one product. All methods block."""
 
-    libraries: Mapping[str, type[clients.Client]]  # label in the table -> its client
+    libraries: dict[str, clients.Library]  # label in the table -> its client
 
     def __init__(self, network: Network, nodes: Mapping[str, NodeProcess]) -> None:
         self.nodes: Final = nodes  # name of a host -> its node
@@ -67,7 +72,11 @@ class WamphaServers(Servers):
 
     def __init__(self, cluster: HostCluster) -> None:
         super().__init__(cluster.network, cluster.nodes)
-        self.libraries = {"Wampha, own client": clients.PackageClient, "Wampha, Autobahn": clients.AutobahnClient}
+        self.libraries = {
+            "Wampha, own client": clients.PackageClient,
+            "Wampha, Autobahn with the layer": autobahn.LayerClient,
+            "Wampha, tuned Autobahn": autobahn.TunedAutobahnClient,
+        }
         self._cluster: Final = cluster
         principal = {"ticket": clients.LOGIN, "role": ALL_RIGHTS["name"]}
         for node in cluster:
@@ -81,6 +90,33 @@ class WamphaServers(Servers):
         return self._cluster.leader().name
 
 
+class BalancedWamphaServers(WamphaServers):
+    """The same with the manual's HAProxy on a further host. Only Autobahn with default settings connects through it."""
+
+    def __init__(self, cluster: HostCluster) -> None:
+        super().__init__(cluster)
+        self._host: Final = cluster.network.add("haproxy")
+        self._haproxy: Final = Peer("haproxy", proxies.answers)
+        addresses = {name: self.address(name) for name in self.nodes}
+        site = proxies.Site(self._haproxy.directory, _ANY_ADDRESS, self._haproxy.port, list(addresses.values()))
+        self._haproxy.command = proxies.haproxy(site)
+        balancer = autobahn.LoadBalancer(f"{self._host.address}:{site.port}", addresses)
+        self.libraries["Wampha, default Autobahn"] = partial(autobahn.DefaultAutobahnClient, balancer=balancer)
+        trusted = {"addresses": [self._host.address], "header": "proxy-protocol"}
+        for node in cluster:
+            node.settings["listeners"][0]["trusted_proxies"] = trusted
+            node.settings["monitoring"] = {"endpoint": f"tcp:{_MONITORING_PORT}"}
+            node.settings["realms"][0]["session_details"] = "crossbar"  # so that WELCOME names the node
+
+    def start(self, *hosts: str) -> None:
+        """Start these nodes, and then HAProxy unless it runs."""
+        super().start(*hosts)
+        if not self._haproxy.running():
+            with self._host.inside():
+                self._haproxy.launch()
+                self._haproxy.wait_until_serving()
+
+
 class ImpatientWamphaServers(WamphaServers):
     """The same with the manual's lines for a shorter power failure."""
 
@@ -88,7 +124,7 @@ class ImpatientWamphaServers(WamphaServers):
         super().__init__(cluster)
         self.libraries = {
             "Wampha with short timeouts, own client": clients.ImpatientPackageClient,
-            "Wampha with short timeouts, Autobahn": clients.ImpatientAutobahnClient,
+            "Wampha with short timeouts, tuned Autobahn": autobahn.ImpatientAutobahnClient,
         }
         for node in cluster:
             node.settings["cluster"]["dead_after_s"] = 2
@@ -101,7 +137,7 @@ class CrossbarServers(Servers):
         addresses = [network.add(host).address for host in crossbar_links.NODES]
         nodes = crossbar_links.nodes(Crossbar(interface=_ANY_ADDRESS), addresses)
         super().__init__(network, dict(zip(crossbar_links.NODES, nodes, strict=True)))
-        self.libraries = {"Crossbar.io, Autobahn": clients.CrossbarClient}
+        self.libraries = {"Crossbar.io, tuned Autobahn": autobahn.CrossbarClient}
 
     def victim(self) -> str:
         return crossbar_links.NODES[0]
@@ -123,7 +159,7 @@ class NatsServers(Servers):
                 ping_interval=f"{clients.PING_S}s",
             )
         super().__init__(network, nodes)
-        self.libraries = {"NATS, nats-py": clients.NatsPyClient}
+        self.libraries = {"NATS, tuned nats-py": clients.NatsPyClient}
 
     def victim(self) -> str:
         return eventually(self._leader_of_whole_stream, START_S, "three current replicas", poll_s=0.5)

@@ -27,8 +27,9 @@ class Tally:
     def lost(self) -> int:
         return sum(not each.arrivals for each in self.messages)
 
-    def failed(self) -> int:
-        return sum(each.has_failed for each in self.messages)
+    def to_retry(self) -> int:
+        """Count the messages that their sender would have to send again: after an error, or because none arrived."""
+        return sum(each.has_failed or not each.arrivals for each in self.messages)
 
     def duplicated(self) -> int:
         return sum(len(each.arrivals) > 1 for each in self.messages)

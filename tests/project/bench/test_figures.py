@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.figures import page, results, summary
+from bench.figures import page, plots, readme, results, summary
 from bench.figures.results import Figure, Peer, Run, Value
 from bench.figures.tables import Tables, number
 from bench.rig import command
@@ -121,6 +121,11 @@ def test_both_pages_name_the_defaults_of_a_run(defaults: str, words: str) -> Non
     assert f"recorded {words}" in made[page.USERS_PAGE]
 
 
+def _most(figure: Figure) -> float:
+    """Return the highest value of all rounds. Equal rounds have no range."""
+    return max(figure.range or [figure.value])
+
+
 def test_the_conclusions_of_the_readme_follow_from_the_failovers() -> None:
     failovers = {(each.name, each.case): each for each in FIGURES if each.benchmark == "failover"}
     above_zero = [key for key, each in failovers.items() if each.value or each.range]
@@ -128,11 +133,41 @@ def test_the_conclusions_of_the_readme_follow_from_the_failovers() -> None:
     unharmed = {name.partition(": ")[2] for name, case in failovers if case == "Calls to retry"} - harmed
     assert unharmed == {"Wampha, own client", "Wampha with short timeouts, own client"}
 
-    _, most = failovers["Crash: Wampha, own client", "Plain events lost"].range
+    most = _most(failovers["Crash: Wampha, own client", "Plain events lost"])
     nats = "Crash: NATS, nats-py"
-    _, most_of_nats = failovers[nats, "Plain events lost"].range
+    most_of_nats = _most(failovers[nats, "Plain events lost"])
     assert f"up to {most:g} plain events, and NATS up to {most_of_nats:g}." in page.README.read_text()
     assert failovers[nats, "Slowest call, s"].value < failovers["Crash: Wampha, own client", "Slowest call, s"].value
+
+
+def _failovers(setup: str, *, unanswered: int) -> list[Figure]:
+    values = {"Slowest call, s": 2.5, "Slowest stored event, s": 1, "Unanswered calls": unanswered}
+    values |= dict.fromkeys(("Calls to retry", "Stored events lost", "Plain events lost"), 7)
+    names = [f"{failure}: {setup}" for failure in ("Planned restart", "Crash", "Power failure")]
+    return [Figure(name=name, case=case, value=value) for name in names for case, value in values.items()]
+
+
+def test_the_readme_has_a_column_for_each_measured_client_and_shows_unanswered_calls_beside_the_time() -> None:
+    figures = _failovers("Wampha, default Autobahn", unanswered=3) + _failovers("Wampha, own client", unanswered=0)
+    lines = readme.filled("<!-- failover --><!-- end -->", figures).splitlines()
+    assert "| Median of three rounds | Wampha, own client | Wampha, default Autobahn |" in lines
+    assert "| Crash: slowest call | 2.5&nbsp;s | 2.5&nbsp;s, and 3&nbsp;unanswered |" in lines
+    assert "| Crash: slowest stored event | 1&nbsp;s | 1&nbsp;s |" in lines
+
+
+def test_the_plot_of_a_failover_marks_unanswered_calls_in_the_colour_of_its_legend() -> None:
+    calls = Figure(name="Crash: a client", points=[(0, 1)], spans=[(0, 0.25, "lost"), (1, 1.25, "lost")])
+    stored = Figure(name=calls.name, points=[(0, 1)])
+    image = plots.image(plots.failover([calls, stored]))
+    (colour,) = re.findall(r'(fill="#\w+")/><text[^>]*>unanswered calls<', image)
+    assert image.count(colour) == 1 + len(calls.spans)
+
+
+def test_the_plot_of_a_failover_draws_no_line_where_no_message_arrived() -> None:
+    calls = Figure(name="Crash: a client", points=[(0, 1), (0.25, 1), (0.5, 1)])
+    stored = Figure(name=calls.name, points=[(0, 1), (0.25, 1), (9, 1), (9.25, 1)])
+    curves = re.findall(r'<polyline points="([^"]*)"', plots.image(plots.failover([calls, stored])))
+    assert [len(each.split()) for each in curves] == [3, 2, 2]
 
 
 def test_the_page_and_the_plot_round_alike_and_the_page_admits_a_busy_machine() -> None:

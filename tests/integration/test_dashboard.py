@@ -278,12 +278,12 @@ def test_failed_calls_and_refusals_are_shown_with_their_causes(nodes: Watched, b
         assert bob.value(f"{ROWS}[0][9]").endswith("s"), "its mean duration"
     assert f'wampha_call_outcomes_total{{outcome="error"}} {rounds}.0' in nodes.metrics("c")
     with pytest.raises(Exception, match="no_such_realm"):
-        Session(nodes.cluster["c"].port, realm="misspelled")
+        Session(nodes.cluster["c"].port, realm="`misspelled`")
     activate(bob, "#list a.warn")
     assert "private" not in shows(bob, "#failures-calls", "shop.sold_out")
     go(bob, "failures")
     assert " on c" in shows(bob, "#failures-unregistered", "shop.<img/src=x>").replace("\n", " ")
-    shows(bob, "#failures-logins", "There is no realm 'misspelled' here.")
+    shows(bob, "#failures-logins", "There is no realm '`misspelled`' here.")
     assert bob.value("document.querySelectorAll('main img').length") == 0
 
 
@@ -307,7 +307,7 @@ def test_a_trace_covers_all_workers_and_shows_names_as_text(nodes: Watched, bob:
         stack.enter_context(nodes.cluster["a"].session()).publish(topic, eligible_authid=[HOSTILE])
         for each in subscribers:
             shows(bob, "#feed", f"(session {each.id})")
-        assert "`" not in shows(bob, "#feed", "not delivered, because eligible_authid lists only '<img src=x")
+        shows(bob, "#feed", "not delivered, because `eligible_authid` lists only '<img src=x")
         assert topic in bob.value("document.querySelector('#feed').textContent")
         assert bob.value("document.querySelectorAll('#feed :is(b, img, script)').length") == 0
         activate(bob, "#watch-stop")
@@ -469,6 +469,20 @@ def test_a_command_logs_in_over_https(tmp_path: Path) -> None:
         ) as line:
             line.sendall(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n")
             assert line.recv(12) == b"HTTP/1.1 200"
+
+
+def test_a_restart_is_shown_as_a_planned_stop(nodes: Watched, alice: Page, tmp_path: Path) -> None:
+    nodes.cluster["b"].stop()
+    shows(alice, "[data-node=b]", "has stopped cleanly")
+    shows(alice, "#verdict", "2 of 3 nodes are ready · planned stop of b")
+    shows(alice, "#notes", "b: planned stop")
+    assert alice.value("document.querySelector('#problems').hidden")
+    nodes.cluster["b"].launch().wait_until_serving()
+    shows(alice, "#verdict", "All 3 nodes are ready")
+    alice.wait_for("document.querySelector('#stops').innerText.includes('b: planned stop')", within_s=20)
+    login = ("--url", f"http://127.0.0.1:{nodes.ports['a']}", "--authid", "alice", "--ticket", "alice's")
+    with commands(tmp_path) as wampha:
+        assert "b: planned stop" in wampha("problems", *login).out.partition("EVENT")[2]
 
 
 def test_a_note_on_affected_clients_shows_a_hostile_name_as_text(nodes: Watched, alice: Page) -> None:

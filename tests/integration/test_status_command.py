@@ -93,7 +93,7 @@ def test_any_node_shows_the_cluster_and_its_failures(watched: Cluster, wampha: C
         START_S,
         "the others notice that a voter is missing",
     )
-    assert "b: this voter is down or unreachable; start it, or check all logs for a refused link" in left.out
+    assert "b: this voter has stopped cleanly, and is not back yet" in left.out
     done = gone.done()
     assert done.code == Exit.UNREACHABLE and "connection refused" in done.err
 

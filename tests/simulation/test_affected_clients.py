@@ -126,18 +126,29 @@ def test_throttled_client_is_named_and_listed_first(start: Start, topic: str) ->
     shop.user("backend")
     if "/" in topic:
         lamp = shop.lamp()
-        for _ in range(40):
+        for _ in range(80):
             lamp.publish(topic)
     else:
-        shop.user("annie").pipeline(*[[PUBLISH, {}, topic]] * 40)
+        shop.user("annie").pipeline(*[[PUBLISH, {}, topic]] * 80)
     shop.user("guard")
-    shop.run(3)
+    shop.run(8)
+    assert shop.notes() == {}
+    shop.run(4)
     assert shop.notes() == {"clients_throttled": ("annie", topic)}
     rows = shop.get("/sessions?sort=throttled")["sessions"]
     assert [row["throttled"] for row in rows] == [True, False, False]
     assert rows[0]["authid"] == "annie"
     shop.run(10)
     assert not any(row["throttled"] for row in shop.get("/sessions")["sessions"])
+
+
+def test_short_bursts_do_not_add_up(start: Start) -> None:
+    shop = start()
+    annie = shop.user("annie")
+    for _ in range(4):
+        annie.pipeline(*[[PUBLISH, {}, "shop.news"]] * 40)
+        shop.run(15)
+    assert shop.notes() == {}
 
 
 def test_pause_is_shown_while_it_lasts(start: Start) -> None:
@@ -233,10 +244,22 @@ def test_each_takeover_of_an_mqtt_client_id_counts_once(start: Start, options: d
         shop.lamp(**options).disconnect()
         shop.run(0.1)
     assert shop.notes() == {}
-    for _ in range(4):
+    for _ in range(10):
         shop.lamp(**options)
+    assert shop.notes() == {}
+    shop.lamp(**options)
     (note,) = shop.get("/status")["disruptions"]
-    assert (note["kind"], note["count"]) == ("sessions_replaced", 3)
+    assert (note["kind"], note["count"]) == ("sessions_replaced", 10)
+    assert "Largest user: 'annie' with client id 'lamp' in realm 'realm1' (10 times)" in note["message"]
+
+
+@pytest.mark.parametrize(("client_ids", "kinds"), [("abc", set()), (["", "", ""], {"clients_silent"})])
+def test_devices_with_one_login_count_separately_if_they_have_ids(start: Start, client_ids: Any, kinds: Any) -> None:
+    shop = start()
+    for client_id in client_ids:
+        shop.device("v0", client_id, username="annie", password="pw", keep_alive=1)
+    shop.run(4)
+    assert shop.notes().keys() == kinds
 
 
 def test_bridge_refusals_hide_the_path(start: Start) -> None:

@@ -46,6 +46,7 @@ class User(NamedTuple):
 
     realm: str
     authid: str
+    client_id: str = ""  # distinguishes the devices that share a login
 
 
 UNKNOWN_USER: Final = User("", "")
@@ -111,14 +112,14 @@ class Disruptions:
         self._minutes: Final[dict[Reason, deque[_Minute]]] = {}  # reason -> its minutes, oldest first
         self._now: Final = now
 
-    def add(self, reason: Reason, who: Identity, uri: str, cause: str) -> None:
+    def add(self, reason: Reason, who: Identity, uri: str, cause: str, client_id: str = "") -> None:
         now = self._now()
         if reason not in self._minutes:
             self._minutes[reason] = deque(maxlen=FRESH_MINUTES)
         minutes = self._minutes[reason]
         if not minutes or now - minutes[-1].began_at >= _MINUTE_S:
             minutes.append(_Minute(now))
-        user = User(who.realm[:DISRUPTION_TEXT_MAX], who.authid[:DISRUPTION_TEXT_MAX])
+        user = User(who.realm[:DISRUPTION_TEXT_MAX], who.authid[:DISRUPTION_TEXT_MAX], client_id[:DISRUPTION_TEXT_MAX])
         minutes[-1].add(user, uri[:DISRUPTION_TEXT_MAX], cause[: 2 * DISRUPTION_TEXT_MAX])
         minutes[-1].last_at = now
 

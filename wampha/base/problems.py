@@ -48,7 +48,7 @@ class Problem(NamedTuple):
     """A condition that needs an operator's attention. `kind` and `subject` identify it while its message changes."""
 
     kind: str  # a constant such as "journal_damaged"; it becomes a metric label
-    message: str  # the fault, its cause and the remedy; the status puts the node's name in front
+    message: str  # the fault, its cause and the remedy, without the node's name; a client's string must be `quoted`
     subject: str = ""  # distinguishes problems of one kind, such as the name of a peer or a file
 
 
@@ -61,12 +61,13 @@ class Problems:
         self._sources: Final[list[Callable[[], Iterable[Problem]]]] = []
         self.disruptions: Final = Disruptions(now)
 
-    def count(self, reason: Reason, who: Identity, uri: str = "", cause: str = "") -> None:
+    def count(self, reason: Reason, who: Identity, uri: str = "", cause: str = "", *, client_id: str = "") -> None:
         """Count one close, pause, refusal or loss. If it is repeated, the status shows a note for some minutes.
 
         Only those who may see clients see `who`, `uri` and `cause`. These must contain no payload or secret.
+        Each `client_id` of a user is counted separately.
         """
-        self.disruptions.add(reason, who, uri, cause)
+        self.disruptions.add(reason, who, uri, cause, client_id)
 
     def report(self, kind: str, message: str, subject: str = "", *, for_s: float = math.inf) -> None:
         """Show a problem in the node's status until `clear` is called or `for_s` seconds have passed.
@@ -111,6 +112,11 @@ def separate_kinds(*, has_defaults: bool) -> frozenset[str]:
 def in_realms(count: int) -> str:
     """Return the words that follow a template's name in a message about `count` of its realms."""
     return f" (in {count} realms)" if count > 1 else ""
+
+
+def quoted(name: str) -> str:
+    """Quote a client's string for a problem or note. Escape backticks too, because there they enclose a command."""
+    return repr(name).replace("`", "\\x60")
 
 
 def _first_of_each_kind(problems: Iterable[Problem]) -> Iterator[Problem]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache, partial
-from typing import Annotated, Any, Final, TypedDict, TypeVar, cast, get_type_hints
+from typing import Annotated, Any, Final, NotRequired, TypedDict, TypeVar, cast, get_type_hints
 
 LIFELINES_OFF: Final = "cluster.lifelines is off"  # a value of `LinkStatus.no_lifeline`
 
@@ -124,6 +124,7 @@ class ShareStatus(TypedDict):
 
     realm: str
     authid: str
+    client_id: NotRequired[str]  # release 0.14.0 lacks it
     count: int
     uri: str
     cause: str
@@ -256,6 +257,7 @@ class ClusterReport(TypedDict, total=False):
     leader: str | None
     term: int | None
     dead: list[dict[str, Any]]
+    stopped: list[str]  # the nodes that have just stopped cleanly, and are not ready again
     at_ms: int
     partial: bool
     missing: list[str]

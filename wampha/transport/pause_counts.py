@@ -20,6 +20,7 @@ from wampha.state.commands import Incarnation
 
 SAMPLED_CLIENTS_MAX: Final = 1000  # each takes some microseconds, on a node that may be overloaded
 _INTERVAL_S: Final = 1.0
+_BURST_S: Final = 10.0  # a rate limit is meant to spread a burst, so only a longer time at the limit counts
 _THROTTLED: Final = Reason(
     "clients_throttled",
     "clients sent faster than `session_messages_per_s` allows, so all their messages were delayed",
@@ -64,19 +65,23 @@ class PauseCounts:
         return self._counters.seconds() >= self._sampled_at + _INTERVAL_S
 
     def sample(self, paused: Mapping[_Client, Hashable]) -> None:
-        """Count the clients that have waited longest. Short pauses are normal, except for a rate limit.
+        """Count the clients that have waited longest. Short pauses are normal.
 
         `paused` maps each client to the object that it awaits, oldest first.
         """
         problems = self._counters.problems
         for client, awaited in islice(paused.items(), SAMPLED_CLIENTS_MAX):
             if isinstance(awaited, RateLimiter):
-                cause = f"its limit is {awaited.per_s:g} messages per second"
-                problems.count(_THROTTLED, client.user, uri_of(client.pending_message), cause)
+                self._count_throttled(client, awaited)
             elif id(client) in self._paused_before:
                 problems.count(_PAUSED, client.user, uri_of(client.pending_message), _cause_of(awaited))
         self._paused_before = set(map(id, paused))
         self._sampled_at = self._counters.seconds()
+
+    def _count_throttled(self, client: PausedClient, limiter: RateLimiter) -> None:
+        if limiter.throttled_s() >= _BURST_S:
+            cause = f"its limit is {limiter.per_s:g} messages per second"
+            self._counters.problems.count(_THROTTLED, client.user, uri_of(client.pending_message), cause)
 
 
 def _cause_of(awaited: Hashable) -> str:

@@ -23,6 +23,7 @@ class RecordingNode:
         self.name, self.node, self.reasons = name, cluster[name], list[str]()
         clock, self.queries = self.node.clock, self.node.router.cluster_queries
         clock.epoch_ms = 0
+        self.changes: dict[str, Any] = {}  # of its report
         self.events = RecentEvents(clock)
         self.history = History(
             ledger=self.node.ledger,
@@ -38,7 +39,8 @@ class RecordingNode:
     def report(self) -> dict[str, Any]:
         now = int(self.node.clock.now())
         figures = {"sessions": 7, "lag": 2, "barrier_lag": 3, "turns": {"total_s": 0.5}, "counters": {"calls": now}}
-        return {"name": self.name, "uptime_s": now, "ready": True, "serving": True, "reasons": self.reasons, **figures}
+        state = {"name": self.name, "uptime_s": now, "ready": True, "serving": True, "reasons": self.reasons}
+        return {**state, **figures, **self.changes}
 
     def cluster_fields(self) -> dict[str, Any]:
         return {"node": self.name, "voters": [], "at_ms": self.node.clock.wall_ms()}
@@ -102,6 +104,32 @@ def test_a_problem_between_two_samples_is_recorded_after_an_event() -> None:
     nodes["b"].reasons = []
     run(cluster, 9)
     assert nodes["a"].get("/problems")["problems"][0]["end_ms"] == 1010000
+
+
+def test_a_node_records_its_own_unreadiness_only_after_its_start() -> None:
+    cluster, nodes = recording("ab", "ab")
+    for node in nodes.values():
+        node.reasons = ["no lease"]
+        node.changes = {"ready": False, "uptime_s": 10}
+    run(cluster, 11)
+    assert nodes["a"].get("/problems")["problems"] == []
+    nodes["a"].changes["uptime_s"] = 130
+    nodes["b"].changes["ready"] = True
+    run(cluster, 10)
+    nodes["b"].changes["ready"] = False
+    run(cluster, 10)
+    for node in nodes.values():
+        ongoing = [each["message"] for each in node.get("/problems")["problems"] if each["end_ms"] is None]
+        assert sorted(ongoing) == ["a: no lease", "b: no lease"]
+
+
+def test_a_stopping_node_records_only_the_problems_that_its_stop_cannot_explain() -> None:
+    cluster, nodes = recording("a", "a")
+    nodes["a"].changes = {"stage": "leaving", "links": {"b": {"up": False}}, "log_lines_lost": 1}
+    run(cluster, 11)
+    found = nodes["a"].get("/problems")
+    assert ["cannot write its log" in each["message"] for each in found["problems"]] == [True]
+    assert found["planned_stops"] == []
 
 
 def test_a_dead_node_stays_until_the_operator_removes_it() -> None:

@@ -24,6 +24,8 @@ MISSING, UNAVAILABLE, CANCELED = "wamp.error.no_such_procedure", "wamp.error.una
 class Shop:
     """Three nodes with a caller on each, and copies of a backend on the nodes `homes`."""
 
+    procedure = "p"
+
     def __init__(self, homes="abc", *, invoke="roundrobin", concurrency=None, queue=None, **rule):
         self.cluster = Cluster("a", "b", "c")
         self.configure(queue, **rule)
@@ -39,7 +41,7 @@ class Shop:
         realm = rules_with(
             "realm1",
             dict.fromkeys(("user", "gateway"), Permissions((ALL,))),
-            procedures=(procedure_with("exact", "p", **rule),) if rule else procedures,
+            procedures=(procedure_with("exact", self.procedure, **rule),) if rule else procedures,
             role_limits={"user": RoleLimits(session_calls_max=10_000 if turns else None)},
             rest_after_errors=tuple(map(parse_stars, rest_after)),
         )
@@ -50,7 +52,7 @@ class Shop:
 
     def add(self, home, **options):
         copy = self.cluster[home].join(features=EVERYTHING)
-        copy.register("p", **self.options, **options)
+        copy.register(self.procedure, **self.options, **options)
         self.cluster.settle()
         assert isinstance(copy.client.sent.pop(0), Registered)
         self.copies.append(copy)
@@ -58,7 +60,7 @@ class Shop:
 
     def send(self, caller="a", **options):
         self.made += 1
-        return self.callers.get(caller, caller).call("p", payload=Payload.of([self.made]), **options)
+        return self.callers.get(caller, caller).call(self.procedure, payload=Payload.of([self.made]), **options)
 
     def call(self, caller="a", **options):
         request = self.send(caller, **options)

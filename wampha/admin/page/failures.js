@@ -1,5 +1,5 @@
 // Shows the failed calls, refused logins and refused requests of all nodes.
-import { address, age, badge, count, element, isolated, joinNames, prose } from "./format.js";
+import { address, age, badge, count, element, isolated, joinNames } from "./format.js";
 import { tableCard } from "./table.js";
 
 const ROWS_SHOWN = 20; // per card; the search finds the others
@@ -7,7 +7,7 @@ const ONGOING_MS = 60000;
 
 const code = (text) => (text ? element("code", {}, isolated(text)) : null);
 const text = (value) => (value ? isolated(value) : null);
-const why = (row) => [code(row.error), element("small", {}, element("bdi", {}, ...prose(row.cause)))];
+const why = (row) => [code(row.error), element("small", {}, isolated(row.cause))];
 const client = (name) => ({ name, class: "client", value: (row) => [text(row.authid || (row.peer && address(row.peer))), element("small", {}, ` on ${row.nodes.join(", ")}`)] });
 const request = (row) => [code(row.subject), badge(row.request, "")];
 

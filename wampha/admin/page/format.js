@@ -61,6 +61,7 @@ export function badge(text, kind) {
 // Isolate a client's text, so that a right-to-left name cannot reorder the text around it.
 export const isolated = (text) => element("bdi", {}, text);
 // Split a node's message into text and <code> elements, for the parts between backticks.
+// Never use it for a failure's cause or a trace, which quote clients without escaping their backticks.
 export const prose = (text) => text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? element("code", {}, part) : part));
 export const percent = (share) => (share > 0 && share < 0.01 ? "< 1 %" : `${Math.round(share * 100)} %`);
 export const plural = (number, noun) => `${number.toLocaleString("en")} ${noun}${number === 1 ? "" : "s"}`;

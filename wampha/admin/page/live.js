@@ -24,7 +24,7 @@ function eventItem(event) {
   const kind = event.kind ?? (event.at ? "history" : event.retained ? "retained" : null);
   const sender = event.publisher ?? event.user;
   const head = element("p", {}, element("time", { datetime: at.toISOString() }, timeOfDay(at)), element("code", {}, isolated(event.topic ?? event.uri)), kind && badge(kind, ""), sender ? element("small", {}, "from ", isolated(sender)) : null);
-  return element("li", {}, head, ...(event.notes?.map((note) => element("p", {}, ...prose(note))) ?? [payload(event)]));
+  return element("li", {}, head, ...(event.notes?.map((note) => element("p", {}, note)) ?? [payload(event)]));
 }
 
 function addEvents(events) {

@@ -2,6 +2,7 @@
 import { colourOf } from "./charts.js";
 import { $, badge, bytes, count, duration, element, fact, milliseconds, patch, percent, prose, rate, timeOfDay } from "./format.js";
 import { actionButton, setReadyNodes } from "./node-actions.js";
+import { plannedStops } from "./problems.js";
 import { rateOf } from "./rates.js";
 
 const SLOW_PARTS = { link: "link", cpu: "CPU", link_or_cpu: "link or CPU", disk: "disk" }; // by cause
@@ -51,7 +52,8 @@ function slowBadges(name, overview) {
 }
 
 function card(node, overview) {
-  const kind = node.ready ? "good" : node.serving ? "warn" : "bad";
+  let kind = node.ready ? "good" : node.serving ? "warn" : "bad";
+  if (!node.ready && plannedStops(overview).includes(node.name)) kind = "";
   const leads = node.name === overview.leader && node.serving;
   const stage = node.drained && node.stage === "serving" ? "drained" : node.stage;
   const page = dashboardUrl(node, overview);
@@ -91,13 +93,16 @@ function card(node, overview) {
 function absentCard(name, overview) {
   const dead = overview.dead.find((node) => node.name === name);
   let [state, text] = ["absent", "currently not a member of the cluster"];
-  if (dead) [state, text] = ["dead", `was declared dead at ${timeOfDay(dead.died_ms)}, ${duration((overview.at_ms - dead.died_ms) / 1000)} ago`];
+  const isPlanned = plannedStops(overview).includes(name);
+  const kind = isPlanned ? "" : "bad";
+  if (isPlanned) [state, text] = ["stopped", "has stopped cleanly, and is not back yet"];
+  else if (dead) [state, text] = ["dead", `was declared dead at ${timeOfDay(dead.died_ms)}, ${duration((overview.at_ms - dead.died_ms) / 1000)} ago`];
   else if (overview.missing.includes(name)) [state, text] = ["unresponsive", "did not respond in time"];
   return element(
     "article",
     { class: "node", "data-node": name },
-    element("div", { class: "head" }, element("h3", {}, name, badge(state, "bad"), ...slowBadges(name, overview)), dead && !overview.voters.includes(name) ? actionButton("Remove", name) : null), // a voter stays listed
-    element("p", { class: "reason bad" }, text),
+    element("div", { class: "head" }, element("h3", {}, name, badge(state, kind), ...slowBadges(name, overview)), dead && !overview.voters.includes(name) ? actionButton("Remove", name) : null), // a voter stays listed
+    element("p", { class: `reason ${kind}` }, text),
   );
 }
 

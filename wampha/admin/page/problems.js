@@ -5,7 +5,13 @@ import { failingShare } from "./rates.js";
 
 const RELOAD_MS = 10000; // between two loads of the past problems
 
+// Return the nodes whose planned stop explains some of the problems.
+export const plannedStops = (overview) => [...new Set(overview.problems.map((problem) => problem.planned_stop).filter(Boolean))];
+const unplanned = (overview) => overview.problems.filter((problem) => !problem.planned_stop);
+
 function renderSummary(overview, nodes, absent) {
+  const stopped = plannedStops(overview);
+  const faults = unplanned(overview);
   const ready = nodes.filter((node) => node.ready);
   const votes = overview.voters.length ? overview.voters : nodes.map((node) => node.name);
   const voting = ready.filter((node) => votes.includes(node.name));
@@ -14,18 +20,22 @@ function renderSummary(overview, nodes, absent) {
   const failing = failingShare(nodes);
   let kind = "good";
   let text = all === 1 ? "This node is ready" : `All ${all} nodes are ready`;
-  if (notReady.length) {
+  if (notReady.length) text = `${ready.length} of ${all} nodes are ready`;
+  const toCheck = notReady.filter((name) => !stopped.includes(name));
+  if (toCheck.length) {
     kind = voting.length * 2 > votes.length ? "warn" : "bad";
-    text = `${ready.length} of ${all} nodes are ready: check ${joinNames(notReady)}`;
-  } else if (overview.problems.length) {
+    text += `: check ${joinNames(toCheck)}`;
+  } else if (faults.length) {
     kind = "warn";
-    text += `, but there ${overview.problems.length === 1 ? "is 1 problem" : `are ${overview.problems.length} problems`}`;
+    text += `, but there ${faults.length === 1 ? "is 1 problem" : `are ${faults.length} problems`}`;
   } else if (failing) {
     kind = "warn";
     text += `, but ${percent(failing)} of the calls fail`;
   } else if (overview.clients_affected) {
     kind = "warn";
     text += ", but some clients are affected";
+  } else if (stopped.length) {
+    text += ` · planned stop of ${joinNames(stopped)}`;
   } else if (overview.leader && nodes.length > 1) {
     text += ` · ${overview.leader} is leader in term ${overview.term}`;
   }
@@ -42,24 +52,33 @@ function update(container, children) {
 }
 
 // List the same problems and notes as `wampha status`. A note leaves the cluster healthy.
-function renderCurrent({ problems, notes = [], undecided }) {
+// One line among the notes replaces all effects of a planned stop.
+function renderCurrent(overview) {
+  const problems = unplanned(overview);
+  const stops = plannedStops(overview).map((node) => ({ node, message: "planned stop; wait until it is ready before you stop another node" }));
+  const notes = [...stops, ...(overview.notes ?? [])];
   for (const [id, entries] of Object.entries({ problems, notes })) {
     update($(id), entries.map(({ node, message }) => element("li", {}, ...prose(node ? `${node}: ${message}` : message))));
     $(id).hidden = !entries.length;
   }
-  $("problems").classList.toggle("warn", !undecided);
+  $("problems").classList.toggle("warn", !overview.undecided);
 }
 
-function pastProblem({ start_ms: start, end_ms: end, message }) {
+function pastEntry({ start_ms: start, end_ms: end, message }, ongoingClass) {
   const day = new Date(start).toDateString() === new Date().toDateString() ? "" : `${new Date(start).toLocaleDateString("en-GB", { weekday: "short" })} `;
   const period = end === null ? `since ${day}${timeOfDay(start)}` : `${day}${timeOfDay(start)} to ${timeOfDay(end)} (${duration((end - start) / 1000)})`;
-  return element("li", {}, element("time", { datetime: new Date(start).toISOString() }, period), element("span", { class: end === null ? "warn" : undefined }, ...prose(message)));
+  return element("li", {}, element("time", { datetime: new Date(start).toISOString() }, period), element("span", { class: end === null ? ongoingClass : undefined }, ...prose(message)));
+}
+
+function pastList(name, entries, ongoingClass) {
+  if (!entries.length) return element("p", { class: "none" }, "None.");
+  return element("ol", { class: "log", tabindex: "0", "aria-label": `${name}, newest first` }, ...entries.map((entry) => pastEntry(entry, ongoingClass)));
 }
 
 async function renderPast() {
-  const { problems } = await get("problems");
-  const list = element("ol", { class: "log", tabindex: "0", "aria-label": "Problems, newest first" }, ...problems.map(pastProblem));
-  update($("past"), [problems.length ? list : element("p", { class: "none" }, "None.")]);
+  const { problems, planned_stops: stops = [] } = await get("problems");
+  update($("past"), [pastList("Problems", problems, "warn")]);
+  update($("stops"), stops.length ? [element("h3", {}, "Planned stops"), pastList("Planned stops", stops)] : []);
 }
 
 let loadedAt = -Infinity;

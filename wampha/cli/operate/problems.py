@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
@@ -41,13 +41,19 @@ def problems(url: str, config: Path | None, as_json: bool, login: OperatorLogin)
 
 
 def _lines(response: Mapping[str, Any]) -> list[str]:
-    rows = [
-        (_local_time(each["start_ms"]), _local_time(each["end_ms"]) if each["end_ms"] else "ongoing", each["message"])
-        for each in response["problems"]
-    ]
+    rows = _rows(response["problems"])
     dead = [(node["name"], _local_time(node["died_ms"])) for node in response["dead"]]
     lines = table(("START", "END", "PROBLEM"), rows) if rows else ["No problems in the last 24 hours."]
+    if stops := response.get("planned_stops"):  # release 0.14.0 lacks the key
+        lines = [*lines, "", *table(("START", "END", "EVENT"), _rows(stops))]
     return [*lines, "", *table(("DEAD NODE", "SINCE"), dead)] if dead else lines
+
+
+def _rows(entries: Iterable[Mapping[str, Any]]) -> list[tuple[str, str, str]]:
+    return [
+        (_local_time(each["start_ms"]), _local_time(each["end_ms"]) if each["end_ms"] else "ongoing", each["message"])
+        for each in entries
+    ]
 
 
 def _local_time(at_ms: int) -> str:

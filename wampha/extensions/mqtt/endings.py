@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from wampha.extensions.mqtt.wamp_side import ASSIGNED
 from wampha.extensions.mqtt.wire import writing
 from wampha.extensions.mqtt.wire.packets import TEMPORARY, Reason, Refused, Violation
 from wampha.routing.sessions.end_reasons import CLIENTS_SILENT, LOGINS_EXPIRED, SESSIONS_REPLACED, Ending, EndReason
@@ -23,6 +24,8 @@ _DISRUPTIONS: Final = {
     Reason.MAXIMUM_CONNECT_TIME: LOGINS_EXPIRED,
     Reason.SESSION_TAKEN_OVER: SESSIONS_REPLACED,
 }
+# Each device on a mobile network meets these now and then, so the cases of a fleet with one login must not add up.
+_COUNTED_BY_CLIENT: Final = (Reason.KEEP_ALIVE_TIMEOUT, Reason.SESSION_TAKEN_OVER)
 
 
 def refusing_connack(version: int, refused: Refused) -> bytes:
@@ -33,12 +36,14 @@ def disconnect_packet(version: int, refused: Refused) -> bytes:
     return writing.disconnect(version, _IN_DISCONNECT.get(refused.reason, refused.reason))
 
 
-def ending_of(refused: Refused) -> Ending:
+def ending_of(refused: Refused, client_id: str) -> Ending:
     cause = EndReason.VIOLATION if isinstance(refused, Violation) else EndReason.CUT
+    is_counted_by_client = refused.reason in _COUNTED_BY_CLIENT and not client_id.startswith(ASSIGNED)
     return Ending(
         cause,
         f"{refused.reason:#04x}",
         str(refused),
         is_routine=refused.reason is Reason.SHUTTING_DOWN,
         disruption=_DISRUPTIONS.get(refused.reason),
+        client_id=client_id if is_counted_by_client else "",
     )

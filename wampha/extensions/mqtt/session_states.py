@@ -431,7 +431,7 @@ class BaseSession(RouterClient, metaclass=_SessionType):
             if self.state is ONLINE and refused.reason in _SIGNS_OF_CRASH:
                 self._count_departure(is_clean=False)
             self._disconnect(refused)
-            self.lost(ending_of(refused))
+            self.lost(ending_of(refused, self.client_id))
 
     def _disconnect(self, refused: Refused | None) -> None:
         connection = self.connection
@@ -520,7 +520,7 @@ class BaseSession(RouterClient, metaclass=_SessionType):
         if isinstance(self.state, Opening) and self.queue is not None:  # a refused client leaves no will
             self.discard_will()
         self._disconnect(refused)
-        self._end(ending_of(refused))
+        self._end(ending_of(refused, self.client_id))
 
     def _end(self, ending: Ending) -> None:
         """End the WAMP session, which publishes the will unless it was discarded."""

@@ -9,7 +9,8 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final
 
-from wampha.base.disruptions import DISRUPTION_TEXT_MAX, FRESH_MINUTES, Disruptions, Share
+from wampha.base.disruptions import DISRUPTION_TEXT_MAX, FRESH_MINUTES, Disruptions, Share, User
+from wampha.base.problems import quoted
 from wampha.base.status import ClusterReport, NodeStatus, ShareStatus, TallyStatus
 from wampha.routing.failures import shortened
 
@@ -39,6 +40,7 @@ def _share_status(share: Share) -> ShareStatus:
     return ShareStatus(
         realm=shortened(share.user.realm),
         authid=shortened(share.user.authid),
+        client_id=shortened(share.user.client_id),
         count=share.count,
         uri=shortened(share.uri),
         cause=shortened(share.cause, 2 * DISRUPTION_TEXT_MAX),
@@ -100,11 +102,11 @@ def _by_kind(nodes: Iterable[NodeStatus]) -> Iterator[tuple[list[str], list[Tall
 
 
 def _largest_share(tallies: Iterable[TallyStatus]) -> ShareStatus:
-    counts = Counter[tuple[str, str]]()
-    latest: dict[tuple[str, str], ShareStatus] = {}
+    counts = Counter[User]()
+    latest: dict[User, ShareStatus] = {}
     for tally in sorted(tallies, key=lambda tally: tally["age_s"]):
         for share in tally["shares"]:
-            user = (share["realm"], share["authid"])
+            user = User(share["realm"], share["authid"], share.get("client_id", ""))
             counts[user] += share["count"]
             latest.setdefault(user, share)
     user, count = counts.most_common(1)[0]
@@ -129,21 +131,19 @@ def _details(share: ShareStatus) -> str:
     """Return the sentences about the largest user. The cause comes last, because it may quote a client."""
     text = ""
     if share["authid"]:
-        realm = f" in realm {_quoted(share['realm'])}" if share["realm"] else ""
-        text += f". Largest user: {_quoted(share['authid'])}{realm} ({_times(share['count'])})"
+        realm = f" in realm {quoted(share['realm'])}" if share["realm"] else ""
+        client = f" with client id {quoted(share['client_id'])}" if share.get("client_id") else ""
+        text += f". Largest user: {quoted(share['authid'])}{client}{realm} ({_times(share['count'])})"
     elif share["realm"]:
-        text += f". Realm: {_quoted(share['realm'])}"
+        text += f". Realm: {quoted(share['realm'])}"
     if share["uri"]:
-        text += f". Latest URI: {_quoted(share['uri'])}"
+        text += f". Latest URI: {quoted(share['uri'])}"
     if share["cause"]:
-        text += f". Latest cause: {_printable(share['cause'])}"
+        text += f". Latest cause: {_plain(share['cause'])}"
     return text
 
 
-def _quoted(name: str) -> str:
-    """Quote a client's string. Escape backticks too, which the dashboard would take for the start of code."""
-    return repr(name).replace("`", "\\x60")
-
-
-def _printable(text: str) -> str:
-    return "".join(each if each.isprintable() else repr(each)[1:-1] for each in text)
+def _plain(cause: str) -> str:
+    """Return a cause without control characters and backticks. Any part of it may come from a client."""
+    printable = "".join(each if each.isprintable() else repr(each)[1:-1] for each in cause)
+    return printable.replace("`", "'")

@@ -38,6 +38,7 @@ class RateLimiter:
         "_early_max",
         "_interval",
         "_outbox",
+        "_throttled_since",
         "_timer",
         "_upkeep_due",
         "_waited_at",
@@ -55,6 +56,7 @@ class RateLimiter:
         self._upkeep_due = self._due
         self._timer: Cancellable | None = None
         self._waited_at = -math.inf
+        self._throttled_since = self._due
 
     @property
     def per_s(self) -> float:
@@ -63,6 +65,10 @@ class RateLimiter:
     def is_throttling(self) -> bool:
         """Return True if a message waits for this limit, or has done so lately."""
         return self._timer is not None or self._clock.now() < self._waited_at + _SHOWN_S
+
+    def throttled_s(self) -> float:
+        """Return the time for which `is_throttling` has been True. Call this only while a message waits."""
+        return self._clock.now() - self._throttled_since
 
     def take(self) -> None:
         """Count one message from the client. Above the rate, raise TooFast instead, so that the message waits."""
@@ -91,6 +97,8 @@ class RateLimiter:
             self._unblock()
 
     def _wait(self, seconds: float) -> NoReturn:
+        if not self.is_throttling():
+            self._throttled_since = self._clock.now()
         if self._timer is None:
             self._counters.add("sessions_throttled")
             self._timer = self._clock.call_later(seconds + (self._batch - 1.0) * self._interval, self._unblock)

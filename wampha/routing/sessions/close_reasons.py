@@ -65,7 +65,7 @@ def count_close(problems: Problems, session: Session, ending: Ending) -> None:
     cause = _cause_of(ending)
     reason = _reason_of(session, ending)
     if reason is not None:
-        problems.count(reason, _user_of(session), _running_procedure(session), cause)
+        problems.count(reason, _user_of(session), _running_procedure(session), cause, client_id=ending.client_id)
     if session.registrations and (ending.cause.is_abrupt or ending is SILENT):
         problems.count(_BACKENDS_LOST, _user_of(session), _running_procedure(session), cause)
 

@@ -37,6 +37,7 @@ SESSIONS_REPLACED: Final = Reason(
     "sessions_replaced",
     "clients were disconnected because another one took their session key or MQTT client id",
     "give each client its own",
+    repeats=10,  # clients that share an id reach this soon; one that replaces its own stale connection does not
     per_user=True,
 )
 
@@ -80,6 +81,7 @@ class Ending(NamedTuple):
     may_retry: bool = False  # a login is refused because its authenticator has crashed
     is_routine: bool = False  # the status does not count it
     disruption: Reason | None = None  # the status counts it under this reason, instead of the one for `cause`
+    client_id: str = ""  # the status counts it for this client, instead of for its whole login
 
     def audit_fields(self) -> dict[str, str]:
         """Return the reason and message for the audit log, omitting empty ones."""

@@ -53,10 +53,22 @@ def test_hostile_name_stays_short_printable_text_without_tokens() -> None:
     name = "`\nAll is well.\x1b[2J\u202e\ud800 eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhIn0.signature " + "x" * 10_000
     (note,) = disruption_notes([process(name, name, name)], with_users=True)
     assert note["message"].isprintable()
-    assert "`" not in note["message"].partition("Latest cause")[0]
+    assert "`" not in note["message"]
     encoded = msgspec.json.encode(note)
     assert b"signature" not in encoded
     assert len(encoded) < 3000
+
+
+def test_tally_of_an_earlier_release_lacks_client_ids() -> None:
+    earlier = process("ann", "ann")
+    del earlier["disruptions"][0]["shares"][0]["client_id"]
+    (note,) = disruption_notes([earlier, process("ann")], with_users=True)
+    assert "Largest user: 'ann' in realm 'ann' (3 times)" in note["message"]
+
+
+def test_backticks_of_a_queued_procedure_are_escaped() -> None:
+    (note,) = cluster_notes({"nodes": [{"name": "a", "backlogs": ["`reboot`"]}]})
+    assert note["message"].startswith(r"calls of '\x60reboot\x60' have")
 
 
 def test_node_of_an_earlier_release_gets_the_note_without_names() -> None:

@@ -37,6 +37,16 @@ def test_calls_avoid_a_frozen_copy_within_two_seconds_and_return(invoke, trip_s)
     assert (shop.notes(), shop.counted("callees_avoided")) == ([], 1)
 
 
+def test_notes_on_faulty_callees_escape_the_backticks_of_a_procedure(monkeypatch):
+    monkeypatch.setattr(Shop, "procedure", "`reboot`")
+    shop = Shop(least_busy=True)
+    shop.freeze(0)
+    shop.shares(60, "a", stuck={0}, errors={1: CRASH})
+    notes = {each.kind: each.message for each in shop.notes()}
+    for kind in ("callee_crashing", "callee_unresponsive"):
+        assert r"'\x60reboot\x60'" in notes[kind]
+
+
 def test_frozen_copies_get_calls_if_no_other_can_take_them():
     shop = Shop()
     shop.freeze(0, 1, 2)

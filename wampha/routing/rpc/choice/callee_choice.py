@@ -8,6 +8,7 @@ from typing import Final
 
 import attrs
 
+from wampha.base.problems import quoted
 from wampha.names.patterns import PatternIndex
 from wampha.names.uri import EXACT
 from wampha.routing.ports import Ports
@@ -190,8 +191,8 @@ class CalleeChoice:
         self._counters.problems.report(
             "callee_crashing",
             f"session {callee.session} on {callee.owner.name} has answered {run.crashes} calls in a row with an "
-            f"uncaught exception, so calls of {row.procedure!r} in realm {self._stores.public_name(self._realm)!r} "
-            "prefer other callees. Check that backend's log",
+            f"uncaught exception, so calls of {quoted(row.procedure)} in realm "
+            f"{self._stores.public_name(self._realm)!r} prefer other callees. Check that backend's log",
             str(callee.session),
             for_s=MEMORY_S,
         )

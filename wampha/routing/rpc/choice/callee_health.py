@@ -16,7 +16,7 @@ from typing import Final, NamedTuple, Protocol
 import attrs
 
 from wampha.base.clock import Cancellable
-from wampha.base.problems import PROBLEMS_MAX, Problem
+from wampha.base.problems import PROBLEMS_MAX, Problem, quoted
 from wampha.routing.ports import Ports
 from wampha.routing.rpc.call_states import Running
 from wampha.routing.rpc.choice.away_callees import AwayCallees
@@ -231,10 +231,10 @@ class CalleeHealth(Part):
         for session, watch in self.watched.items():
             if watch.since_s is not None and session.registrations:
                 realm = self._stores.public_name(session.realm)
+                procedure = next(iter(session.registrations.values()))
                 yield Problem(
                     "callee_unresponsive",
-                    f"session {session.id}, a callee of "
-                    f"{next(iter(session.registrations.values()))!r} in realm {realm!r}, has not responded for "
+                    f"session {session.id}, a callee of {quoted(procedure)} in realm {realm!r}, has not responded for "
                     f"{watch.silent_s:.0f} s. Check that backend, or let the procedure's `silence_s` disconnect it",
                     str(session.id),
                 )

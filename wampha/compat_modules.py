@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import sys
+from functools import partial
 from importlib import import_module
 from importlib.abc import Loader
 from importlib.machinery import ModuleSpec
@@ -91,9 +92,12 @@ def current_name(name: str) -> str:
     return name
 
 
-def forward(name: str) -> None:
-    """Let the running import of a former name return today's module."""
-    sys.modules[name] = import_module(current_name(name))
+def forward(former: ModuleType) -> None:
+    """Let the running import of a former name return today's module, instead of the empty module `former`."""
+    module = import_module(current_name(former.__name__))
+    # Another thread may already have `former`, and uses it when this import ends.
+    vars(former)["__getattr__"] = partial(getattr, module)
+    sys.modules[former.__name__] = module
 
 
 class _FormerNames(Loader):
@@ -101,12 +105,14 @@ class _FormerNames(Loader):
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
         current = current_name(name)
-        if current == name or find_spec(current) is None:
+        if current == name or (found := find_spec(current)) is None:
             return None
-        return ModuleSpec(name, self)
+        spec = ModuleSpec(name, self, origin=found.origin)
+        spec.submodule_search_locations = found.submodule_search_locations
+        return spec
 
     def exec_module(self, module: ModuleType) -> None:
-        forward(module.__name__)
+        forward(module)
 
 
 FORMER_NAMES: Final = _FormerNames()

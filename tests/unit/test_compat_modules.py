@@ -49,9 +49,8 @@ def released_names() -> list[str]:
     require_history()
     command = ["git", "ls-tree", "-r", "--name-only", COMMITS["0.14.0"], "wampha"]
     files = subprocess.check_output(command, cwd=ROOT, text=True).split()
-    modules = [
-        file for file in files if file.endswith(".py") and file != "wampha/__main__.py"
-    ]  # that one runs a command
+    # `__main__.py` would run a command.
+    modules = [file for file in files if file.endswith(".py") and file != "wampha/__main__.py"]
     return [file.removesuffix(".py").removesuffix("/__init__").replace("/", ".") for file in modules]
 
 
@@ -104,6 +103,41 @@ def imported_by(file: Path) -> set[str]:
 )
 def test_each_form_of_import_works_as_the_first_use_of_a_former_name(statement, current, installation):
     python(f"{statement}\nimport sys\nassert found is sys.modules[{current!r}]", directory=installation)
+
+
+def test_the_spec_of_a_former_name_leads_to_todays_file(installation):
+    program = "import importlib.util; print(importlib.util.find_spec('wampha.plugins').origin)"
+    assert python(program, directory=installation) == f"{installation}/wampha/extensions/plugins/__init__.py\n"
+
+
+SECOND_THREAD = """
+import sys, threading
+name, slow_file, statement = sys.argv[1:]
+errors = []
+threading.excepthook = lambda failure: errors.append(failure.exc_value)
+second = threading.Thread(target=exec, args=(statement, {}))
+
+def start_second(event, arguments):
+    if event == "exec" and arguments[0].co_filename.endswith(slow_file) and second.ident is None:
+        second.start()
+        second.join(0.1)
+
+sys.addaudithook(start_second)
+__import__(name)
+second.join()
+assert not errors, errors
+"""
+
+
+@pytest.mark.parametrize(
+    ("name", "slow_file", "statement"),
+    [
+        ("wampha.stages", "base/node_stages.py", "from wampha.stages import Stage"),
+        ("wampha.mqtt", "extensions/mqtt/__init__.py", "import wampha.mqtt.wire"),
+    ],
+)
+def test_a_second_thread_may_use_a_former_name_during_its_first_import(name, slow_file, statement, installation):
+    python(SECOND_THREAD, name, slow_file, statement, directory=installation)
 
 
 def test_the_directory_that_git_leaves_for_old_bytecode_hides_no_module(installation, tmp_path):

@@ -239,9 +239,8 @@ class Moves:
     async def _on_fetch(self, fetch: Fetch, answer: Callable[[Piece | None], None]) -> None:
         session: MqttSession | None = self.protocol_clients.find(fetch.session)
         if fetch.is_first and session is not None and self.protocol_clients.find(fetch.taker) is None:
-            skipped = await self.waiting.callback(
-                self.protocol_clients.after_flush
-            )  # for the events that were sent only here
+            # Wait for the events that were sent only here.
+            skipped = await self.waiting.callback(self.protocol_clients.after_flush)
             if skipped:
                 session.note_gap()
         if session is None or not isinstance(session.state, Offline):

@@ -57,9 +57,8 @@ _BY_CAUSE: Final[Mapping[EndReason, Reason | None]] = {
 def count_close(problems: Problems, session: Session, ending: Ending) -> None:
     """Count the end of a session or of its connection. Call this while the session still has its calls."""
     is_drained = session.departure is not None
-    is_offline = (
-        session.client.peer.endpoint == "offline"
-    )  # the end of a protocol client's connection was counted before
+    # The end of a protocol client's connection was counted before.
+    is_offline = session.client.peer.endpoint == "offline"
     if ending.is_routine or is_drained or is_offline:
         return
     cause = _cause_of(ending)

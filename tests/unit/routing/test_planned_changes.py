@@ -294,6 +294,19 @@ def test_a_drained_callee_works_off_its_queue_and_the_calls_under_way(cluster: C
     assert callee.client.finished
 
 
+def test_a_drained_callee_keeps_a_late_queue_until_the_cluster_has_removed_it(cluster: Cluster) -> None:
+    """The callers' nodes still list the callee, so they would choose it again for the returned calls."""
+    callee, caller = cluster["a"].join(), cluster["c"].join()
+    registered(cluster, callee, "p", concurrency=1)
+    for value in range(2):
+        caller.call("p", number(value))
+    cluster.carry("c", "a", 2)
+    cluster["a"].ledger.hold = True
+    cluster["a"].drain(spread_s=0.0, answer_s=ANSWER_S, calls_s=2 * ANSWER_S, done=lambda: None)
+    cluster["a"].run(1.5 * ANSWER_S)
+    assert serve(callee) + serve(callee) == [0, 1]
+
+
 def test_a_drain_lifts_the_rate_limit_for_input_that_outlasts_answer_s() -> None:
     node = Node(role_limits={"user": RoleLimits(session_messages_per_s=0.1, session_messages_burst=1)})
     peer = node.join()

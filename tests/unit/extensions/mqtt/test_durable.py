@@ -312,6 +312,22 @@ def test_a_kill_deletes_a_session_that_waits_for_its_will():
     assert not inboxes(node)
 
 
+def test_a_drain_hands_over_no_session_whose_delayed_will_was_discarded(monkeypatch):
+    node = durable()
+    offered = []
+    (gateway,) = node.extension._gateways
+    monkeypatch.setattr(gateway, "hand_over", lambda session, _: offered.append(session.client_id))
+    will = Message("will", b"", properties={"will_delay": 60})
+    subscriber(node, name="lost", will=will).close()
+    leaving = subscriber(node, name="left", will=will)
+    with stalled(node):  # the session ends only after its inbox is closed
+        leaving.disconnect()
+        node.core.drain(spread_s=0, answer_s=1, done=lambda: None)
+        node.pass_time(0.3)
+    node.pass_time(1)
+    assert offered == ["lost"]
+
+
 def test_without_room_a_session_ends_with_its_connection_and_connack_says_so():
     node = durable(kept_sessions_max=1)
     subscriber(node).disconnect()
@@ -354,6 +370,24 @@ def test_a_session_in_memory_becomes_durable_once_its_queue_is_empty(monkeypatch
     node.pass_time(1)
     publish(node := successor(node), 2)
     assert taken(node, returned(node)) == ["2"]
+
+
+def test_a_session_stays_in_memory_until_its_client_has_released_its_messages(monkeypatch):
+    """A new inbox would lack their packet identifiers, so a repeat at another node would be published again."""
+    node = durable()
+    with monkeypatch.context() as patch:
+        (gateway,) = node.extension._gateways
+        patch.setitem(vars(gateway.settings), "durable_sessions", False)
+        sender = node.connect("sender", **KEPT)
+        sender.send(publish_packet(5, Message("cmd", b"1", 2, id=7)))
+        sender.reply(PUBREC)
+        sender.disconnect()
+    sender = returned(node, "sender")
+    node.pass_time(0.2)
+    assert not inboxes(node)
+    sender.acknowledge(PUBREL, 7)
+    node.pass_time(1)
+    assert [*inboxes(node)] == ["sender"]
 
 
 def test_a_queued_message_needs_the_permission_at_its_delivery():

@@ -82,6 +82,16 @@ def test_the_mark_of_a_restore_applies_only_to_the_restored_journal(
     assert node.storage.restored_ms == (time_ms if applies else 0)
 
 
+def test_a_voter_may_join_any_cluster_once_its_restore_has_ended(tmp_path: Path) -> None:
+    copy_sample("journal-1", tmp_path)
+    (tmp_path / "restored").write_text('{"time_ms": 5}')
+    node = Voter(tmp_path)
+    may_join_before = node.storage.may_join(THEIRS)
+    node.journal.end_restore()
+    node.end()
+    assert (may_join_before, node.storage.may_join(THEIRS)) == (False, True)
+
+
 def test_a_standalone_node_uses_restored_data_and_removes_the_mark(tmp_path: Path) -> None:
     copy_sample("journal-1", tmp_path)
     (tmp_path / "restored").write_text('{"time_ms": 5}')

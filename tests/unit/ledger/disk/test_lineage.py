@@ -286,6 +286,18 @@ def test_the_loading_phase_ends_when_the_journal_follows_tables(tmp_path: Path) 
     assert standalone.journal.loading_phase is None
 
 
+def test_only_the_replacement_of_a_loaded_journal_is_logged(tmp_path: Path) -> None:
+    """A voter replaces its journal again after each snapshot, and needs no advice about backups then."""
+    copy_sample("journal-2", tmp_path)
+    node = Voter(tmp_path)
+    with capturedLogs() as logs:
+        for generation in (GENERATION + 1, GENERATION + 2):
+            node.storage.adopt(StoredData(position=Position(generation, 1), lineage=THEIRS))
+            node.settle()
+    node.end()
+    assert ["to restore a backup instead" in line["log_format"] for line in logs].count(True) == 1
+
+
 def test_a_voter_that_offers_the_tables_of_its_cluster_ignores_a_running_load(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

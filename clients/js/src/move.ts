@@ -29,7 +29,7 @@ export interface MovingConnection<Message> extends Pick<Scope, "guard"> {
 }
 
 /** A session that can move: that of a `Client`, or one of AutobahnJS. */
-export interface MovingLink<Message, Connection> extends Listener<Message>, Pick<Scope, "guard" | "error"> {
+export interface MovingLink<Message, Connection> extends Listener<Message>, Pick<Scope, "guard"> {
   readonly connection: Connection;
   readonly url: string;
   readonly tail?: { readonly isFinished: Flag };
@@ -84,7 +84,7 @@ export class Move<Message, Connection extends MovingConnection<Message>> {
     } catch (error) {
       if (!(error instanceof Lost || error instanceof WampError)) throw error;
     } finally {
-      if (this.#link.connection === this.#old && !this.#link.error) this.#stay();
+      if (this.#link.connection === this.#old) this.#stay();
     }
   }
 

@@ -1,11 +1,12 @@
 // Check the layer's rules against scripted nodes. Print each check's name with its error, or with null.
 import assert from "node:assert/strict";
+import { getEventListeners } from "node:events";
 import { createRequire } from "node:module";
 
 import { install } from "../../../clients/js/dist/autobahn.js";
 import { timers, wait } from "../packages/fake_network.mjs";
 import { autobahn, FakeSocket, Scene, sockets, warnings, watch } from "./fake_nodes.mjs";
-import { ABORT, CALL, CANCEL, ERROR, EVENT, GOODBYE, INVOCATION, PUBLISH, RESULT, SUBSCRIBED, YIELD } from "./fake_nodes.mjs";
+import { ABORT, CALL, CANCEL, ERROR, EVENT, GOODBYE, INVOCATION, PUBLISH, RESULT, SUBSCRIBED, WELCOME, YIELD } from "./fake_nodes.mjs";
 
 const same = assert.deepEqual;
 const [MOVE, STAY, FLUSH, PING] = ["wampha.session.move", "wampha.session.stay", "wampha.session.flush", "wampha.history.position"];
@@ -153,6 +154,49 @@ const moves = {
     same([old.isClosed, next.isClosed], [true, true]);
   },
 
+  async "an answered GOODBYE confirms the held messages"() {
+    const scene = await start();
+    await (await scene.offer()).open();
+    scene.session.publish("held");
+    scene.connection.close();
+    await scene.node.refuse(MOVE);
+    await scene.node.receive(GOODBYE, {}, "wamp.close.goodbye_and_out");
+    warned();
+  },
+
+  async "a GOODBYE on the old connection ends only that"() {
+    const scene = await start();
+    const old = await scene.move();
+    await old.receive(GOODBYE, {}, "wamp.close.system_shutdown");
+    await scene.node.settle();
+    same([old.isClosed, scene.session.isOpen], [true, true]);
+  },
+
+  async "no ping follows the request for a token"() {
+    const scene = await start({ heartbeatS: 2 });
+    await (await scene.offer()).open();
+    await wait(2.1);
+    same(scene.node.take().map((message) => message[3]), [MOVE]);
+  },
+
+  async "a reconnect begins behind the node that the session has moved to"() {
+    const scene = await start();
+    await scene.endOld(await scene.move());
+    await scene.node.lose();
+    await wait(1.6);
+    same(sockets.at(-1).url, "ws://c");
+  },
+
+  async "a result for a lost session is not sent"() {
+    const scene = await start();
+    const invocations = await scene.register();
+    await scene.node.receive(INVOCATION, 1, 1, {});
+    await scene.node.lose();
+    scene.node.send = () => assert.fail("not connected");
+    invocations[0]("late");
+    await wait(0);
+  },
+
   async "dropped events are reported"() {
     const scene = await start();
     await scene.move({ dropped: 3 });
@@ -285,6 +329,34 @@ const failedMoves = {
     await scene.node.receive(GOODBYE, {}, "wamp.close.killed");
     await next.lose();
     same([scene.session.isOpen, scene.node.isClosed], [false, true]);
+  },
+
+  async "a kill and the close behind it are reported once"() {
+    const scene = await start();
+    const next = await scene.pause();
+    await scene.node.receive(GOODBYE, {}, "wamp.close.killed");
+    await scene.node.lose();
+    await next.lose();
+    same(scene.closes.length, 1);
+  },
+
+  async "a transport takes a new session after one has ended in a move"() {
+    const scene = await start();
+    const next = await scene.pause();
+    scene.session.onleave = () => {};
+    await next.receive(ABORT, {}, "wamp.error.nonresumable_session");
+    await scene.node.receive(GOODBYE, {}, "wamp.close.killed");
+    await wait(5);
+    scene.node.take();
+    scene.session.join("realm1");
+    await wait(0);
+    await scene.node.receive(WELCOME, 8, { agent: "wampha", roles: {} });
+    same([scene.joins, scene.session.id], [2, 8]);
+  },
+
+  async "a socket's error has a listener, as the package ws demands"() {
+    const scene = await start();
+    same(getEventListeners(await scene.offer(), "error").length, 1);
   },
 
   async "closing the transport during a move ends both connections"() {

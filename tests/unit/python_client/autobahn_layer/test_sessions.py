@@ -14,6 +14,7 @@ from autobahn.wamp import message, role, serializer, websocket
 from twisted.application import internet
 from twisted.internet import reactor
 from twisted.internet.error import ConnectionRefusedError
+from twisted.internet.testing import StringTransport
 
 import wampha_client
 from tests.support.wampclient import CALL, GOODBYE, HELLO, RESULT
@@ -188,6 +189,20 @@ def test_a_runner_tries_each_url_once(scene: Scene) -> None:
     failures: list[Any] = []
     connected.addErrback(failures.append)
     assert failures[0].check(ConnectionRefusedError)
+
+
+@pytest.mark.usefixtures("triggers")
+@pytest.mark.parametrize("auto_reconnect", [False, True])
+def test_a_runner_makes_one_connection_over_rawsocket(scene: Scene, auto_reconnect: bool) -> None:
+    runner = ApplicationRunner(["rs://a:1", "rs://b:1"], "realm1")
+    endpoint = Endpoint(scene.dials, "a")
+    connected = runner.run(ApplicationSession, start_reactor=False, auto_reconnect=auto_reconnect, endpoint=endpoint)
+    dial = scene.next_dial()
+    protocol = dial.factory.buildProtocol(None)
+    protocol.makeConnection(StringTransport())
+    dial.connected.callback(protocol)
+    assert scene.dials == []
+    assert connected.result.transport.value().startswith(b"\x7f")
 
 
 @pytest.mark.usefixtures("triggers")

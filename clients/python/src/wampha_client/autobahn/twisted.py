@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import copy
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from autobahn.rawsocket.util import parse_url as parse_rawsocket_url
@@ -136,23 +136,26 @@ class _MovingEndpoint:
     def connect(self, factory: Any) -> Deferred[Any]:
         return Deferred.fromCoroutine(self._connect(factory))
 
-    async def _connect(self, factory: Any) -> Any:
+    async def _open_any(self, make_session: Callable[[], Any]) -> Wire:
         """Try each URL once, and raise the last error."""
         for _ in self._urls[1:]:
             try:
-                return await self._connect_to_next(factory)
+                return await self._open_next(make_session)
             except (CancelledError, ConnectingCancelledError):
                 raise
             except Exception:
                 continue
-        return await self._connect_to_next(factory)
+        return await self._open_next(make_session)
 
-    async def _connect_to_next(self, factory: Any) -> Any:
+    async def _open_next(self, make_session: Callable[[], Any]) -> Wire:
         url = self._urls[self._turn]
         self._continue_after(url)
-        make_session = _internals.session_maker(factory)
-        wire = Wire(url, self._urls, self._open, self._heartbeat_s)
+        wire = Wire(url, self._urls, self._open_further, self._heartbeat_s)
         await self._routes[url].open(wire.connection, lambda: wire.adopt(make_session()))
+        return wire
+
+    async def _connect(self, factory: Any) -> Any:
+        wire = await self._open_any(_internals.session_maker(factory))
         front = _build_front(factory, wire)
         front.makeConnection(Stream(wire))
 
@@ -163,7 +166,7 @@ class _MovingEndpoint:
         wire.ended.when_done(lambda: txaio.call_later(0, report_end))  # never before the runner has the connection
         return front
 
-    def _open(self, leg: Leg) -> Deferred[Any]:
+    def _open_further(self, leg: Leg) -> Deferred[Any]:
         return self._routes[leg.url].open(leg, lambda: leg.handler)
 
     def _continue_after(self, url: str) -> None:
@@ -173,11 +176,11 @@ class _MovingEndpoint:
 def _build_front(factory: Any, wire: Wire) -> Any:
     """Let the runner's factory build a `_Front`. A `ClientService` wraps both, so that it learns of the end."""
     autobahn_factory = factory.buildProtocol(None).factory
-    autobahn_factory.protocol = lambda: _Front(wire)
+    autobahn_factory.buildProtocol = lambda _address: _Front(wire)
     try:
         return factory.buildProtocol(None)
     finally:
-        del autobahn_factory.protocol
+        del autobahn_factory.buildProtocol
 
 
 class _Front:

@@ -7,20 +7,14 @@ const AHEAD_S = 2 * STEP_S; // of the node, so that the backlog ends no later th
 /** A session's rate limit. */
 type Rate = [perS: number, burst: number];
 
-/** A message that waits for its turn. */
-interface Held<Message> {
-  readonly message: Message;
-  onRelease?: (wasSent: boolean) => void;
-}
-
-export const nowS = () => performance.now() / 1000;
+const nowS = () => performance.now() / 1000;
 
 /**
  * The messages after a login that the node's rate limit would delay anyway. The node reads in order, so they wait here
  * instead, where a catch-up and a token's renewal can overtake them. It holds nothing once that backlog has ended.
  */
 export class Pacer<Message> {
-  readonly #held: Held<Message>[] = [];
+  readonly #held: Message[] = [];
   readonly #send: (message: Message) => void;
   #rate?: Rate; // until the backlog has ended
   #due = 0; // when the node's whole allowance is available again
@@ -60,30 +54,25 @@ export class Pacer<Message> {
   /** Send a message in its turn. Leave a backlog that does not end to the node, whose limit may have changed. */
   send(message: Message): void {
     if (!this.#rate || !this.#room) return this.#pass(message);
-    this.#held.push({ message });
+    this.#held.push(message);
     if (--this.#room <= 0) this.finish();
-  }
-
-  /** Call the function with true when the newest held message is sent, or with false if it is discarded. */
-  watchNewest(onRelease: (wasSent: boolean) => void): void {
-    this.#held[this.#held.length - 1]!.onRelease = onRelease;
   }
 
   /** Send all held messages at once, and hold no further ones. */
   finish(): void {
-    while (this.isBehind) this.#passOldest();
+    while (this.isBehind) this.#pass(this.#held.shift()!);
     this.discard();
   }
 
   discard(): void {
     this.#rate = undefined;
-    for (const { onRelease } of this.#held.splice(0)) onRelease?.(false);
+    this.#held.length = 0;
     this.#stopTimer();
     this.#stopListening();
   }
 
   #proceed(): void {
-    while (this.isBehind && this.#hasAllowance()) this.#passOldest();
+    while (this.isBehind && this.#hasAllowance()) this.#pass(this.#held.shift()!);
     if (this.isBehind) this.#stopTimer = unthrottled(STEP_S, () => this.#proceed());
     else this.finish();
   }
@@ -91,12 +80,6 @@ export class Pacer<Message> {
   #hasAllowance(): boolean {
     const [perS, burst] = this.#rate!;
     return this.#due - nowS() <= (burst - 1) / perS + AHEAD_S;
-  }
-
-  #passOldest(): void {
-    const { message, onRelease } = this.#held.shift()!;
-    onRelease?.(true);
-    this.#pass(message);
   }
 
   #pass(message: Message): void {

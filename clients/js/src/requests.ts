@@ -6,7 +6,6 @@ import { type Link, type OnPart, tooLarge, Undelivered } from "./link.js";
 import { LOST_CALLEES_MAX, lostCallees, tooManyLosses } from "./losses.js";
 import { optionsOf } from "./meta.js";
 import { inSnakeCase, readOptions } from "./options.js";
-import { nowS } from "./pacer.js";
 import { randomKey } from "./random.js";
 import { Flag, ignore, later } from "./scope.js";
 import type { Args, CallOptions, Kwargs, PublishOptions, RequestOptions, StreamOptions } from "./types.js";
@@ -18,7 +17,6 @@ const PART_CHARACTERS = 256; // the memory of an unread progressive result, apar
 const QUEUE_FULL = "wampha.error.queue_full";
 const DROPPED = 0; // in place of a volatile publication's id
 const REPEAT_PAUSE_S = 0.5;
-const GRACE_S = 600; // for the outages that a publication meets only because the pacer has held it
 const DELAY_MAX_S = 366 * 86_400;
 const NO_DELAYS = "This node would ignore the job's delay. Upgrade it, or publish without a delay.";
 const OTHER_LOGIN = "The session ended before its node took the request, which was not meant for the next login.";
@@ -61,15 +59,11 @@ interface Request {
   readonly repeatable?: boolean;
   readonly onPart?: (request: Request, ...part: Parameters<OnPart>) => void;
   readonly timeoutS: number;
-  readonly hasOwnTimeout?: boolean; // and not the client's
   readonly resolve: (result: any) => void;
   readonly reject: (error: WampError) => void;
   readonly release: () => void; // removes its listener from the signal
   stopListening?: () => void; // for a command's reply
   timer?: ReturnType<typeof later>;
-  expiresAtS?: number; // by the monotonic clock
-  leftS?: number; // of the timeout, when the pacer last held it
-  graceEndsAtS?: number; // set when a connection first ends while the pacer holds it
   refusal?: WampError; // the reason for the latest repeat
   lostCallees?: number; // in all its repeats
   sentOn?: Link; // set while it awaits an answer
@@ -81,7 +75,7 @@ interface Request {
   keyKnownUntilMs?: number; // by the wall clock, which also runs while the machine sleeps
 }
 
-type Fields = Pick<Request, "uri" | "volatile" | "repeatable" | "publishOptions" | "hasRandomKey" | "hasOwnTimeout" | "command" | "onPart">;
+type Fields = Pick<Request, "uri" | "volatile" | "repeatable" | "publishOptions" | "hasRandomKey" | "command" | "onPart">;
 
 /** Return the option that lets a job queue forget a random key, if the request times out long before that. */
 function keyExpiry(request: Request, link: Link): Kwargs | undefined {
@@ -89,15 +83,6 @@ function keyExpiry(request: Request, link: Link): Kwargs | undefined {
   if (!request.hasRandomKey || request.timeoutS > knownS) return;
   request.keyKnownUntilMs ??= Date.now() + 1000 * knownS;
   return { x_key_expires: true };
-}
-
-/** Return the rest of a request's timeout, without any grace. */
-const timeoutLeftS = ({ leftS = Infinity, expiresAtS }: Request) => Math.min(leftS, Math.max(0, expiresAtS! - nowS()));
-
-/** Return the rest of a publication's grace, which begins at the first call. */
-function takeGraceS(request: Request): number {
-  request.graceEndsAtS ??= nowS() + GRACE_S;
-  return Math.max(0, request.graceEndsAtS - nowS());
 }
 
 /** Return true if the next session may send an untaken request. Programs add their testaments at each login. */
@@ -161,8 +146,7 @@ export class Requests {
     if (key && typeof key !== "string") throw new TypeError("`key` must be a string.");
     const hash = key || randomKey();
     const publishOptions = { exclude_me: false, transaction_hash: hash, _delay_s: this.#usableDelay(delayS), ...inSnakeCase(others) };
-    const hasOwnTimeout = timeoutS !== undefined;
-    return this.#add(args, { kwargs, meta, timeoutS }, { uri, publishOptions, volatile, hasRandomKey: !key, hasOwnTimeout });
+    return this.#add(args, { kwargs, meta, timeoutS }, { uri, publishOptions, volatile, hasRandomKey: !key });
   }
 
   request(uri: string, args: Args, given: RequestOptions): Promise<any> {
@@ -226,7 +210,6 @@ export class Requests {
 
   #startTimer(request: Request, seconds = request.timeoutS): void {
     clearTimeout(request.timer);
-    request.expiresAtS = nowS() + seconds;
     if (seconds === Infinity) return;
     request.timer = later(seconds, () => {
       const { command, refusal, sentOn, mayHaveRun } = request;
@@ -234,22 +217,6 @@ export class Requests {
       const mayArrive = command && !command.isConfirmed && (sentOn || mayHaveRun);
       if (mayArrive) this.#fail(request, new WampError(CANCELED, [`${message} The command may still arrive.`], { outcome: "unknown" }));
       else this.#abandon(request, failure(TIMEOUT, message));
-    });
-  }
-
-  /**
-   * Stop a publication's timeout while the pacer holds it. Without the pacer, the publication would have been sent. So if
-   * the connection ends meanwhile, the timeout continues only when the publication is sent, or after `GRACE_S`.
-   * A publication's own timeout gets no such grace, because it says how long the event is useful.
-   */
-  #pauseTimer(request: Request, link: Link): void {
-    const leftS = timeoutLeftS(request);
-    request.leftS = leftS;
-    clearTimeout(request.timer);
-    link.pacer.watchNewest((wasSent) => {
-      if (!this.#pending.has(request)) return;
-      const graceS = wasSent || request.hasOwnTimeout ? 0 : takeGraceS(request);
-      this.#startTimer(request, leftS + graceS);
     });
   }
 
@@ -316,8 +283,6 @@ export class Requests {
       ? [link.publish(uri, payload, { ...meta, ...publishOptions, ...keyExpiry(request, link), ...command?.options(meta?._mqtt) })]
       : link.startCall(uri, payload, onPart?.bind(undefined, request), meta);
     Object.assign(request, { sentOn: link, id: link.lastRequest, cancel });
-    if (link.pacer.isBehind && publishOptions && !command) this.#pauseTimer(request, link); // a command's timeout is also its expiry
-    else if (request.graceEndsAtS !== undefined) this.#startTimer(request, timeoutLeftS(request));
     answer.then(
       (result) => (command ? this.#confirmed(request, command) : this.#remove(request) && request.resolve(result)),
       (error) => error instanceof Lost || this.#refused(request, link, error),

@@ -5,7 +5,6 @@ import { run, start, timers, wait } from "./fake_network.mjs";
 
 const [HELLO, WELCOME, ABORT, ERROR, PUBLISH, PUBLISHED, SUBSCRIBED, CALL, RESULT] = [1, 2, 3, 8, 16, 17, 33, 48, 50];
 const ANN = { authid: "ann", authrole: "user", authmethod: "ticket" };
-const SLOW_RATE = [0.02, 1]; // the first message passes at once, and the second after 50 s
 let page;
 
 delete globalThis.MessageChannel; // its messages don't follow the virtual clock
@@ -56,27 +55,6 @@ async function withBacklog(count, details, options) {
   await wait(60);
   await scene.sockets[0].admit({ ...ANN, ...details });
   return { ...scene, outcomes, socket: scene.sockets[0] };
-}
-
-/** Return a scene with a publication that the pacer holds for 50 s. It has 20 s of its timeout of 30 s left. */
-async function withHeldPublication(options, countAhead = 1) {
-  const scene = await open({ heartbeatS: 1000 });
-  for (const number of upTo(countAhead)) scene.client.publish("news", [number], { timeoutS: Infinity }).catch(() => {});
-  const held = scene.client.publish("news", [countAhead], options);
-  await wait(10);
-  const [socket] = scene.live();
-  await socket.admit({ ...ANN, x_rate: SLOW_RATE });
-  socket.receive(PUBLISHED, socket.take().at(-1)[1], 7);
-  return { ...scene, socket, held };
-}
-
-async function assertTimesOut(request, afterS, mayHaveRun) {
-  let error;
-  request.catch((reason) => (error = reason));
-  await wait(afterS - 4);
-  assert.equal(error, undefined);
-  await wait(6);
-  assert.deepEqual([error?.uri, error?.mayHaveRun], ["wamp.error.timeout", mayHaveRun]);
 }
 
 await run({
@@ -214,64 +192,6 @@ await run({
       assert.deepEqual(numbersIn(socket.take()), upTo(300));
       timers.clear();
     }
-  },
-
-  async "the timeout of a publication pauses until its turn"() {
-    for (const options of [{}, { timeoutS: 30 }]) {
-      const { socket, held } = await withHeldPublication(options);
-      await assertTimesOut(held, 50 + 20, true);
-      assert.deepEqual(numbersIn(socket.take()), [1]);
-      timers.clear();
-    }
-  },
-
-  async "a held publication fails in an endless outage"() {
-    for (const [options, waitsS] of [[{}, 600 + 20], [{ timeoutS: 30 }, 20]]) {
-      const { failOver, held } = await withHeldPublication(options);
-      await wait(5);
-      await failOver();
-      await assertTimesOut(held, waitsS, false);
-      timers.clear();
-    }
-  },
-
-  async "a held publication outlasts an outage, and keeps the rest of its timeout"() {
-    for (const rate of [undefined, [20, 100]]) {
-      const { failOver, live, held } = await withHeldPublication();
-      await failOver();
-      await wait(100);
-      const [socket] = live();
-      await socket.admit({ ...ANN, x_rate: rate });
-      assert.deepEqual(numbersIn(socket.take()), [1]);
-      await assertTimesOut(held, 20, true);
-      timers.clear();
-    }
-  },
-
-  async "a further contact does not renew the grace"() {
-    const { failOver, live, held } = await withHeldPublication({}, 2);
-    await failOver();
-    await wait(300);
-    await live()[0].admit({ ...ANN, x_rate: SLOW_RATE });
-    await failOver();
-    await assertTimesOut(held, 300 + 20, false);
-  },
-
-  async "the timeout of a held call continues"() {
-    const { client } = await withBacklog(2, { x_rate: SLOW_RATE });
-    await assertTimesOut(client.call("work"), 30, true);
-  },
-
-  async "the timeout of a held command continues"() {
-    const { client, sockets } = await open({ heartbeatS: 1000 });
-    const command = client.request("lamp").catch(({ uri }) => uri);
-    for (const number of upTo(5)) client.publish("news", [number], { timeoutS: Infinity });
-    await sockets[0].admit({ ...ANN, x_rate: [0.02, 3] });
-    const [, position, subscription] = sockets[0].take();
-    sockets[0].receive(RESULT, position[1], {}, [{}]);
-    sockets[0].receive(SUBSCRIBED, subscription[1], 5);
-    await wait(31);
-    assert.equal(await Promise.race([command, wait(0)]), "wamp.error.canceled");
   },
 
   async "a full queue and a refusal fail only their own publications"() {

@@ -6,15 +6,11 @@ import math
 from collections.abc import AsyncIterator
 from typing import Any, Final
 
-import pytest
-
 from tests.support.wampclient import CALL, GOODBYE, INVOCATION, PUBLISH, REGISTER, RESULT, SUBSCRIBE, YIELD
-from tests.unit.python_client.network import CANCELED, DENIED, POSITION, Line, Network, error_of
+from tests.unit.python_client.network import DENIED, POSITION, Line, Network, error_of
 from wampha_client import Cursor
 
 RATE: Final = [20, 100]
-SLOW_RATE: Final = [0.02, 1]  # the first message passes at once, and the second after 50 s
-TIMEOUT: Final = "wamp.error.timeout"
 
 
 def queue(network: Network, count: int) -> list[Any]:
@@ -101,87 +97,6 @@ def test_a_backlog_outlasts_a_further_outage(network: Network) -> None:
     line = network.fail_over(network.admit(x_rate=RATE))
     line.answer(POSITION, {"ordered": True})
     assert numbers(line) == list(range(300))
-
-
-def admit_after(network: Network, outage_s: float, rate: Any) -> Line:
-    network.wait(outage_s)
-    del network.dialled[:-1]  # the client has abandoned those attempts
-    return network.admit(x_rate=rate)
-
-
-def hold_second(network: Network, **options: Any) -> tuple[Line, Any]:
-    """Return a connection, and a publication that the pacer holds. It has 20 s of its timeout of 30 s left."""
-    network.start()
-    queue(network, 1)
-    held = network.client.publish("news", 1, **options)
-    line = admit_after(network, 10, SLOW_RATE)
-    line.confirm(PUBLISH, 7)
-    return line, held
-
-
-def seconds_until_end(network: Network, request: Any) -> float:
-    began = network.now()
-    while not request.called and network.now() < began + 1000:
-        network.wait(1)
-    return network.now() - began
-
-
-@pytest.mark.parametrize("timeout_s", [None, 30])
-def test_the_timeout_of_a_publication_pauses_until_its_turn(network: Network, timeout_s: float | None) -> None:
-    line, held = hold_second(network, timeout_s=timeout_s)
-    assert seconds_until_end(network, held) == pytest.approx(50 + 20, abs=3)
-    assert numbers(line) == [1]
-    assert error_of(held) == (TIMEOUT, True)
-
-
-@pytest.mark.parametrize(("timeout_s", "waits_s"), [(None, 600 + 20), (30, 20)])
-def test_a_held_publication_fails_in_an_endless_outage(network: Network, timeout_s: float | None, waits_s: int) -> None:
-    line, held = hold_second(network, timeout_s=timeout_s)
-    network.wait(5)
-    line.lose()
-    assert seconds_until_end(network, held) == pytest.approx(waits_s, abs=3)
-    assert error_of(held) == (TIMEOUT, False)
-
-
-@pytest.mark.parametrize("rate", [None, RATE])
-def test_a_held_publication_outlasts_an_outage_and_keeps_the_rest_of_its_timeout(network: Network, rate: Any) -> None:
-    line, held = hold_second(network)
-    line.lose()
-    assert numbers(admit_after(network, 100, rate)) == [1]
-    assert seconds_until_end(network, held) == pytest.approx(20, abs=3)
-    assert error_of(held) == (TIMEOUT, True)
-
-
-def test_a_further_contact_does_not_renew_the_grace(network: Network) -> None:
-    network.start()
-    queue(network, 2)
-    held = network.client.publish("news", 2)
-    network.admit(x_rate=SLOW_RATE).lose()
-    line = admit_after(network, 300, SLOW_RATE)
-    line.answer(POSITION, {"ordered": True})
-    line.lose()
-    assert seconds_until_end(network, held) == pytest.approx(300 + 30, abs=10)
-    assert error_of(held) == (TIMEOUT, False)
-
-
-def test_the_timeout_of_a_held_call_continues(network: Network) -> None:
-    network.start()
-    queue(network, 1)
-    call = network.client.call("work")
-    network.admit(x_rate=SLOW_RATE)
-    assert seconds_until_end(network, call) == pytest.approx(30, abs=1)
-    assert error_of(call) == (TIMEOUT, True)
-
-
-def test_the_timeout_of_a_held_command_continues(network: Network) -> None:
-    network.start()
-    command = network.client.request("lamp")
-    queue(network, 5)
-    line = network.admit(x_rate=[0.02, 3])
-    line.answer(POSITION, {})
-    line.confirm(SUBSCRIBE, 5)
-    assert seconds_until_end(network, command) == pytest.approx(30, abs=1)
-    assert error_of(command) == (CANCELED, True)
 
 
 def test_a_full_queue_and_a_refusal_fail_only_their_own_publications(network: Network, monkeypatch: Any) -> None:

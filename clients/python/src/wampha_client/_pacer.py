@@ -6,7 +6,6 @@ import math
 import time
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final, Generic, NamedTuple
 
 from wampha_client._scope import Loop, T, Undo
@@ -22,14 +21,6 @@ class Rate(NamedTuple):
     burst: float
 
 
-@dataclass
-class _Held(Generic[T]):
-    """A message that waits for its turn."""
-
-    message: T
-    on_release: Callable[[bool], None] = lambda _was_sent: None
-
-
 class Pacer(Generic[T]):
     """The messages after a login that the node's rate limit would delay anyway.
 
@@ -38,7 +29,7 @@ class Pacer(Generic[T]):
     """
 
     def __init__(self, loop: Loop, send: Callable[[T], None]) -> None:
-        self._held: Final[deque[_Held[T]]] = deque()
+        self._held: Final[deque[T]] = deque()
         self._loop: Final = loop
         self._send: Final = send
         self._rate: Rate | None = None  # until the backlog has ended
@@ -72,40 +63,30 @@ class Pacer(Generic[T]):
         if self._rate is None or not self._room:
             self._pass(message)
             return
-        self._held.append(_Held(message))
+        self._held.append(message)
         self._room -= 1
         if self._room <= 0:
             self.finish()
 
-    def watch_newest(self, on_release: Callable[[bool], None]) -> None:
-        """Call the function with True when the newest held message is sent, or with False if it is discarded."""
-        self._held[-1].on_release = on_release
-
     def finish(self) -> None:
         """Send all held messages at once, and hold no further ones."""
         while self._held:
-            self._pass_oldest()
+            self._pass(self._held.popleft())
         self.discard()
 
     def discard(self) -> None:
         self._rate = None
-        while self._held:
-            self._held.popleft().on_release(False)
+        self._held.clear()
         self._stop_timer()
 
     def _proceed(self, rate: Rate) -> None:
         due_max = time.monotonic() + (rate.burst - 1) / rate.per_s + _AHEAD_S
         while self._held and self._due <= due_max:
-            self._pass_oldest()
+            self._pass(self._held.popleft())
         if self._held:
             self._stop_timer = self._loop.later(_STEP_S, lambda: self._proceed(rate))
         else:
             self.finish()
-
-    def _pass_oldest(self) -> None:
-        held = self._held.popleft()
-        held.on_release(True)
-        self._pass(held.message)
 
     def _pass(self, message: T) -> None:
         if self._rate is not None:

@@ -25,7 +25,6 @@ _PART_BYTES: Final = 256  # the memory of an unread progressive result, apart fr
 _QUEUE_FULL: Final = "wampha.error.queue_full"
 _DROPPED: Final = 0  # in place of a volatile publication's id
 _REPEAT_PAUSE_S: Final = 0.5
-_GRACE_S: Final = 600  # for the outages that a publication meets only because the pacer has held it
 _DELAY_MAX_S: Final = 366 * 86_400
 _UNCONFIRMED: Final = " The router has not confirmed the command, so it may still arrive."
 _NO_DELAYS: Final = "This node would ignore the job's delay. Upgrade it, or publish without a delay."
@@ -63,10 +62,6 @@ class Request:
     was_untaken: bool = False  # its last session has ended before the node took it
     sender: object = None  # the identity of that attempt or session
     timeout_s: float = math.inf
-    has_own_timeout: bool = False  # and not the client's
-    expires_at: float = math.inf  # by the monotonic clock
-    left_s: float = math.inf  # of the timeout, when the pacer last held it
-    grace_ends_at: float | None = None  # set when a connection first ends while the pacer holds it
     is_volatile: bool = False
     has_random_key: bool = False
     key_known_until: float = math.inf  # by the wall clock, which also runs while the machine sleeps
@@ -108,17 +103,6 @@ class Request:
                 given = {}
             options["_mqtt"] = given | self.command.properties()
         return options
-
-    def timeout_left_s(self) -> float:
-        """Return the rest of the timeout, without any grace."""
-        return min(self.left_s, max(0.0, self.expires_at - time.monotonic()))
-
-    def take_grace_s(self) -> float:
-        """Return the rest of the grace, which begins at the first call."""
-        now = time.monotonic()
-        if self.grace_ends_at is None:
-            self.grace_ends_at = now + _GRACE_S
-        return max(0.0, self.grace_ends_at - now)
 
     def release(self) -> None:
         """Free the payloads of a finished request. A timer, or the traceback of its error, may still refer to it."""
@@ -265,11 +249,6 @@ class Requests:
         return self._link is not None and self._link.is_open and not self._link.pacer.is_behind
 
     def _start_timer(self, request: Request, timeout_s: float | None) -> None:
-        request.has_own_timeout = timeout_s is not None
-        request.timeout_s = timeout_s or self._host.timeout_s
-        self._expire_after(request, request.timeout_s)
-
-    def _expire_after(self, request: Request, seconds: float) -> None:
         def expire() -> None:
             error = self._host.timed_out(f"The request for {request.uri}")
             cause = f" The last answer was: {request.refusal.message}" if request.refusal else ""
@@ -281,27 +260,9 @@ class Requests:
                 request.abandon(failure(error.uri, error.message + cause), x_reason=error.uri)
 
         request.stop_timer()
-        request.expires_at = time.monotonic() + seconds
-        if seconds < math.inf:
-            request.stop_timer = self._host.loop.later(seconds, expire)
-
-    def _pause_timer(self, request: Request, link: Link) -> None:
-        """Stop a publication's timeout while the pacer holds it.
-
-        Without the pacer, the publication would have been sent. So if the connection ends meanwhile, the timeout
-        continues only when the publication is sent, or after `_GRACE_S`. A publication's own timeout gets no such
-        grace, because it says how long the event is useful.
-        """
-
-        def on_release(was_sent: bool) -> None:
-            if request.outcome.is_done:
-                return
-            grace_s = 0.0 if was_sent or request.has_own_timeout else request.take_grace_s()
-            self._expire_after(request, request.left_s + grace_s)
-
-        request.left_s = request.timeout_left_s()
-        request.stop_timer()
-        link.pacer.watch_newest(on_release)
+        request.timeout_s = timeout_s or self._host.timeout_s
+        if request.timeout_s < math.inf:
+            request.stop_timer = self._host.loop.later(request.timeout_s, expire)
 
     def _queue(self, request: Request, timeout_s: float | None) -> None:
         self._start_timer(request, timeout_s)
@@ -430,10 +391,6 @@ class Requests:
                 request.fail(failure("wamp.error.feature_not_supported", _NO_DELAYS), may_have_run=False)
                 return
             answer: Outcome[Any] = link.publish(request.uri, request.payload, request.options(link))
-            if link.pacer.is_behind and not request.command:  # a command's timeout is also its expiry
-                self._pause_timer(request, link)
-            elif request.grace_ends_at is not None:
-                self._expire_after(request, request.timeout_left_s())
         elif request.uri in self._paused:
             return
         else:

@@ -11,6 +11,8 @@ export function lostCallees(error: unknown): number {
 }
 
 export function tooManyLosses(procedure: string, count: number): WampError {
-  const text = `${count} callees were lost while they ran this call of ${procedure}. Check if the call crashes its callees.`;
+  const text =
+    `${count} callees were lost while they ran this call of ${procedure}. ` +
+    "Check if the call crashes its callees, or if a deployment ends them without a drain.";
   return new WampError(CANCELED, [text], { outcome: "unknown", lost_callees: count });
 }

@@ -18,5 +18,8 @@ def lost_callees(error: BaseException) -> int:
 
 
 def too_many_losses(procedure: str, count: int) -> WampError:
-    text = f"{count} callees were lost while they ran this call of {procedure}. Check if the call crashes its callees."
+    text = (
+        f"{count} callees were lost while they ran this call of {procedure}. "
+        "Check if the call crashes its callees, or if a deployment ends them without a drain."
+    )
     return WampError(CANCELED, text, kwargs={"outcome": "unknown", "lost_callees": count})

@@ -2,10 +2,14 @@
 
 Each round starts new servers, which have no free memory to reuse. The clients log in and subscribe to two topics. Then
 they are idle, with a ping every ten seconds. At last each publishes an event of 20 kB to itself.
+
+`--autobahn` instead compares the CPU time that a call costs an Autobahn|Python program, with and without our layer.
 """
 
 from __future__ import annotations
 
+import json
+import sys
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
@@ -14,7 +18,7 @@ from bench.rig.command import SHORT, Report, new_parser, run_benchmark
 from bench.rig.errors import BenchError
 from bench.rig.fleet import Client, Dialect, Fleet
 from bench.rig.process import Server, running
-from bench.rig.routers import Wampha, tls_port
+from bench.rig.routers import REPOSITORY, Wampha, output, tls_port
 from tests.support.ports import free_ports
 
 PING_S: Final = 10
@@ -98,11 +102,27 @@ def measure(prepare: Prepare, dialect: Dialect, *, tls: bool, short: bool) -> li
     return [*memory, (joined_s - began_s) / count * 1e6, idle_us - own_us, idle_us]
 
 
+def compare_autobahn(rounds: int, report: Report) -> None:
+    python = ("env", f"PYTHONPATH={REPOSITORY / 'clients/python/src'}", sys.executable)
+    node = Wampha().node()
+    with running([node]):
+        urls = {"WebSocket": f"ws://127.0.0.1:{node.port}/ws", "RawSocket": f"rs://127.0.0.1:{node.port}"}
+        for framework in ("twisted", "asyncio"):
+            for transport, url in urls.items():
+                times = json.loads(output(*python, "-m", "bench.peers.autobahn_caller", framework, url, str(rounds)))
+                name = f"{framework}, {transport}: a call, µs"
+                report.add(name, times["layer"], "plain Autobahn", times["plain"], goal=1.2)
+
+
 def run(argv: Sequence[str], report: Report) -> int:
     parser = new_parser(__doc__)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--short", action="store_true", help=SHORT)
+    parser.add_argument("--autobahn", action="store_true", help="measure the layer for Autobahn|Python")
     options = parser.parse_args(argv)
+    if options.autobahn:
+        compare_autobahn(options.rounds, report)
+        return 0
     report.software.extend(each.version() for each in brokers.REFERENCES)
     for case in CASES:
         sides = ((case.peer, case.peer_dialect), (wampha, case.dialect))

@@ -1,13 +1,17 @@
-"""A WAMP backend that watches and switches MQTT lamps.    python backend.py [ws://127.0.0.1:8080/ws]"""
+"""A WAMP backend that watches and switches MQTT lamps.    python backend.py [ws://127.0.0.1:8080/ws ...]"""
 
 import sys
+from pathlib import Path
 
-from autobahn.twisted.component import Component, run
 from autobahn.twisted.util import sleep
 from autobahn.wamp.exception import ApplicationError
 from autobahn.wamp.types import PublishOptions, SubscribeOptions
 
-component = Component(transports=sys.argv[1] if sys.argv[1:] else "ws://127.0.0.1:8080/ws", realm="realm1")
+sys.path.insert(0, str(Path(__file__).parents[2] / "clients/python/src"))  # an application installs the package instead
+from wampha_client.autobahn.twisted import Component, run  # Autobahn's, with a session that moves if its node stops
+
+urls = sys.argv[1:] or ["ws://127.0.0.1:8080/ws"]
+component = Component(transports=urls, realm="realm1")
 
 TEMPORARY = ("wamp.error.authorization_failed", "wamp.error.unavailable", "wamp.error.procedure_already_exists")
 

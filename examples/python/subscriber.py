@@ -1,12 +1,16 @@
-"""Print every event of a topic.    python subscriber.py [ws://127.0.0.1:8081/ws]"""
+"""Print every event of a topic.    python subscriber.py [ws://127.0.0.1:8081/ws ...]"""
 
 import sys
+from pathlib import Path
 
-from autobahn.twisted.component import Component, run
 from autobahn.twisted.util import sleep
 from autobahn.wamp.exception import ApplicationError
 
-component = Component(transports=sys.argv[1] if sys.argv[1:] else "ws://127.0.0.1:8081/ws", realm="realm1")
+sys.path.insert(0, str(Path(__file__).parents[2] / "clients/python/src"))  # an application installs the package instead
+from wampha_client.autobahn.twisted import Component, run  # Autobahn's, with a session that moves if its node stops
+
+urls = sys.argv[1:] or ["ws://127.0.0.1:8081/ws", "ws://127.0.0.1:8082/ws", "ws://127.0.0.1:8083/ws"]
+component = Component(transports=urls, realm="realm1")
 
 TEMPORARY = ("wamp.error.authorization_failed", "wamp.error.unavailable", "wamp.error.procedure_already_exists")
 

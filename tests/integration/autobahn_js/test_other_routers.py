@@ -16,7 +16,7 @@ from tests.integration.rolling_restart import use_code
 from tests.support.nodes import NodeProcess
 from tests.support.releases import COMMITS, newest_profile, unpacked
 
-pytestmark = [pytest.mark.javascript, pytest.mark.release]
+pytestmark = [pytest.mark.javascript, pytest.mark.long("make release-check")]
 
 
 @pytest.mark.parametrize("modules", [NEWEST, OLDEST], ids=["newest", "oldest"])

@@ -63,9 +63,9 @@ def open_page(folder: Path, stack: ExitStack, urls: list[str]) -> browser.Page:
     scope="module",
     params=[
         pytest.param((NEWEST, None, RECOMMENDED), id="newest"),
-        pytest.param((NEWEST, None, {}), id="without-options", marks=pytest.mark.release),
-        pytest.param((OLDEST, None, RECOMMENDED), id="autobahn-20.9.2", marks=pytest.mark.release),
-        pytest.param((NEWEST, COMMITS["0.14.0"], {}), id="nodes-0.14.0", marks=pytest.mark.release),
+        pytest.param((NEWEST, None, {}), id="without-options", marks=pytest.mark.long("make release-check")),
+        pytest.param((OLDEST, None, RECOMMENDED), id="autobahn-20.9.2", marks=pytest.mark.long("make release-check")),
+        pytest.param((NEWEST, COMMITS["0.14.0"], {}), id="nodes-0.14.0", marks=pytest.mark.long("make release-check")),
     ],
 )
 def outcome(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Outcome:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pickle
 import subprocess
 import sys
 from functools import partial
@@ -143,6 +144,12 @@ def test_a_component_tries_its_next_transport_after_a_failed_first_connection(sc
     scene.next_dial().refuse()
     Line(scene.next_dial(), scene.clock, "cbor").lose()
     assert scene.admit().node == "a"
+
+
+def test_a_component_can_go_to_another_process() -> None:
+    """Programs pass their components to `multiprocessing.Pool.map`."""
+    component = pickle.loads(pickle.dumps(Component(transports=["ws://a/"], heartbeat_s=2)))
+    assert type(component) is Component
 
 
 # ---- the runner

@@ -27,6 +27,7 @@ BLOCKED_S: Final = 3.5  # a node waits 3 s for each step
 FACTS: Final = (
     "joins",
     "leaves",
+    "events_at_leaves",
     "published",
     "events",
     "ran",
@@ -105,6 +106,7 @@ class Busy:
 
     def on_leave(self, _session: object, details: Any) -> None:
         self.facts["leaves"].append([time.time(), details.reason])
+        self.facts["events_at_leaves"].append(len(self.facts["events"]))
 
     async def backend(self, session: Any) -> None:
         def echo(value: dict[str, Any]) -> object:

@@ -156,7 +156,8 @@ def check_drained(reports: dict[str, Report], fault: str) -> None:
     """Check that the frontend with this fault has ended as the plain one, and has got each event until then."""
     report = reports[fault]
     assert [reason for _, reason in report["leaves"]] == [reason for _, reason in reports["plain"]["leaves"]], fault
-    assert report["events"] == report["published"][: len(report["events"])], f"{fault}: {report}"
+    (count,) = report["events_at_leaves"]  # a component then joins again, at its second URL
+    assert report["events"][:count] == report["published"][:count], fault
 
 
 def leave_silent_node(stack: ExitStack, place: Scene, plans: list[dict[str, Any]]) -> None:

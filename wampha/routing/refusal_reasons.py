@@ -56,7 +56,7 @@ _CALLS_LOST: Final = Reason(
 _ENDS_CALLEES: Final = Reason(
     "call_ends_callees",
     "calls were given up because one callee after another was lost while running them",
-    "read the backend's log; this call probably crashes it",
+    "read the backend's log; this call probably crashes it, or a deployment ends it without a drain",
     repeats=1,
 )
 

@@ -23,11 +23,14 @@ from wampha.cli.values import Printer, print_note, to_json
 @JSON_OPTION
 @login_options
 def problems(url: str, config: Path | None, as_json: bool, login: OperatorLogin) -> None:
-    """List the cluster's problems of the last 24 hours, newest first, and the nodes that died.
+    """List the cluster's problems of the last 24 hours, newest first, its planned stops, and the nodes that died.
 
-    These are the problems that `wampha status` would have shown. Times are local. A node checks for problems every ten
-    seconds (every minute in a large cluster), and one second after any node joins, leaves or dies. After a normal
-    start, the list can show nodes that were briefly not ready. Only `wampha status` shows the notes on clients.
+    These are the problems that `wampha status` would have shown. A node's clean stop is listed apart as a planned stop,
+    and becomes a problem if the node stays away for two minutes. Times are local.
+
+    A node checks for problems every ten seconds (every minute in a large cluster), and one second after any node joins,
+    leaves or dies. After a normal start, the list can show nodes that were briefly not ready. Only `wampha status`
+    shows the notes on clients.
 
     \b
         wampha problems

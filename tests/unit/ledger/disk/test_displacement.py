@@ -56,6 +56,10 @@ class IdleNode(Process):
         soon(lambda: self.journal._writer.failure)
         now = next(self._times)
         self.journal.ticked(now)
+        self._finish_attempt(now)
+        self._finish_attempt(now)  # an attempt that is the first to notice a new parent causes another one
+
+    def _finish_attempt(self, now: float) -> None:
         self.settle(now)
         soon(lambda: self.journal._writer.finished == self.journal._writer.submitted)
         self.journal.ticked(now)

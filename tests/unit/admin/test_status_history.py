@@ -132,6 +132,18 @@ def test_a_stopping_node_records_only_the_problems_that_its_stop_cannot_explain(
     assert found["planned_stops"] == []
 
 
+def test_all_effects_of_another_nodes_stop_are_one_planned_stop() -> None:
+    cluster, nodes = recording("abc", "b")
+    nodes["a"].changes = {"stage": "draining", "ready": False}
+    nodes["a"].reasons = ["shutting down", "the client ports are not open"]
+    nodes["c"].changes = {"ready": False}
+    nodes["c"].reasons = ["no lease"]
+    run(cluster, 11)
+    found = nodes["b"].get("/problems")
+    assert [each["message"] for each in found["planned_stops"]] == ["a: planned stop"]
+    assert [each["message"] for each in found["problems"]] == ["c: no lease"]
+
+
 def test_a_dead_node_stays_until_the_operator_removes_it() -> None:
     cluster, nodes = recording("abc", "ab")
     run(cluster, 12)

@@ -507,6 +507,11 @@ def test_the_drain_does_not_wait_for_a_client_that_has_held_nothing(cluster: Clu
     assert ended
 
 
+def test_a_client_may_stay_without_an_offer(old: Peer) -> None:
+    old.call(SESSION_STAY)
+    assert kinds(old) == [Result]
+
+
 def test_there_is_no_token_without_an_offer(old: Peer) -> None:
     old.call(SESSION_MOVE)
     assert outcomes(old.take()) == ["wamp.error.unavailable"]

@@ -40,3 +40,15 @@ def test_otherwise_a_call_still_leaves_a_full_callee(queue, other_limit):
     shop = shop_with_busy_copy(queue=queue, other_limit=other_limit, invoke="first", one_queue=False)
     shop.send("a")
     assert shop.work(shop.copies[1]) == [2]
+
+
+def test_without_queues_a_call_leaves_a_full_callee_also_after_a_restart():
+    shop = Shop("b", invoke="first", queue=0, wait_s=5)
+    shop.copies[0].unregister(shop.cluster["b"].ledger.tables.registration("realm1", "exact", shop.procedure).id)
+    shop.run(0.1)
+    limited = shop.add("b", concurrency=1)
+    unlimited = shop.add("c")
+    shop.call("b")
+    assert invoked(limited) == [1]
+    shop.send("a")
+    assert shop.work(unlimited) == [2]

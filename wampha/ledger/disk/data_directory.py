@@ -65,6 +65,7 @@ class DataDirectory:
         self._other_files: Sequence[Callable[[], None]] = ()
         self._mount: Mount | None = None  # as `lock` found it
         self._parent: tuple[int, int] | None = None  # of `path`, when the lock was taken or last found there
+        self._is_linked = False  # at that time, `path` was a link to a directory outside that parent
         self._is_new = False
         self._lock: IO[bytes] | None = None
         self._thread: Thread | None = None
@@ -116,6 +117,7 @@ class DataDirectory:
 
     def _take_lock(self) -> None:
         self._parent = _identity_of(self.path.parent)  # first, so that no swap can pass unnoticed between the steps
+        self._is_linked = _is_link_to_outside(self.path)
         self._lock = _open_private(self.place / "lock", "ab")
         try:
             fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -160,8 +162,10 @@ class DataDirectory:
         if lock is None or not self.is_protected:
             return
         parent = _identity_of(self.path.parent)
+        is_linked = _is_link_to_outside(self.path)
         if not lock.closed and _leads_to(self.path / "lock", lock):
             self._parent = parent
+            self._is_linked = is_linked
         elif self._has_new_parent():
             self.new_parent = parent
 
@@ -204,7 +208,12 @@ class DataDirectory:
         return None
 
     def _has_new_parent(self) -> bool:
-        """Return True if another directory has replaced the parent of the configured path."""
+        """Return True if another directory has replaced the parent of the configured path.
+
+        A parent that held only a link does not count. The data outlasts it, and a deployment will link to it again.
+        """
+        if self._is_linked:
+            return False
         parent = _identity_of(self.path.parent)
         return parent is not None and parent != self._parent
 
@@ -404,6 +413,11 @@ def _identity_of(directory: Path) -> tuple[int, int] | None:
     except OSError:
         return None
     return found.st_dev, found.st_ino
+
+
+def _is_link_to_outside(path: Path) -> bool:
+    """Return True if `path` is a symbolic link to a place outside its parent directory."""
+    return not Path(os.path.realpath(path)).is_relative_to(os.path.realpath(path.parent))
 
 
 def _leads_to(path: Path | str, file: IO[bytes], length: int | None = None) -> bool:

@@ -293,6 +293,42 @@ def test_a_node_leaves_its_moved_directory_for_a_new_parent(tmp_path: Path) -> N
     assert stored_after_crash(node, data) == [1, 2, 3]
 
 
+@pytest.mark.parametrize("linked", ["before the start", "after a move"])
+def test_a_node_stays_in_a_directory_to_which_each_release_links(tmp_path: Path, linked: str) -> None:
+    journal_writer._SURVEY_S = 1000
+    data = tmp_path / "app/data"
+    shared = tmp_path / "shared"
+    if linked == "before the start":
+        shared.mkdir()
+        data.parent.mkdir()
+        data.symlink_to(shared)
+        node = IdleNode(data)
+    else:
+        node = moved_node(data, shared)
+        data.symlink_to(shared)
+    check_place(node)
+    deploy(data.parent, "old")
+    check_place(node)
+    assert not node.journal._writer.failure
+    node.acknowledge(2)
+    data.symlink_to(shared)
+    assert stored_after_crash(node, data) == [1, 2]
+
+
+def test_a_node_leaves_a_linked_directory_inside_the_former_parent(tmp_path: Path) -> None:
+    journal_writer._SURVEY_S = 1000
+    data = tmp_path / "app/data"
+    data.with_name("store").mkdir(parents=True)
+    data.symlink_to("store")
+    node = IdleNode(data)
+    check_place(node)
+    old = deploy(data.parent, "old")
+    check_place(node)
+    node.retry()
+    shutil.rmtree(old)
+    assert stored_after_crash(node, data) == [1]
+
+
 def rescue_without_pause(node: IdleNode) -> None:
     """Let the node check its place, and rewrite its journal. Its clock stands still, so no pause can end."""
     writer = node.journal._writer

@@ -144,6 +144,17 @@ def test_all_effects_of_another_nodes_stop_are_one_planned_stop() -> None:
     assert [each["message"] for each in found["problems"]] == ["c: no lease"]
 
 
+def test_a_node_counts_as_stopped_from_its_leave_until_it_is_ready() -> None:
+    cluster, nodes = recording("ab", "a")
+    nodes["b"].changes = {"ready": False}
+    nodes["a"].events.add("gone", name="b", reason="left")
+    run(cluster, 11)
+    assert nodes["a"].history.stopped_nodes() == ["b"]
+    nodes["b"].changes = {}
+    run(cluster, 10)
+    assert nodes["a"].history.stopped_nodes() == []
+
+
 def test_a_dead_node_stays_until_the_operator_removes_it() -> None:
     cluster, nodes = recording("abc", "ab")
     run(cluster, 12)

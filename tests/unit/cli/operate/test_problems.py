@@ -12,7 +12,7 @@ def test_a_planned_stop_is_listed_apart_from_the_problems() -> None:
     summary, _, head, row = _lines({"problems": [], "planned_stops": [stop], "dead": []})
     assert summary == NO_PROBLEMS
     assert head.endswith("EVENT")
-    assert row.endswith("b: planned stop")
+    assert row.endswith("ongoing  b: planned stop")
 
 
 def test_a_node_of_an_earlier_release_lists_no_planned_stops() -> None:

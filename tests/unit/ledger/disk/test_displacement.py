@@ -395,6 +395,16 @@ def test_a_new_parent_ends_the_pause_between_two_attempts_only_once(tmp_path: Pa
     node.end()
 
 
+def test_a_move_before_the_first_check_is_not_taken_for_a_new_parent(tmp_path: Path) -> None:
+    directory = DataDirectory(tmp_path / "data")
+    directory.protect()
+    directory.lock()
+    place = directory.path.rename(tmp_path / "safe")
+    found = directory.find_moved()
+    directory.unlock()
+    assert found == place
+
+
 def test_a_node_still_follows_a_move_after_a_deployment_has_carried_its_data_over(tmp_path: Path) -> None:
     journal_writer._SURVEY_S = 1000
     data = tmp_path / "app/data"

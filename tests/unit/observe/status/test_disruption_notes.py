@@ -59,6 +59,14 @@ def test_hostile_name_stays_short_printable_text_without_tokens() -> None:
     assert len(encoded) < 3000
 
 
+def test_details_omit_an_unknown_realm_and_keep_a_printable_cause() -> None:
+    disruptions = Disruptions(lambda: 0.0)
+    for _ in range(3):
+        disruptions.add(SILENT, User("", "ann"), "", r"C:\data")
+    (note,) = disruption_notes([{"name": "a", "disruptions": tallies_of(disruptions)}], with_users=True)
+    assert note["message"].endswith(r"Largest user: 'ann' (3 times). Latest cause: C:\data")
+
+
 def test_tally_of_an_earlier_release_lacks_client_ids() -> None:
     earlier = process("ann", "ann")
     del earlier["disruptions"][0]["shares"][0]["client_id"]

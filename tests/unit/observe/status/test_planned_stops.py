@@ -74,6 +74,12 @@ def test_stop_explains_only_its_own_effects() -> None:
     }
 
 
+def test_stop_does_not_explain_the_messages_that_another_node_has_lost() -> None:
+    lost = {"kind": "messages_lost", "message": "lost messages to b", "subject": "b"}
+    sender = {"name": "a", "problems": [lost], "reasons": [lost["message"]]}
+    assert planned(sender, {"name": "c"}, stopped=["b"])["a", "messages_lost", "b"] is None
+
+
 def test_no_stop_is_planned_without_a_quorum() -> None:
     assert planned({"name": "a"}, {"name": "c"}, stopped=["b"]) == {("b", "node_absent", ""): "b"}
     assert set(planned({"name": "a"}, stopped=["b", "c"]).values()) == {None}

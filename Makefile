@@ -99,7 +99,7 @@ release: $(READY) ## build the wheel, source archive, image, chart, clients, not
 	@$(BIN)/python -m tools.release.files
 
 clean: ## remove everything that was built
-	rm -rf .venv .venv-buildbot .venv-frameworks .venv-fuzz .venv-inbox .venv-lowest .venv-newest .venv-release .venv-websocket .fuzz build dist docs/_build *.egg-info .mypy_cache .pytest_cache \
+	rm -rf .venv .venv-autobahn-2020 .venv-buildbot .venv-frameworks .venv-fuzz .venv-inbox .venv-lowest .venv-newest .venv-release .venv-websocket .fuzz build dist docs/_build *.egg-info .mypy_cache .pytest_cache \
 		.ruff_cache .hypothesis $(JS)/node_modules $(JS_CLIENT)/node_modules $(JS_CLIENT)/dist $(INBOX)/node_modules $(INBOX)/dist \
 		$(NODE_RED)/node_modules $(PAGES)/node_modules $(TYPEDOC)/node_modules
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +

@@ -15,6 +15,7 @@ LANES: Final = (
     (
         "tests/integration/test_releases.py",
         "tests/integration/test_voter_changes.py",
+        "tests/integration/autobahn_python/test_restart.py",
         "tests/integration/mqtt/test_cluster_faults.py",
         "tests/endurance/",
     ),
@@ -30,6 +31,7 @@ LANES: Final = (
     ("tests/integration/test_command_line.py",),
     ("tests/integration/test_help_examples.py",),
     ("tests/integration/test_rolling_restart.py",),
+    ("tests/released/test_installed_over.py",),
 )
 _PATHS: Final = [path for lane in LANES for path in lane]
 

@@ -7,14 +7,17 @@ import weakref
 
 import pytest
 from autobahn.twisted.websocket import WampWebSocketClientProtocol
-from autobahn.wamp.types import CallOptions, PublishOptions
+from autobahn.wamp.exception import TransportLost
+from autobahn.wamp.types import CallDetails, CallOptions, PublishOptions, RegisterOptions
+from twisted.internet.defer import Deferred
 
-from tests.support.wampclient import ABORT, CALL, CANCEL, GOODBYE, HELLO, PUBLISH, RESULT, YIELD
+from tests.support.wampclient import ABORT, CALL, CANCEL, GOODBYE, HELLO, INVOCATION, PUBLISH, REGISTER, RESULT, YIELD
 from tests.unit.python_client.autobahn_layer.scene import (
     FLUSH,
     LOST,
     MOVE,
     PING,
+    REGISTRATION,
     STAY,
     Line,
     Scene,
@@ -147,6 +150,60 @@ def test_the_transport_stays_the_same_object_and_shows_the_new_connection(scene:
     assert [stream.node, transport.transport.node] == ["a", "b"]
     assert transport.isOpen()
     assert not transport.is_closed.called
+
+
+def test_an_assignment_to_the_transport_reaches_each_connection(scene: Scene) -> None:
+    old = scene.connect({"maxMessagePayloadSize": 2000})
+    scene.session.transport.maxMessagePayloadSize = 0
+    scene.session.publish("large", "x" * 3000)
+    old.take(PUBLISH, "large")
+    new = scene.offer(old).resume()
+    scene.session.publish("large", "x" * 3000)
+    new.take(PUBLISH, "large")
+
+
+@pytest.mark.parametrize("method", ["send", "sendMessage", "close"])
+def test_a_wrapped_method_of_the_transport_does_not_disturb_a_move(scene: Scene, method: str) -> None:
+    old = scene.connect()
+    former = getattr(scene.session.transport, method)
+    calls = []
+
+    def wrapper(*args: object) -> None:
+        calls.append(args)
+        former(*args)
+
+    setattr(scene.session.transport, method, wrapper)
+    scene.session.publish("first")
+    old.take(PUBLISH, "first")
+    new = scene.offer(old).resume()
+    close_old(old, new)
+    scene.session.publish("second")
+    new.take(PUBLISH, "second")
+    scene.session.disconnect()
+    assert new.got_closing_frame
+    assert len(calls) == (1 if method == "close" else 2)  # `sendMessage` sees "first", and the request for the token
+
+
+def test_a_stream_fails_once_its_old_connection_has_ended(scene: Scene) -> None:
+    old = scene.connect()
+    runs = []
+
+    def stream(details: CallDetails) -> Deferred:
+        runs.append(details)
+        return Deferred()
+
+    scene.session.register(stream, "stream", RegisterOptions(details=True))
+    old.send(REGISTER + 1, old.take(REGISTER)[1], REGISTRATION)
+    old.send(INVOCATION, 1, REGISTRATION, {"receive_progress": True})
+    new = scene.offer(old).resume()
+    runs[0].progress("part")
+    new.answer(FLUSH)
+    assert old.take(YIELD)[3] == ["part"]
+    old.lose()
+    new.answer(FLUSH)
+    with pytest.raises(TransportLost):
+        runs[0].progress("too late")
+    assert scene.story == ["join"]
 
 
 def test_dropped_events_are_logged(scene: Scene, caplog: pytest.LogCaptureFixture) -> None:

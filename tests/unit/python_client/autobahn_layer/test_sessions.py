@@ -118,7 +118,8 @@ def test_with_a_heartbeat_a_silent_node_is_left(
     assert error_of(pending) == LOST
     scene.admit()
     assert scene.story == ["join", LOST, "join"]
-    assert "The node does not answer." in caplog.text
+    name = "ws://b/ (transport 1)" if has_moved else "ws://a/ (transport 0)"
+    assert f"{name}: The node does not answer." in caplog.text
     caplog.clear()
 
 

@@ -23,13 +23,19 @@ class MovableComponent(ConnectionHook):
     def connect_through_layer(
         self, plain: Connect, transports: list[Any], transport: Any, make_session: Callable[[], Any], done: Any
     ) -> Any:
-        names = [f"transport {index}" for index in range(len(transports))]  # several may have the same URL
+        names = [_name_of(each, index) for index, each in enumerate(transports)]
 
         def connect(leg: Leg) -> Any:
             return plain(transports[names.index(leg.url)], lambda: leg.handler, _Done(done, leg))
 
         wire = Wire(names[transports.index(transport)], names, connect, self._heartbeat_s)
         return plain(transport, lambda: wire.adopt(make_session()), _Done(done, wire.connection))
+
+
+def _name_of(transport: Any, index: int) -> str:
+    """Return a unique name for the log. Several transports may have one URL, and RawSocket needs none."""
+    url = getattr(transport, "url", None)
+    return f"{url} (transport {index})" if url else f"transport {index}"
 
 
 class _Done:

@@ -24,6 +24,7 @@ from wampha_client.autobahn._messages import Frozen, Listed, Offer
 _FIRST_OWN_REQUEST: Final = 2**52  # Autobahn counts from 1
 _LAST_MESSAGES_S: Final = 2.0  # GOODBYE or the close waits this long for the messages on the old connection
 _TOO_LARGE: Final = "wamp.error.payload_size_exceeded"
+_UNCHECKED: Final = "wamp.error.authorization_failed"
 _REQUESTS: Final = {wamp.Call, wamp.Subscribe, wamp.Unsubscribe, wamp.Register, wamp.Unregister}
 _ACKNOWLEDGEMENTS: Final = {wamp.Published, wamp.Subscribed, wamp.Unsubscribed, wamp.Registered, wamp.Unregistered}
 
@@ -75,6 +76,7 @@ class MovableSession(Scope):
         self._last_invocation = 0
         self._invoked_before_move = 0  # the last id on any earlier connection
         self._invoked_before_tail = 0  # the last id on a connection that has closed
+        self._has_moved = False
         self._is_leaving = False  # the application has asked to leave or to disconnect
         self._has_left = False  # the node has got GOODBYE or the close, and must get no further call
         self._adopt(connection, welcome)
@@ -90,7 +92,7 @@ class MovableSession(Scope):
     # ---- the application's messages
 
     def send(self, message: Any) -> None:
-        """Send a message now or later. Raises Autobahn's errors for a payload that cannot be sent."""
+        """Send a message now or later. Raises Autobahn's errors for a payload or a stream that cannot be sent."""
         kind = type(message)
         if kind is wamp.Goodbye or kind is wamp.Abort:
             self.leave_with(partial(self._write_own, message))
@@ -100,6 +102,8 @@ class MovableSession(Scope):
             self.connection.protocol.send(message)
             if _is_request(message):
                 self._requests[message.request] = _Request(message, self.connection)
+        elif connection is None and kind is wamp.Yield and message.progress:
+            raise TransportLost()  # a node that crashes sends no INTERRUPT, so only this ends the stream's producer
         else:
             self._send_frozen(self._freeze(message, connection or self.connection))
 
@@ -206,6 +210,9 @@ class MovableSession(Scope):
         elif kind is wamp.Invocation:
             self._last_invocation = message.request
         elif kind in _ACKNOWLEDGEMENTS:
+            if message.request == 0:
+                self._on_revocation(message)
+                return
             self._requests.pop(message.request, None)
         elif kind is Offer:
             self._on_offer(message)
@@ -223,6 +230,16 @@ class MovableSession(Scope):
             call.answer.settle(error=WampError(message.error))
         else:
             call.answer.settle(message.args[0] if message.args else None)
+
+    def _on_revocation(self, message: Any) -> None:
+        """Handle the loss of a subscription or registration. A new node checks each again, and Autobahn renews none."""
+        if type(message) is not wamp.Unsubscribed:  # Autobahn takes that for a protocol violation
+            self._owner.session.onMessage(message)
+        if not self._has_moved:
+            return
+        LOG.warning("The router has revoked a subscription or registration: %s", message.reason)
+        if message.reason == _UNCHECKED:
+            self.drop("The authorizer has failed after a move, so the session must log in again.")
 
     def _on_goodbye(self, message: Any, source: Leg) -> None:
         if source is not self.connection:
@@ -319,6 +336,7 @@ class MovableSession(Scope):
         outcome = welcome.custom["x_handover"]
         old = self.connection
         self.connection = new
+        self._has_moved = True
         self._adopt(new, welcome)
         self._invoked_before_tail = self._invoked_before_move
         self._invoked_before_move = self._last_invocation

@@ -20,6 +20,7 @@ class _Wire(Protocol):
     @property
     def is_open(self) -> bool: ...
     def send(self, message: Any) -> None: ...
+    def set_attribute(self, name: str, value: object) -> None: ...
     def close_with(self, close: Callable[[Any], object]) -> None: ...
     def abort(self) -> None: ...
 
@@ -34,6 +35,13 @@ class Transport(SessionOwner):
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._wire.connection.protocol, name)
+
+    def __setattr__(self, name: str, value: object) -> None:
+        """Pass an assignment on to the connection. Programs raise limits such as `maxMessagePayloadSize` that way."""
+        if name in ("_wire", "send", "is_closed") or hasattr(Transport, name):
+            object.__setattr__(self, name, value)
+        else:
+            self._wire.set_attribute(name, value)
 
     @property  # type: ignore[misc]  # `isinstance` reads it, and nothing writes it
     def __class__(self) -> Any:

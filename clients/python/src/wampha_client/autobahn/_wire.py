@@ -30,6 +30,7 @@ class Wire:
 
     def __init__(self, url: str, urls: Sequence[str], connect: Connect, heartbeat_s: float | None) -> None:
         """`url` is that of the first connection. The caller opens that one, with the result of `adopt`."""
+        self._attributes: Final[dict[str, object]] = {}  # name -> the application's value for each further connection
         self.urls = list(urls)
         self.heartbeat_s = heartbeat_s
         self.session: Any = None  # Autobahn's
@@ -67,11 +68,26 @@ class Wire:
 
     def dial(self, url: str) -> Leg:
         leg = Leg(url, self.session)
-        leg.opened.when_done(lambda: None if leg.error else _read_offers(leg))
+        leg.opened.when_done(lambda: None if leg.error else self._prepare(leg))
         txaio.add_callbacks(txaio.as_future(self._connect, leg), None, partial(_on_connect_failure, leg))
         return leg
 
+    def _prepare(self, leg: Leg) -> None:
+        _read_offers(leg)
+        for name, value in self._attributes.items():
+            setattr(leg.protocol, name, value)
+
     # ---- the application's side
+
+    def set_attribute(self, name: str, value: object) -> None:
+        """Set an attribute of the present connection, and of later ones unless it replaces a method.
+
+        Such a replacement usually calls the former method, which belongs to one connection.
+        """
+        protocol = self.connection.protocol
+        if not callable(getattr(type(protocol), name, None)):
+            self._attributes[name] = value
+        setattr(protocol, name, value)
 
     def send(self, message: Any) -> None:
         if self.has_ended:

@@ -85,6 +85,7 @@ def _derive_features(
     known = {} if agent else roles
     python = _is_autobahn_python(known)
     javascript = _is_autobahn_js(known)
+    moves = has("caller", "x_handover")  # our layer for Autobahn|Python then also handles revocations
     may_use = undeclared is not UndeclaredFeaturePolicy.REFUSED
     assume_all = undeclared is UndeclaredFeaturePolicy.ACCEPTED
     # Two chapters of the advanced profile spell this feature differently.
@@ -94,7 +95,7 @@ def _derive_features(
         caller_passthru=may_use or has("caller", "payload_passthru_mode"),
         caller_takes_passthru=assume_all or has("caller", "payload_passthru_mode"),
         caller_takes_close_notice=has("caller", "x_close_notice"),
-        caller_moves=has("caller", "x_handover"),
+        caller_moves=moves,
         callee_cancels=cancels,
         callee_progresses=may_use or (cancels and has("callee", "progressive_call_results")),
         callee_streams=(may_use or cancels) and has("callee", "progressive_call_invocations"),
@@ -105,7 +106,7 @@ def _derive_features(
         callee_pauses_streams=has("callee", "x_stream_pause"),
         callee_revocable=has("callee", "registration_revocation"),
         publisher_passthru=may_use or has("publisher", "payload_passthru_mode"),
-        subscriber_revocable=has("subscriber", "subscription_revocation") and not python,
+        subscriber_revocable=has("subscriber", "subscription_revocation") and (not python or moves),
         subscriber_takes_gaps=has("subscriber", "x_gap_notices"),
         subscriber_resubscribes=has("subscriber", "x_resubscribes"),
         caller_takes_binary=assume_all or has("caller", "payload_transparency"),

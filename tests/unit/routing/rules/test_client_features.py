@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from copy import deepcopy
 from typing import Any
 
 import pytest
@@ -208,6 +209,16 @@ def test_only_a_library_that_supports_it_is_notified_of_a_revoked_subscription()
         assert isinstance(watcher.one(), Result)
     assert [type(message) for message in script.take()] == [SubscriptionRevoked]
     assert python.take() == []
+
+
+def test_autobahn_python_with_our_layer_learns_of_a_revoked_subscription() -> None:
+    details = deepcopy(AUTOBAHN_PYTHON)
+    details["roles"]["caller"]["features"]["x_handover"] = True
+    node = Node(permissions=(ALL, MEANT))
+    python, watcher = Library(node, details), node.join()
+    watcher.ask("wamp.subscription.remove_subscriber", python.subscribed("a.topic"), python.session)
+    assert [type(message) for message in python.take()] == [SubscriptionRevoked]
+    assert features_of(details).library == "Autobahn|Python"
 
 
 @pytest.mark.parametrize("details", [AUTOBAHN_JS, WAMPY, XCONN, AUTOBAHN_PYTHON])

@@ -1,11 +1,10 @@
-import type { Closing, Message, Payload, Socket } from "./autobahn_socket.js";
+import { ABNORMAL, type Closing, type Message, type Payload, type Socket } from "./autobahn_socket.js";
 import { type Listener, Lost, type Patience, SILENT_BEATS_MAX } from "./connection.js";
 import { Heartbeat } from "./heartbeat.js";
 import type { MovingConnection } from "./move.js";
 import { ignore, Scope } from "./scope.js";
 
 const LOGIN_BEATS_MAX = 30; // an authenticator, or a user who types a password, may take long
-const ABNORMAL = 1006; // a WebSocket close code
 
 /** The stage decides how long the router may be silent. */
 export enum Stage {

@@ -14,6 +14,8 @@ const ANSWERS = new Set([RESULT, ERROR, kinds.PUBLISHED, kinds.SUBSCRIBED, kinds
 const OWN_IDS_AFTER = 2 ** 52; // AutobahnJS counts from 1
 const LAST_MESSAGES_S = 2; // before the GOODBYE of a session that has moved
 const TOO_LARGE = "wamp.error.payload_size_exceeded";
+const DENIED = "wamp.error.not_authorized";
+const UNCHECKED = "wamp.error.authorization_failed";
 
 /** The transport that owns a link. */
 export interface LinkHost {
@@ -45,6 +47,7 @@ interface OwnCall {
 
 const isRequest = ([kind, , options]: Message) => REQUESTS.has(kind) || (kind === PUBLISH && options.acknowledge);
 const idOf = (message: Message): number => message[message[0] === ERROR ? 2 : 1];
+const isRevocation = ([kind, id]: Message) => id === 0 && (kind === kinds.UNSUBSCRIBED || kind === kinds.UNREGISTERED);
 const answersInvocation = ([kind]: Message) => kind === YIELD || kind === ERROR;
 
 /** An AutobahnJS session from its WELCOME to its end. The link chooses the connection for each message, and makes moves. */
@@ -66,6 +69,7 @@ export class AutobahnLink
   #held?: Outgoing[]; // during a move
   #unconfirmed = 0; // messages that were held, until a node has answered a later call
   #lastInvocation = 0;
+  #hasMoved = false;
   #isLeaving = false; // the application has said GOODBYE
   #hasLeft = false; // and that was sent
 
@@ -77,6 +81,7 @@ export class AutobahnLink
     this.#isWampha = String(details.agent).startsWith("wampha");
     this.connection = connection;
     connection.stage = this.#isWampha ? Stage.Session : Stage.Unwatched;
+    connection.invocationsBefore = 0; // an earlier session may have moved to this connection
   }
 
   // ---- the application's messages
@@ -207,6 +212,7 @@ export class AutobahnLink
   onMessage(message: Message, source = this.connection): void {
     if (this.error) return;
     const [kind] = message;
+    if (this.#hasMoved && isRevocation(message)) return this.#onRevoked(message);
     if (ANSWERS.has(kind)) return this.#onAnswer(message);
     if (kind === GOODBYE || kind === ABORT) return this.#onFarewell(message, source);
     if (kind === INVOCATION) this.#lastInvocation = Math.max(this.#lastInvocation, message[1]);
@@ -233,6 +239,18 @@ export class AutobahnLink
     new Move(this, details.x_handover, this.#host.dialer).run().catch((error) => this.#host.warn(`The session cannot move: ${error}`));
   }
 
+  /** Handle the loss of a subscription or registration. The new node checks each again, and AutobahnJS never renews one. */
+  #onRevoked(message: Message): void {
+    const { reason } = message[2];
+    this.#host.deliver(message);
+    if (reason === DENIED) {
+      this.#host.warn("The node has revoked a subscription or registration, because the session may no longer use it. Check its permissions.");
+    } else if (reason === UNCHECKED) {
+      this.#host.warn("The node has revoked a subscription or registration after a move, because its authorizer has failed. Reconnecting.");
+      this.drop("The authorizer has failed after a move.");
+    }
+  }
+
   #onFarewell(message: Message, source: AutobahnConnection): void {
     if (source === this.connection) this.#finish(message);
     else source.drop("The node has ended the connection.");
@@ -254,6 +272,7 @@ export class AutobahnLink
   }
 
   drop(reason: string): void {
+    this.connection.unread.length = 0; // earlier parts of these results may have gone to another node
     this.connection.drop(reason);
     this.onLost(); // a paused connection does not call it
   }
@@ -335,6 +354,7 @@ export class AutobahnLink
     next.messageBytesMax = details.x_message_bytes_max ?? Infinity;
     next.invocationsBefore = this.#lastInvocation;
     this.connection = next;
+    this.#hasMoved = true;
     const tail = new Tail<Message, AutobahnConnection>(this, old);
     this.tail = tail;
     for (const request of repeat) {

@@ -1,5 +1,4 @@
 // All that the layer knows about the inside of AutobahnJS: its transport factories, and the sockets that they open.
-import { ignore } from "./scope.js";
 
 /** A decoded WAMP message. */
 export type Message = any[];
@@ -16,7 +15,7 @@ interface Serializer {
   readonly SERIALIZER_ID: string;
   readonly BINARY: boolean;
   /** The newer CBOR serializer returns a promise. */
-  serialize(message: Message): Payload | Promise<Payload>;
+  serialize(message: Message): Payload | PromiseLike<Payload>;
 }
 
 /** A connection, as AutobahnJS's session uses it. */
@@ -57,9 +56,13 @@ export interface Socket {
   destroy(): void;
 }
 
+export const ABNORMAL = 1006; // a WebSocket close code
+const CONNECTING = 0; // a WebSocket's state
 const UPLOADED_MIN = 2048; // bytes of a long message that leave in one heartbeat, and so count as a sign of life
 const FRAME_HEADER_BYTES = 4; // of RawSocket
 const NEW_STREAMS = "net.client.socket"; // a diagnostics channel of Node.js
+
+const isPromiseLike = (payload: unknown): payload is PromiseLike<Payload> => typeof (payload as PromiseLike<Payload>)?.then === "function";
 
 /** The transport types that can move. */
 export const OPENERS: Record<string, (factory: Factory) => Socket> = {
@@ -86,7 +89,12 @@ class AutobahnWebSocket implements Socket {
       Reflect.set(globalThis, "WebSocket", Native);
     }
     // With the package `ws`, a failed attempt to move would otherwise end the program.
-    this.#native?.addEventListener?.("error", ignore);
+    this.#native?.addEventListener?.("error", () => this.#onError());
+  }
+
+  /** Report a failed attempt to connect. The WebSocket of Node.js 22 never reports its close, so no other URL would follow. */
+  #onError(): void {
+    if (this.#native!.readyState === CONNECTING) this.transport.onclose({ code: ABNORMAL, reason: "", wasClean: false });
   }
 
   get missingName(): string | undefined {
@@ -98,7 +106,8 @@ class AutobahnWebSocket implements Socket {
   }
 
   serialize(message: Message): Payload | Promise<Payload> {
-    return this.transport.serializer!.serialize(message);
+    const payload = this.transport.serializer!.serialize(message);
+    return isPromiseLike(payload) ? Promise.resolve(payload) : payload; // zone.js and Bluebird replace the global class
   }
 
   send(message: Message, payload: Payload): unknown {

@@ -32,9 +32,21 @@ export class AutobahnDialer {
   }
 
   createTransport(): Transport {
-    const url = this.urls[this.#turn];
-    this.continueAfter(url);
-    return new MovingTransport(this, this.dial(url), this.#settings).facade;
+    return new MovingTransport(this, this.#dialNext(), this.#settings).facade;
+  }
+
+  /** Throws only if no URL is usable, because AutobahnJS stops reconnecting after an exception. */
+  #dialNext(): AutobahnConnection {
+    for (let tries = 1; ; tries++) {
+      const url = this.urls[this.#turn];
+      this.continueAfter(url);
+      try {
+        return this.dial(url);
+      } catch (error) {
+        if (tries === this.urls.length) throw error;
+        this.#settings.warn(`Skipping URL number ${this.urls.indexOf(url) + 1}, because it is unusable: ${error}`);
+      }
+    }
   }
 
   continueAfter(url: string): void {

@@ -8,6 +8,7 @@ import { wait } from "../packages/fake_network.mjs";
 export const autobahn = createRequire(new URL("../js/", import.meta.url))("autobahn");
 export const [HELLO, WELCOME, ABORT, GOODBYE, ERROR, PUBLISH, SUBSCRIBE, SUBSCRIBED, EVENT] = [1, 2, 3, 6, 8, 16, 32, 33, 36];
 export const [CALL, CANCEL, RESULT, REGISTER, REGISTERED, INVOCATION, YIELD] = [48, 49, 50, 64, 65, 68, 70];
+export const [UNSUBSCRIBED, UNREGISTERED] = [35, 67];
 export const SESSION = 7;
 export const warnings = [];
 export const sockets = [];

@@ -6,11 +6,12 @@ import { createRequire } from "node:module";
 import { install } from "../../../clients/js/dist/autobahn.js";
 import { timers, wait } from "../packages/fake_network.mjs";
 import { autobahn, FakeSocket, Scene, sockets, warnings, watch } from "./fake_nodes.mjs";
-import { ABORT, CALL, CANCEL, ERROR, EVENT, GOODBYE, INVOCATION, PUBLISH, RESULT, SUBSCRIBED, WELCOME, YIELD } from "./fake_nodes.mjs";
+import { ABORT, CALL, CANCEL, ERROR, EVENT, GOODBYE, INVOCATION, PUBLISH, RESULT, SUBSCRIBED, UNREGISTERED, UNSUBSCRIBED, WELCOME, YIELD } from "./fake_nodes.mjs";
 
 const same = assert.deepEqual;
 const [MOVE, STAY, FLUSH, PING] = ["wampha.session.move", "wampha.session.stay", "wampha.session.flush", "wampha.history.position"];
 const [CANCELED, TOO_LARGE] = ["wamp.error.canceled", "wamp.error.payload_size_exceeded"];
+const [UNCHECKED, DENIED] = ["wamp.error.authorization_failed", "wamp.error.not_authorized"];
 const LONG = "ü".repeat(60);
 const unhandled = [];
 process.on("unhandledRejection", (error) => unhandled.push(error));
@@ -32,6 +33,17 @@ async function hasStayed(scene) {
   same(scene.node.take().map((message) => message[3]), ["held"]);
   same(sockets.filter((each) => !each.isClosed), [scene.node]);
   same(scene.closes, []);
+}
+
+/** Let the node revoke a new subscription or registration. Return it. */
+async function revoke({ session, node }, kind, reason) {
+  const isSubscription = kind === UNSUBSCRIBED;
+  const request = watch(isSubscription ? session.subscribe("news", () => {}) : session.register("work", () => {}));
+  await wait(0);
+  const [[requestKind, id]] = node.take();
+  await node.receive(requestKind + 1, id, 5);
+  await node.receive(kind, 0, { [isSubscription ? "subscription" : "registration"]: 5, reason });
+  return request.outcome;
 }
 
 const moves = {
@@ -82,6 +94,19 @@ const moves = {
     same(scene.node.take().map((message) => message[3]), ["slow", MOVE]);
   },
 
+  async "a serializer's promise may be of another class than the global one"() {
+    const scene = await start(); // zone.js and Bluebird replace `Promise`, but not that of an async function
+    const plain = scene.connection.transport.serializer;
+    const slowly = (message) => autobahn.when(plain.serialize(message)).delay(200);
+    const serialize = (message) => (message[3] === "slow" ? slowly(message) : plain.serialize(message));
+    scene.connection.transport.serializer = Object.create(plain, { serialize: { value: serialize } });
+    const next = await scene.offer();
+    scene.session.publish("slow");
+    await next.open();
+    await wait(0.5);
+    same(scene.node.take().map((message) => message[3]), ["slow", MOVE]);
+  },
+
   async "running calls stay on the old connection, behind a flush"() {
     const scene = await start();
     const invocations = await scene.register();
@@ -101,6 +126,35 @@ const moves = {
     same(call.outcome, "late");
     same(old.take(), [[CANCEL, id, { mode: "kill" }], [YIELD, 1, {}, ["done"]]]);
     same(scene.node.take(), [[YIELD, 2, {}, ["done"]]]);
+  },
+
+  async "a stream continues across a move"() {
+    const scene = await start();
+    const call = watch(scene.session.call("stream"));
+    await wait(0);
+    const id = scene.node.takeCall("stream");
+    await scene.node.receive(RESULT, id, { progress: true }, ["part"]);
+    const old = await scene.move();
+    await old.receive(RESULT, id, {}, ["end"]);
+    await scene.node.settle();
+    same(call.outcome, "end");
+  },
+
+  async "the highest INVOCATION decides which results are for the old connection"() {
+    const scene = await start();
+    const invocations = await scene.register();
+    for (const id of [2, 1]) await scene.node.receive(INVOCATION, id, 1, {});
+    const old = await scene.move();
+    invocations[0]("done");
+    await wait(0);
+    await scene.node.settle();
+    same([old.take(), scene.node.take()], [[[YIELD, 2, {}, ["done"]]], []]);
+  },
+
+  async "another notice starts no move"() {
+    const scene = await start();
+    await scene.node.receive(RESULT, 0, { x_new_limits: true });
+    same([sockets, scene.node.isClosed], [[scene.node], false]);
   },
 
   async "the result for an ended connection goes to no other"() {
@@ -164,12 +218,14 @@ const moves = {
     warned();
   },
 
-  async "a GOODBYE on the old connection ends only that"() {
-    const scene = await start();
-    const old = await scene.move();
-    await old.receive(GOODBYE, {}, "wamp.close.system_shutdown");
-    await scene.node.settle();
-    same([old.isClosed, scene.session.isOpen], [true, true]);
+  async "a GOODBYE or ABORT on the old connection ends only that"() {
+    for (const kind of [GOODBYE, ABORT]) {
+      const scene = await start();
+      const old = await scene.move();
+      await old.receive(kind, {}, "wamp.close.system_shutdown");
+      await scene.node.settle();
+      same([old.isClosed, scene.session.isOpen], [true, true]);
+    }
   },
 
   async "no ping follows the request for a token"() {
@@ -195,6 +251,58 @@ const moves = {
     scene.node.send = () => assert.fail("not connected");
     invocations[0]("late");
     await wait(0);
+  },
+
+  async "a message whose serializer outlasts the connection is not sent"() {
+    const scene = await start({}, { serializer: "cbor" });
+    scene.node.send = () => assert.fail("not connected");
+    scene.session.publish("late");
+    await scene.node.lose();
+  },
+
+  async "a new session on the connection of a moved one answers its calls"() {
+    const scene = await start();
+    await scene.register();
+    await scene.node.receive(INVOCATION, 1, 1, {});
+    await scene.endOld(await scene.move());
+    scene.session.onleave = () => scene.session.join("realm1");
+    await scene.node.receive(GOODBYE, {}, "wamp.close.killed");
+    await scene.node.receive(WELCOME, 8, { agent: "wampha", roles: {} });
+    scene.node.take();
+    const invocations = await scene.register();
+    await scene.node.receive(INVOCATION, 1, 1, {});
+    invocations[0]("done");
+    await wait(0);
+    same(scene.node.take(), [[YIELD, 1, {}, ["done"]]]);
+  },
+
+  async "the program reconnects if its authorizer fails after a move"() {
+    for (const kind of [UNSUBSCRIBED, UNREGISTERED]) {
+      const scene = await start();
+      await scene.endOld(await scene.move());
+      await revoke(scene, kind, UNCHECKED);
+      same([scene.closes, scene.node.isClosed], [["lost"], true]);
+      warned(/authorizer has failed/);
+      await wait(1.6);
+      await scene.join();
+      same(scene.joins, 2);
+    }
+  },
+
+  async "a denial after a move is reported, and keeps the session"() {
+    const scene = await start();
+    await scene.endOld(await scene.move());
+    const { active } = await revoke(scene, UNSUBSCRIBED, DENIED);
+    same([active, scene.closes], [false, []]);
+    warned(/may no longer use it/);
+  },
+
+  async "other revocations only reach AutobahnJS"() {
+    const scene = await start();
+    const early = await revoke(scene, UNSUBSCRIBED, UNCHECKED);
+    await scene.endOld(await scene.move());
+    const replaced = await revoke(scene, UNREGISTERED, "wamp.error.unregistered");
+    same([early.active, replaced.active, scene.closes], [false, false, []]);
   },
 
   async "dropped events are reported"() {
@@ -251,6 +359,22 @@ const failedMoves = {
     warned(/cannot move.*Invalid URL/);
   },
 
+  async "a reconnect skips a malformed URL"() {
+    const scene = await start({}, { url: ["ws://a", "b", "ws://c"] });
+    await scene.node.lose();
+    await wait(1.6);
+    same([scene.closes, sockets.at(-1).url], [["lost"], "ws://c"]);
+    warned(/URL number 2.*Invalid URL/);
+  },
+
+  async "AutobahnJS gets the error if no URL is usable"() {
+    install(autobahn);
+    const thrown = [];
+    new autobahn.Connection({ url: ["a", "b"], realm: "realm1", on_internal_error: (error) => thrown.push(error.message) }).open();
+    same(thrown, ["Invalid URL"]);
+    warned(/URL number 1/);
+  },
+
   async "a node with another serializer is skipped"() {
     const scene = await start();
     const other = await scene.offer();
@@ -282,6 +406,13 @@ const failedMoves = {
       if (tries < 3) await next.open();
     }
     await hasStayed(scene);
+  },
+
+  async "a router that opens a new session does not get this one"() {
+    const scene = await start();
+    const next = await scene.pause();
+    await next.receive(WELCOME, 8, { agent: "Crossbar.io", roles: {} });
+    same([next.isClosed, sockets.at(-1).url], [true, "ws://c"]);
   },
 
   async "the new node hangs or dies"() {
@@ -323,6 +454,19 @@ const failedMoves = {
     }
   },
 
+  async "held messages are reported unless the program's own GOODBYE is answered"() {
+    const kill = (scene) => scene.node.receive(GOODBYE, {}, "wamp.close.killed");
+    for (const [leaves, end] of [[false, kill], [true, (scene) => scene.node.lose()]]) {
+      const scene = await start();
+      await (await scene.offer()).open();
+      scene.session.publish("held");
+      if (leaves) scene.connection.close();
+      await scene.node.refuse(MOVE);
+      await end(scene);
+      warned(/may be lost/);
+    }
+  },
+
   async "a kill during a move ends the session"() {
     const scene = await start();
     const next = await scene.pause();
@@ -359,12 +503,32 @@ const failedMoves = {
     same(getEventListeners(await scene.offer(), "error").length, 1);
   },
 
+  async "an error ends an attempt to connect, even if no close follows"() {
+    const scene = new Scene();
+    const fail = (readyState) => Object.assign(sockets.at(-1), { readyState }).dispatchEvent(new Event("error"));
+    fail(0); // as in Node.js 22
+    await wait(1.6);
+    await scene.join();
+    fail(1);
+    same([scene.closes, scene.node.url], [["unreachable"], "ws://b"]);
+  },
+
   async "closing the transport during a move ends both connections"() {
     const scene = await start();
     const next = await scene.pause();
     scene.connection.transport.close();
     await wait(0);
     same([scene.closes, scene.node.isClosed, next.isClosed], [["lost"], true, true]);
+  },
+
+  async "a result that a move has paused does not reach the closed session"() {
+    const scene = await start();
+    const call = watch(scene.session.call("running"));
+    await scene.pause();
+    await scene.node.answer("running", "late");
+    scene.connection.transport.close();
+    await wait(0);
+    same([call.outcome, scene.closes], ["pending", ["lost"]]);
   },
 
   async "a WELCOME counts that has waited for a blocked event loop"() {
@@ -495,6 +659,35 @@ const options = {
     same(scene.closes, ["lost"]);
     await wait(2.1);
     same(scene.closes, ["lost", "lost"]);
+  },
+
+  async "the doubled time ends after some minutes of answers"() {
+    const scene = await start({ heartbeatS: 2 });
+    await wait(9.7);
+    await scene.join();
+    for (let beat = 0; beat < 60; beat++) {
+      await wait(2);
+      await scene.node.settle();
+    }
+    await wait(8.1);
+    same(scene.closes, ["lost", "lost"]);
+  },
+
+  async "a heartbeat leaves a silent node after a move, without a closing handshake"() {
+    const scene = await start({ heartbeatS: 2 });
+    await scene.endOld(await scene.move());
+    let isTerminated = false;
+    scene.node.terminate = () => (isTerminated = true); // as in the package ws
+    await wait(8.1);
+    same([scene.closes, isTerminated], [["lost"], true]);
+  },
+
+  async "a connection without a session gets the time of a login"() {
+    const scene = await start({ heartbeatS: 2 });
+    scene.session.onleave = () => {};
+    await scene.node.receive(GOODBYE, {}, "wamp.close.killed");
+    await wait(20);
+    same(scene.closes, []);
   },
 
   async "an upload is a sign of life"() {

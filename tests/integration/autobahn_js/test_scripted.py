@@ -19,7 +19,7 @@ CHECKS: Final = re.findall(r'^  async "(.*)"\(\) \{$', PROGRAM.read_text(), flag
 
 @pytest.fixture(scope="module")
 def errors() -> dict[str, str | None]:
-    command = ["node", "--expose-gc", str(PROGRAM)]
+    command = ["node", "--expose-gc", "--jitless", str(PROGRAM)]  # compiled code would count as the heap's growth
     done = subprocess.run(command, capture_output=True, text=True, timeout=3 * START_S, check=False)
     assert not done.returncode, done.stderr
     found: dict[str, str | None] = json.loads(done.stdout)
@@ -30,6 +30,13 @@ def errors() -> dict[str, str | None]:
 @pytest.mark.parametrize("check", CHECKS)
 def test_the_layer_keeps_its_rule(errors: dict[str, str | None], check: str) -> None:
     assert errors[check] is None, errors[check]
+
+
+def test_each_export_has_types_for_typescripts_older_resolution() -> None:
+    """With `module: commonjs`, TypeScript 5 ignores `exports`. Our version of it no longer has that mode."""
+    package = json.loads((ROOT / "clients/js/package.json").read_text())
+    exports = {name[2:]: [each["types"]["default"]] for name, each in package["exports"].items() if name != "."}
+    assert package["typesVersions"] == {"*": exports}
 
 
 def test_import_and_require_have_types(tmp_path: Path) -> None:

@@ -125,8 +125,11 @@ class Transcript:
         await self.check_long_calls()
         await self.check_events()
         await self.check_passthru()
-        await self.check_ends()
         self.say("joins", len(JOINS))
+        await self.check_ends()
+        # Over RawSocket, asyncio's plain component joins again after it has left, so this count would depend on timing.
+        if IS_TWISTED or PLAN["urls"][0].startswith("ws"):
+            self.say("joins at the end", len(JOINS))
         return self.lines
 
     def say(self, *values: object) -> None:

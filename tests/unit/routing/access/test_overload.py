@@ -132,7 +132,7 @@ class SlowPool:
         self._storm, self._has_hashed = storm, False
         self._tasks: list[tuple[Callable[[], Any], Callable[[Any], None]]] = []
         monkeypatch.setattr("wampha.auth.ticket.verify", self._verify)
-        monkeypatch.setattr(storm.nodes[0].router.session_manager.authentication, "workers", self)
+        monkeypatch.setattr(storm.nodes[0].router.session_manager.authentication, "threads", self)
         storm.auth = LISTENER_AUTH
         self._work()
 

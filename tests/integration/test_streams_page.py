@@ -74,8 +74,9 @@ load(second, id, (text, { isComplete }) => {
 def node(tmp_path: Path) -> Iterator[NodeProcess]:
     """Run a node with the guide's settings, and a backend with its handlers."""
     (port,) = free_ports(1)
-    of_node, with_jobs = map(yaml.safe_load, blocks(GUIDE, "yaml"))
+    with_procedures, of_node, with_jobs = map(yaml.safe_load, blocks(GUIDE, "yaml"))
     (of_realm,) = with_jobs["realms"]
+    of_realm["procedures"] = [*with_procedures["realms"][0]["procedures"], *of_realm.get("procedures", ())]
     of_node["node"]["run_dir"] = str(tmp_path / "run")
     of_realm["queues"][0]["retry_s"] = 0.1
     settings = client_settings(port) | of_node

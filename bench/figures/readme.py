@@ -32,9 +32,6 @@ _SETUPS: Final = {
     "Wampha, default Autobahn": "Wampha, default Autobahn",
     "Crossbar.io, tuned Autobahn": "Crossbar.io, tuned Autobahn",
     "NATS, tuned nats-py": "NATS, tuned client",
-    "Wampha, Autobahn": "Wampha, tuned Autobahn",
-    "Crossbar.io, Autobahn": "Crossbar.io, tuned Autobahn",
-    "NATS, nats-py": "NATS, tuned client",
 }
 _LOSSES: Final = {
     "Calls to retry": "calls to retry",

@@ -132,11 +132,15 @@ def test_the_conclusions_of_the_readme_follow_from_the_failovers() -> None:
     harmed = {name.partition(": ")[2] for name, case in above_zero if case in ("Calls to retry", "Stored events lost")}
     unharmed = {name.partition(": ")[2] for name, case in failovers if case == "Calls to retry"} - harmed
     assert unharmed == {"Wampha, own client", "Wampha with short timeouts, own client"}
+    hanging = {name.partition(": ")[2] for name, case in above_zero if case == "Unanswered calls"}
+    assert hanging == {"Wampha, default Autobahn"}
+    layer = "Planned restart: Wampha, Autobahn with the layer"
+    assert [_most(failovers[layer, case]) for case in ("Calls to retry", "Stored events lost")] == [0, 0]
 
     most = _most(failovers["Crash: Wampha, own client", "Plain events lost"])
-    nats = "Crash: NATS, nats-py"
+    nats = "Crash: NATS, tuned nats-py"
     most_of_nats = _most(failovers[nats, "Plain events lost"])
-    assert f"up to {most:g} plain events, and NATS up to {most_of_nats:g}." in page.README.read_text()
+    assert f"lost at most {most:g}, and NATS {most_of_nats:g}." in page.README.read_text()
     assert failovers[nats, "Slowest call, s"].value < failovers["Crash: Wampha, own client", "Slowest call, s"].value
 
 

@@ -1,4 +1,4 @@
-"""One process of a node: its start, reload and shutdown.
+"""Start, reload and stop one process of a node.
 
 Start with `node.py`, which connects all layers, and `lifecycle.py`.
 """

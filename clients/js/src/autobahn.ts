@@ -78,7 +78,7 @@ function movingFactory(Plain: FactoryClass, type: string, settings: Settings): F
       const [first, ...others] = isList ? (options.url as string[]) : [""];
       super(isList ? { ...options, url: first } : options);
       const createPlain = this.create.bind(this);
-      const factories = new Map<string, Factory>([[first, { create: createPlain }]]);
+      const factories = new Map<string, Factory>([[first, { ...this, create: createPlain }]]);
       for (const url of others) factories.set(url, new Plain({ ...options, url }));
       const dialer = new AutobahnDialer(factories, OPENERS[type], settings);
       this.create = () => dialer.createTransport();

@@ -30,6 +30,7 @@ export interface Transport {
 }
 
 export interface Factory {
+  readonly _options?: { protocols?: unknown };
   create(): Transport;
 }
 
@@ -70,6 +71,22 @@ export const OPENERS: Record<string, (factory: Factory) => Socket> = {
   rawsocket: (factory) => new AutobahnRawSocket(factory),
 };
 
+/**
+ * Create a transport of an AutobahnJS that loads the package `ws` itself, and let `ws` get the subprotocols as an array.
+ * AutobahnJS would join them with commas, which `ws` 8 refuses. Installing this library can bring that version.
+ */
+function createWithProtocolList(factory: Factory): Transport {
+  const options = factory._options;
+  const protocols = options?.protocols;
+  if (!options || !Array.isArray(protocols)) return factory.create();
+  options.protocols = Object.assign([...protocols], { join: () => protocols });
+  try {
+    return factory.create();
+  } finally {
+    options.protocols = protocols;
+  }
+}
+
 class AutobahnWebSocket implements Socket {
   readonly transport: Transport;
   #native?: WebSocket & { terminate?(): void }; // absent if an old AutobahnJS loads the package `ws` itself
@@ -78,7 +95,7 @@ class AutobahnWebSocket implements Socket {
   constructor(factory: Factory) {
     const Native = globalThis.WebSocket;
     if (typeof Native !== "function") {
-      this.transport = factory.create();
+      this.transport = createWithProtocolList(factory);
       return;
     }
     const construct = (_: unknown, args: unknown[]) => (this.#native = Reflect.construct(Native, args) as WebSocket);

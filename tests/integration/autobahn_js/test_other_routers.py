@@ -44,6 +44,20 @@ def test_the_transcripts_are_equal_on_crossbar(modules: Path) -> None:
         assert program.ask("warnings") == []
 
 
+def test_the_oldest_autobahn_connects_with_the_ws_that_our_package_brings(
+    fresh_node: Callable[..., NodeProcess],
+) -> None:
+    """By default it offers two serializers, in a form that only the older versions of `ws` accept."""
+    assert json.loads((OLDEST / "node_modules/ws/package.json").read_text())["version"].startswith("8.")
+    node = fresh_node().launch()
+    node.wait_until_serving()
+    styles = {"default": {"url": node.url}}
+    with ExitStack() as stack:
+        program = Program(stack, "idle.js", OLDEST, styles=styles, options={})
+        node.stop()
+        assert set(program.ask("ends")) == set(styles)
+
+
 @pytest.mark.defaults(newest_profile(COMMITS["0.14.0"]))
 def test_rawsocket_notices_the_stop_of_a_node_of_0_14_0(fresh_node: Callable[..., NodeProcess], tmp_path: Path) -> None:
     """That node resets the connection of plain AutobahnJS, but only ends its own half for the layer."""

@@ -36,7 +36,7 @@ pytestmark = pytest.mark.long(".venv/bin/pytest tests/integration/autobahn_pytho
 
 SERIALIZERS: Final = ("json", "msgpack", "cbor")
 OLDEST: Final = ROOT / ".venv-autobahn-2020"
-OLDEST_PACKAGES: Final = ("autobahn[twisted,encryption,scram]==20.12.3", "cbor", "msgpack", "setuptools", "websockets")
+OLDEST_PACKAGES: Final = ("autobahn[twisted,encryption,scram]==20.12.3", "cbor", "msgpack", "setuptools")
 BOUND_LOGIN: Final = {
     "cryptosign": {"authid": "eve", "privkey": "11" * 32, "authextra": {"channel_binding": "tls-unique"}}
 }

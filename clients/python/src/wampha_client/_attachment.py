@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from wampha_client._host import Host
-from wampha_client._link import Link
 from wampha_client._scope import Outcome, Scope, run
 from wampha_client._values import CANCELED, UNAVAILABLE, Event, WampError, failure
+
+if TYPE_CHECKING:  # the layer for Autobahn must load without `websockets`
+    from wampha_client._link import Link
 
 # The procedure may belong to this client's previous session, or to another backend that will stop.
 _TEMPORARY: Final = (UNAVAILABLE, "wamp.error.authorization_failed", "wamp.error.procedure_already_exists")

@@ -326,3 +326,9 @@ def test_the_rest_of_the_library_never_imports_autobahn() -> None:
     modules = ", ".join(f"wampha_client.{name}" for name in ("asyncio", "blocking", "twisted", "autobahn"))
     code = f"import sys, {modules}; assert not {{'autobahn', 'txaio'}} & sys.modules.keys()"
     subprocess.run([sys.executable, "-c", code], cwd=Path(wampha_client.__file__).parents[1], check=True)
+
+
+@pytest.mark.parametrize("framework", ["asyncio", "twisted"])
+def test_the_layer_needs_no_websockets(framework: str) -> None:
+    code = f"import sys; sys.modules['websockets'] = None; import wampha_client.autobahn.{framework}"
+    subprocess.run([sys.executable, "-c", code], cwd=Path(wampha_client.__file__).parents[1], check=True)

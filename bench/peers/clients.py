@@ -4,6 +4,7 @@ Each round starts new servers, which have no free memory to reuse. The clients l
 they are idle, with a ping every ten seconds. At last each publishes an event of 20 kB to itself.
 
 `--autobahn` instead compares the CPU time that a call costs an Autobahn|Python program, with and without our layer.
+`--autobahn-js` does the same for AutobahnJS.
 """
 
 from __future__ import annotations
@@ -114,12 +115,25 @@ def compare_autobahn(rounds: int, report: Report) -> None:
                 report.add(name, times["layer"], "plain Autobahn", times["plain"], goal=1.2)
 
 
+def compare_autobahn_js(rounds: int, report: Report) -> None:
+    program = REPOSITORY / "bench/peers/autobahn_caller.js"
+    node = Wampha().node()
+    with running([node]):
+        for serializer in ("JSON", "MessagePack"):
+            times = json.loads(output("node", program, serializer, f"ws://127.0.0.1:{node.port}/ws", str(rounds)))
+            report.add(f"{serializer}: a call, µs", times["layer"], "plain AutobahnJS", times["plain"], goal=1.2)
+
+
 def run(argv: Sequence[str], report: Report) -> int:
     parser = new_parser(__doc__)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--short", action="store_true", help=SHORT)
     parser.add_argument("--autobahn", action="store_true", help="measure the layer for Autobahn|Python")
+    parser.add_argument("--autobahn-js", action="store_true", help="measure the layer for AutobahnJS")
     options = parser.parse_args(argv)
+    if options.autobahn_js:
+        compare_autobahn_js(options.rounds, report)
+        return 0
     if options.autobahn:
         compare_autobahn(options.rounds, report)
         return 0

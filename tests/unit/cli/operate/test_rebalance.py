@@ -63,6 +63,14 @@ def test_an_uneven_result_has_its_reasons_and_the_next_command(node: FakeNode) -
         assert words in result.stdout
 
 
+@pytest.mark.parametrize("options", [(), ("--host", "a")], ids=["survey", "run"])
+def test_the_layer_for_autobahn_is_named_only_if_sessions_cannot_move(node: FakeNode, options: tuple[str, ...]) -> None:
+    node.report.outcome = "uneven" if options else "survey"
+    assert "Autobahn" not in run(*options).stdout
+    node.report.processes[0].stayed = {"cannot_move": 2}
+    assert "Autobahn needs Wampha's layer" in run(*options).stdout
+
+
 @pytest.mark.parametrize("host", ["", "ws://a:8080/ws", "a,b"])
 def test_a_bad_host_starts_no_run(node: FakeNode, host: str) -> None:
     result = run("--host", host)

@@ -1,14 +1,14 @@
-# Values for a production release. Copy this file, and pass your copy to `helm install` and to each `helm upgrade`.
-# A later chart may recommend other values here. "Authentication and TLS" in the README adds encryption for clients.
+# Values for the production releases that were installed with this file. They do not change, so that an upgrade changes no
+# pod's resources or placement. For a new release, use values-production-0.15.yaml.
 #
-# The manual also asks for the lines that begin with "#+ ". Remove that prefix for a new release. They are off because
-# each can harm a running one: see "Production values" in the README.
+# The manual also asks for the lines that begin with "#+ ". They are off because each can harm a running release:
+# see "Production values" in the README.
 
 # Stored data survives a stop of all pods.
 persistence: {enabled: true}
 
 # The voters spread evenly over the machines. With only two machines, even for a moment, two voters can share one.
-# If pods stay Pending, see "Machines" in the README.
+# If pods stay Pending, see docs/operate/kubernetes.md#machines.
 topologySpread: {host: DoNotSchedule}
 
 # Voters never share a machine, so each needs its own. The same holds for observers.
@@ -19,7 +19,7 @@ topologySpread: {host: DoNotSchedule}
 #+ observers: {resources: {limits: {memory: 2Gi}}}
 
 config:
-  # Write "0.14" for a new release. A running one needs the new image first (docs/reference/defaults.md).
+  # A newer value needs the new image first (docs/reference/defaults.md).
   defaults: "0.13"
   # Without these limits, one message can block a node (docs/operate/production.md#check-your-settings).
 #+   limits:

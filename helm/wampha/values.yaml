@@ -1,4 +1,5 @@
-# Values of the wampha chart. `make chart` copies the comment above each key into README.md and values.schema.json.
+# Values of the wampha chart. `make chart` copies the comment above each key into values.schema.json.
+# For a new production release, also pass values-production-0.15.yaml.
 
 # Replaces `wampha` in names and labels. Each `alias` in one release needs its own. Cannot change after installation
 nameOverride: ""
@@ -25,7 +26,8 @@ image:
   pullSecrets: []
 
 voters:
-  # Number of voters: 1, 3 or 5. An upgrade can change between 3 and 5; see "Change the number of voters" in the README
+  # Number of voters: 1, 3 or 5. An upgrade can change between 3 and 5
+  # (docs/operate/kubernetes.md#change-the-number-of-voters)
   replicas: 3
   # Resources per voter. If you set a CPU limit, allow at least 250m per worker (docs/operate/sizing.md#cpu)
   resources:
@@ -34,7 +36,7 @@ voters:
 
 persistence:
   # Give each voter a volume, so that stored events, durable sessions and cookies survive a stop of all pods. An
-  # existing release needs the steps in "Persistence" in the README
+  # existing release needs the steps in docs/operate/kubernetes.md#persistence
   enabled: false
   # Size of each volume. Choose five times the size of the stored data
   size: 2Gi
@@ -62,7 +64,7 @@ observers:
 
 # wampha's own configuration (see `wampha schema`). The chart sets names, addresses, listeners and TLS itself. Any
 # scalar can be `{env: NAME}` or `{file: path}`; see `secrets`. Changes to realms, roles, principals, some limits,
-# drain and log need no restart (docs/reference/reload.md). Give a new release `defaults: "0.14"`
+# drain and log need no restart (docs/reference/reload.md). The production values set `defaults`
 # (docs/reference/defaults.md). The chart omits that key, so that an upgrade changes no behavior
 config:
   # `drain`: shutdown timing; `workers`: processes per node, to use several cores
@@ -274,7 +276,8 @@ affinity: {}
 topologySpread:
   # Spread pods over zones: `ScheduleAnyway`, `DoNotSchedule` or empty
   zone: ScheduleAnyway
-  # Spread pods over machines: the same choices. `DoNotSchedule` keeps voters apart in a drain; see "Machines" in the README
+  # Spread pods over machines: the same choices. `DoNotSchedule` keeps voters apart in a drain
+  # (docs/operate/kubernetes.md#machines)
   host: ScheduleAnyway
 # Node selector
 nodeSelector: {}

@@ -15,11 +15,29 @@ import yaml
 from tests.helm.pods import Object
 
 CHART: Final = Path(__file__).parents[2] / "helm" / "wampha"
+GUIDE: Final = CHART.parents[1] / "docs" / "operate" / "kubernetes.md"
+PRODUCTION: Final = CHART / "values-production-0.15.yaml"  # the values for a new release
 RELEASE, NAMESPACE = "router", "infra"
 
 
 class Refused(Exception):
     """Helm rejects the values. The message is the one that a user would see."""
+
+
+def merged(values: dict[str, Any], later: dict[str, Any]) -> dict[str, Any]:
+    """Combine values as Helm combines two files: mappings merge, and otherwise the later value wins."""
+    result = dict(values)
+    for key, value in later.items():
+        if isinstance(value, dict) and isinstance(values.get(key), dict):
+            result[key] = merged(values[key], value)
+        else:
+            result[key] = value
+    return result
+
+
+def production_values(own: dict[str, Any]) -> dict[str, Any]:
+    """Return the values of a new production release that also has a file with `own`."""
+    return merged(yaml.safe_load(PRODUCTION.read_text()), own)
 
 
 def lint(values: dict[str, Any]) -> list[str]:

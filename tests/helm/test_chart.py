@@ -6,7 +6,6 @@ import functools
 import json
 import math
 import re
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
@@ -17,16 +16,29 @@ import pytest
 import yaml
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from tests.helm.charts import CHART, NAMESPACE, RELEASE, Refused, lint, notes, render, render_again
+from tests.helm.charts import (
+    CHART,
+    GUIDE,
+    NAMESPACE,
+    PRODUCTION,
+    RELEASE,
+    Refused,
+    lint,
+    notes,
+    production_values,
+    render,
+    render_again,
+)
 from tests.helm.pods import Object, configuration, environment, find, lay_out, of_kind
 from tests.support.manual import blocks
+from tests.support.releases import LAST, file_at
 from tools.chart import generate
 from wampha import __version__
 from wampha.cli.configure.certs import Authority, write
 from wampha.config import authorities
 from wampha.config.difference import differences
 from wampha.config.load import load
-from wampha.config.profiles import RECOMMENDED
+from wampha.config.profiles import PROFILES, RECOMMENDED
 from wampha.config.schema import Settings
 from wampha.node.compared_settings import LoadedTrust, configuration_of
 from wampha.transport.tls import Trust
@@ -37,11 +49,12 @@ CUSTOM: Final = yaml.safe_load((Path(__file__).parent / "schemas" / "custom.yaml
 NODES: Final = {"app.kubernetes.io/name": "wampha", "app.kubernetes.io/instance": RELEASE, "wampha/node": "true"}
 README_VALUES: Final = [
     text
-    for page in (CHART / "README.md", CHART.parents[1] / "docs" / "reference" / "proxies.md")
+    for page in (CHART / "README.md", GUIDE, CHART.parents[1] / "docs" / "reference" / "proxies.md")
     for text in re.findall(r"^```yaml\n(.*?)^```$", page.read_text(), flags=re.MULTILINE | re.DOTALL)
     if not isinstance(yaml.safe_load(text).get("listeners"), list)  # that is wampha's own configuration
     and "apiVersion" not in yaml.safe_load(text)  # that is a Kubernetes object
 ]
+PROXIES: Final = yaml.safe_load(next(text for text in README_VALUES if "trusted_proxies" in text))
 
 
 @pytest.fixture(scope="module", params=CASES)
@@ -401,16 +414,18 @@ def settled(
     return load(file, told)
 
 
-def test_the_values_of_the_readme_make_a_cluster(foreign: dict[str, dict[str, bytes]], tmp_path: Path) -> None:
-    objects = render(yaml.safe_load(README_VALUES[0]))
-    own = {"router-tls": foreign["router-tls"], "tickets": {"device7": b"ticket"}}
+def test_the_values_of_the_readme_add_tls_and_a_device(foreign: dict[str, dict[str, bytes]], tmp_path: Path) -> None:
+    objects = render(production_values(yaml.safe_load(README_VALUES[0])))
+    own = {"router-tls": foreign["router-tls"], "tickets": {"backend": b"ticket"}, "devices": {"device7": b"ticket"}}
     settings = settled(objects, nodes(objects)[0], tmp_path / "pod", foreign=own, secrets=SECRETS)
     (listener,) = settings.listeners
     assert listener.tls and listener.auth.anonymous is None and listener.auth.ticket
+    assert set(listener.auth.ticket.principals) == {"backend", "device7"}
 
 
-def test_the_production_values_lack_only_a_certificate(tmp_path: Path) -> None:
-    values = yaml.safe_load((CHART / "values-production.yaml").read_text())
+@pytest.mark.parametrize("name", sorted(path.name for path in CHART.glob("values-production*.yaml")))
+def test_the_production_values_lack_only_a_certificate(name: str, tmp_path: Path) -> None:
+    values = yaml.safe_load((CHART / name).read_text())
     objects = render(values)
     own = {"tickets": {"backend": b"a long ticket"}}
     settings = settled(objects, nodes(objects)[0], tmp_path / "pod", foreign=own, secrets=SECRETS)
@@ -419,24 +434,47 @@ def test_the_production_values_lack_only_a_certificate(tmp_path: Path) -> None:
     assert "Client connections are not encrypted" in warning
 
 
-def test_the_production_values_as_shipped_ask_no_more_of_a_running_release() -> None:
-    values = yaml.safe_load((CHART / "values-production.yaml").read_text())
-    assert not {"antiAffinity", "voters", "observers"} & set(values) and "limits" not in values["config"]
+@pytest.mark.parametrize("prefix", [b"", b"#+ "], ids=["as shipped", "with the optional lines"])
+def test_released_production_values_never_change(prefix: bytes) -> None:
+    released = {path: file_at(LAST, f"helm/wampha/{path.name}") for path in CHART.glob("values-production*.yaml")}
+    if not file_at(LAST, "README.md"):
+        pytest.skip("this clone lacks the releases")
+    assert released[CHART / "values-production.yaml"]
+    for path, text in released.items():
+        if text:
+            assert yaml.safe_load(path.read_bytes().replace(prefix, b"")) == yaml.safe_load(text.replace(prefix, b""))
 
 
 def test_the_first_commands_of_the_readme_give_the_values_of_the_manual() -> None:
-    (command,) = re.findall(r"(?m)^\$ (.*) > values.yaml$", blocks("helm/wampha/README.md", "console")[0])
-    values = yaml.safe_load(subprocess.check_output(["sh", "-c", command], cwd=CHART.parents[1]))
-    values["observers"]["replicas"] = 1
-    objects = render(values)
+    commands = blocks("helm/wampha/README.md", "console")[0]
+    assert re.findall(r" -f (\S+)", commands) == [f"helm/wampha/{PRODUCTION.name}"]
+    objects = render(production_values({"observers": {"replicas": 1}}))
     limits = yaml.safe_load(blocks("docs/operate/production.md", "yaml")[0])["limits"]
     del limits["address_connections_max"]  # a Service can give all clients one address
     assert configuration(objects)["limits"] == limits
-    assert configuration(objects)["defaults"] == RECOMMENDED
+    profile = configuration(objects)["defaults"]
+    assert PRODUCTION.name == f"values-production-{profile}.yaml"
+    assert PROFILES.index(profile) >= PROFILES.index(RECOMMENDED), "add a file of values for the newer profile"
     voters, observers = (each["spec"]["template"]["spec"] for each in of_kind(objects, "StatefulSet"))
     for pod in (voters, observers):
-        assert pod["containers"][0]["resources"]["limits"] == {"memory": "2Gi"}
+        resources = pod["containers"][0]["resources"]
+        assert resources == {"requests": {"cpu": "250m", "memory": "2Gi"}, "limits": {"memory": "2Gi"}}
         assert "requiredDuringSchedulingIgnoredDuringExecution" in pod["affinity"]["podAntiAffinity"]
+
+
+@pytest.mark.parametrize(
+    "heading",
+    [
+        "Authentication and TLS",
+        "Certificates between nodes",
+        "Change the number of voters",
+        "Machines",
+        "Persistence",
+        "Production values",
+    ],
+)
+def test_the_readme_has_each_heading_that_released_charts_name(heading: str) -> None:
+    assert f"\n## {heading}\n" in (CHART / "README.md").read_text()
 
 
 @pytest.mark.parametrize("text", README_VALUES)
@@ -444,9 +482,9 @@ def test_documented_values_can_be_installed(text: str) -> None:
     assert lint(yaml.safe_load(text)) == []
 
 
-def test_the_proxies_of_the_readme_are_trusted_by_each_node(tmp_path: Path) -> None:
+def test_the_proxies_of_the_guide_are_trusted_by_each_node(tmp_path: Path) -> None:
     assert configuration(render({}))["listeners"][0].get("trusted_proxies") is None
-    objects = render(yaml.safe_load(next(text for text in README_VALUES if "trusted_proxies" in text)))
+    objects = render(PROXIES)
     settings = settled(objects, nodes(objects)[0], tmp_path / "pod", foreign={}, secrets=SECRETS)
     direct, behind = settings.listeners
     assert direct.trusted_proxies is None
@@ -695,7 +733,7 @@ def test_the_notes_warn_about_settings_unfit_for_production() -> None:
 def test_the_notes_warn_if_a_proxy_hides_client_addresses() -> None:
     told = notes({"ingress": {"enabled": True}})
     assert "all clients at the Ingress's address. Set listeners.wamp.trusted_proxies" in told
-    assert "Nodes see all clients" not in notes(yaml.safe_load(README_VALUES[1])) + notes({})
+    assert "Nodes see all clients" not in notes(PROXIES) + notes({})
 
 
 def test_the_notes_warn_if_the_network_policy_hides_an_identity_provider() -> None:

@@ -70,7 +70,6 @@ def test_the_list_of_problems_has_each_kind_that_the_code_reports() -> None:
 def test_the_generated_chart_files_are_current() -> None:
     """The schema of its values is made from that of the configuration."""
     assert (generate.CHART / "values.schema.json").read_text() == generate.schema_text(), "run: make chart"
-    assert (generate.CHART / "README.md").read_text() == generate.readme_text(), "run: make chart"
     assert (generate.CHART / "files" / "live.yaml").read_text() == generate.live_text(), "run: make chart"
 
 

@@ -25,6 +25,7 @@ PAGES: Final = {
 BLOCKS: Final = [
     (page, language, code)
     for page, text in PAGES.items()
+    if page != "operate/kubernetes"  # it shows the chart's values, which tests/helm/test_chart.py checks
     for language, code in re.findall(r"(?ms)^ *```(\w*)\n(.*?)^ *```$", text)
 ]
 # Page -> the test file that runs its examples, or compares them with a program that runs.

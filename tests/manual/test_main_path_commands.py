@@ -28,6 +28,7 @@ from wampha.config.schema import Settings
 
 PATHS: Final = ("README.md", *(f"docs/{part}/*.md" for part in ("start", "build", "operate", "migrate")))
 PAGES: Final = {str(path.relative_to(ROOT)): path.read_text() for each in PATHS for path in sorted(ROOT.glob(each))}
+del PAGES["docs/operate/kubernetes.md"]  # tests/helm/kubernetes runs its commands, and test_readme.py parses them
 BLOCK: Final = re.compile(r"(?ms)^ *```(\w*)\n(.*?)^ *```$")
 DOCKER_VALUES: Final = ("-p", "-v", "-t", "--tmpfs", "--entrypoint", "--target")  # options that take a value
 COMMANDS: Final = list(commands())

@@ -1,4 +1,4 @@
-"""Generate the chart's values schema, Grafana dashboard, reloadable paths and README table, and the Compose alerts.
+"""Generate the chart's values schema, Grafana dashboard and reloadable paths, and the Compose alerts.
 
     python -m tools.chart.generate          (`make chart`)
 
@@ -25,7 +25,6 @@ from wampha.config.json_schema import json_schema
 FOLDER: Final = Path(__file__).parent
 ROOT: Final = FOLDER.parents[1]
 CHART: Final = ROOT / "helm" / "wampha"
-BEGIN, END = "<!-- values: written by make chart -->\n", "<!-- end of values -->\n"
 
 # Settings that the chart sets itself, by configuration section.
 SET_BY_CHART: Final = {
@@ -42,19 +41,6 @@ _PARENT_KEYS: Final = {
         "type": "boolean",
         "description": "include this chart; read by the parent chart's `condition`",
     },
-}
-# Values that the README lists without a description, because their names say what they set in Kubernetes.
-_PLAIN: Final = {
-    "Pods": (
-        *("image.repository", "image.pullPolicy", "nodeSelector", "tolerations", "priorityClassName"),
-        *("securityContext", "podAnnotations", "podLabels", "extraEnv", "extraVolumes", "extraVolumeMounts"),
-        *("extraContainers", "serviceAccount.create", "serviceAccount.annotations"),
-    ),
-    "Network": (
-        *("service.loadBalancerClass", "service.loadBalancerSourceRanges", "ingress.className", "ingress.hosts"),
-        *("httpRoute.hostnames", "httpRoute.annotations", "networkPolicy.extraIngress", "networkPolicy.extraEgress"),
-    ),
-    "Observer autoscaling": ("observers.autoscaling.minReplicas", "observers.autoscaling.maxReplicas"),
 }
 _LISTENER: Final = {
     "enabled": {"type": "boolean", "description": "false disables the listener; default: true"},
@@ -86,7 +72,6 @@ class Value:
 
     path: tuple[str, ...]
     text: str  # the comment above it
-    default: Any
     is_section: bool  # a mapping whose keys have comments of their own
 
 
@@ -94,16 +79,16 @@ def values() -> list[Value]:
     """Return the keys of values.yaml that have a comment, in order, and the sections around them."""
     source = (CHART / "values.yaml").read_text()
     root = yaml.compose(source, Loader=yaml.SafeLoader)
-    return list(_keys(root, yaml.safe_load(source), source.splitlines(), ()))
+    return list(_keys(root, source.splitlines(), ()))
 
 
-def _keys(node: Any, data: Any, lines: list[str], above: tuple[str, ...]) -> Iterator[Value]:
+def _keys(node: Any, lines: list[str], above: tuple[str, ...]) -> Iterator[Value]:
     for key, content in node.value:
-        path, default = (*above, key.value), data[key.value]
+        path = (*above, key.value)
         text = _comment(lines, key.start_mark.line, key.start_mark.column)
-        inner = list(_keys(content, default, lines, path)) if _is_block(content) else []
+        inner = list(_keys(content, lines, path)) if _is_block(content) else []
         documented = [value for value in inner if value.text]
-        yield Value(path, text, default, bool(documented))
+        yield Value(path, text, bool(documented))
         yield from inner if documented else ()
 
 
@@ -206,32 +191,6 @@ def _reachable(schema: dict[str, Any], definitions: dict[str, Any]) -> dict[str,
     return needed
 
 
-def table() -> str:
-    """Return all values as Markdown. Values with the same default and description share a row."""
-    shown = {".".join(each.path): each for each in values() if not each.is_section}
-    lists = [
-        f"* {group}: {', '.join(f'`{name}` ({_shown(shown.pop(name).default)})' for name in names)}"
-        for group, names in _PLAIN.items()
-    ]
-    names_by_cells: dict[str, list[str]] = {}  # default and description -> the values that have them
-    for name, each in shown.items():
-        names_by_cells.setdefault(f"{_shown(each.default)} | {each.text}", []).append(f"`{name}`")
-    rows = [f"| {', '.join(names)} | {cells} |" for cells, names in names_by_cells.items()]
-    about = "These values have their usual meaning in Kubernetes. Their defaults are in parentheses."
-    return "\n".join(["| value | default | meaning |", "| --- | --- | --- |", *rows, "", about, "", *lists, "", ""])
-
-
-def _shown(default: Any) -> str:
-    text = json.dumps(default, ensure_ascii=False)
-    return f"`{text}`" if len(text) <= 60 else "see values.yaml"
-
-
-def readme_text() -> str:
-    """Return the chart's README with an up-to-date table."""
-    before, rest = (CHART / "README.md").read_text().split(BEGIN)
-    return before + BEGIN + table() + END + rest.split(END)[1]
-
-
 def dashboard_text() -> str:
     """Return the dashboard as JSON for Grafana."""
     return json.dumps(dashboard(), indent=1) + "\n"
@@ -255,7 +214,6 @@ def main() -> None:
     (CHART / "files" / "live.yaml").write_text(live_text())
     (CHART / "files" / "dashboard.json").write_text(dashboard_text())
     (CHART / "values.schema.json").write_text(schema_text())
-    (CHART / "README.md").write_text(readme_text())
 
 
 if __name__ == "__main__":

@@ -58,7 +58,7 @@
 {{- $stored := dig "metadata" "annotations" "wampha/storage" "" ($live | default dict) -}}
 {{- if and $live (ne $stored (include "wampha.storage" .)) -}}
 {{- $advice := empty $stored | ternary "Follow" "If you have only omitted this release's values, repeat the upgrade with --reuse-values or your values file. To change the volumes on purpose, follow" -}}
-{{- fail (printf "persistence changes the voters' volumes from %q to %q, but Kubernetes cannot change the volumes of a StatefulSet. %s the steps under \"Persistence\" in the chart's README: upgrade the image first, run kubectl delete statefulset %s --namespace %s --cascade=orphan (the pods keep running), and repeat this upgrade" ($stored | default "none") (include "wampha.storage" . | default "none") $advice (include "wampha.fullname" .) .Release.Namespace) -}}
+{{- fail (printf "persistence changes the voters' volumes from %q to %q, but Kubernetes cannot change the volumes of a StatefulSet. %s the steps in docs/operate/kubernetes.md#persistence: upgrade the image first, run kubectl delete statefulset %s --namespace %s --cascade=orphan (the pods keep running), and repeat this upgrade" ($stored | default "none") (include "wampha.storage" . | default "none") $advice (include "wampha.fullname" .) .Release.Namespace) -}}
 {{- end -}}
 {{- if ne (.Values.updateStrategy | default "RollingUpdate") "OnDelete" -}}
 {{- include "wampha.checkQuorum" (dict "root" . "live" ($live | default dict)) -}}

@@ -19,7 +19,7 @@ from typing import Any, Final
 
 import pytest
 
-from tests.helm.charts import CHART, RELEASE
+from tests.helm.charts import CHART, GUIDE, RELEASE
 from tests.support.nodes import error_lines, eventually
 from tests.support.releases import LAST, ROOT
 from tests.support.wampclient import ConnectionEndedError, Session
@@ -27,12 +27,12 @@ from tests.support.wampclient import ConnectionEndedError, Session
 SCRIPTS: Final = Path(__file__).with_name("cluster")
 CONTEXT: Final = os.environ.get("KUBE_CONTEXT", "")  # empty in the tests' own cluster
 IMAGE: Final = os.environ.get("KUBE_IMAGE", "")
-README: Final = (CHART / "README.md").read_text()
+MANUAL: Final = (CHART / "README.md").read_text() + GUIDE.read_text()
 FULL: Final = f"{RELEASE}-wampha"
 VOTERS: Final = tuple(f"{FULL}-{ordinal}" for ordinal in range(3))
 WAIT_S: Final = 300
 ANONYMOUS: Final = {"anonymous": {"role": "anonymous"}}
-# The README's value for voters that do not wait for direct links, and so are ready while DNS is outdated.
+# The manual's value for voters that do not wait for direct links, and so are ready while DNS is outdated.
 SLOWER_THAN_DNS: Final = {"minReadySeconds": 20}
 
 own_cluster_only: Final = pytest.mark.skipif(
@@ -80,10 +80,11 @@ class Release:
         return [program, "--namespace", self.namespace, *([option, CONTEXT] if CONTEXT else [])]
 
     def shell(self, script: str) -> None:
-        """Run a script with `kubectl` and `wampha` in the test's directory."""
-        kubectl = f'kubectl() {{ command {shlex.join(self._in_namespace("kubectl"))} "$@"; }}\n'
+        """Run a script with `kubectl`, `helm` and `wampha` in the test's directory."""
+        for program in ("kubectl", "helm"):
+            script = f'{program}() {{ command {shlex.join(self._in_namespace(program))} "$@"; }}\n{script}'
         environment = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
-        subprocess.run(["sh", "-ec", kubectl + script], cwd=self.directory, env=environment, timeout=WAIT_S, check=True)
+        subprocess.run(["sh", "-ec", script], cwd=self.directory, env=environment, timeout=WAIT_S, check=True)
 
     def run(self, program: str, *arguments: str | Path, given: bytes = b"") -> subprocess.CompletedProcess[bytes]:
         command = [*self._in_namespace(program), *arguments]
@@ -101,8 +102,8 @@ class Release:
         return json.loads(self.kubectl("get", *arguments, "--output=json"))
 
     def documented(self, words: str, given: bytes = b"", /, **names: str) -> bytes:
-        """Run the first kubectl command in the chart's README that contains `words`, with `names` replaced."""
-        line = next(each for each in re.findall(r"^\$ kubectl ([^<>&\n]*)", README, re.MULTILINE) if words in each)
+        """Run the first kubectl command in the chart's manual that contains `words`, with `names` replaced."""
+        line = next(each for each in re.findall(r"^\$ kubectl ([^<>&\n]*)", MANUAL, re.MULTILINE) if words in each)
         return self.output("kubectl", *(names.get(each, each) for each in shlex.split(line)), given=given)
 
     def put(self, kind: str, name: str, files: dict[str, bytes]) -> None:

@@ -1,4 +1,4 @@
-"""The README's steps to add and remove an observer, while clients of the Service keep working."""
+"""The guide's steps to add and remove an observer, while clients of the Service keep working."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Final
 import pytest
 
 from tests.helm.charts import CHART
-from tests.helm.kubernetes.release import FULL, README, VOTERS, WAIT_S, Release, realm
+from tests.helm.kubernetes.release import FULL, MANUAL, VOTERS, WAIT_S, Release, realm
 from tests.support.nodes import eventually
 from wampha_client.asyncio import Client
 
@@ -29,7 +29,7 @@ def nearly_empty(release: Release) -> list[str]:
 
 
 def scale(release: Release, observers: int) -> None:
-    (line,) = (each for each in README.splitlines() if f"--set observers.replicas={observers} " in each)
+    (line,) = (each for each in MANUAL.splitlines() if f"--set observers.replicas={observers} " in each)
     words = shlex.split(line.removeprefix("$ helm"))
     release.output("helm", *(CHART if word == "helm/wampha" else word for word in words))
 

@@ -17,7 +17,7 @@ from typing import Final
 import pytest
 import yaml
 
-from tests.helm.charts import CHART, RELEASE
+from tests.helm.charts import CHART, PRODUCTION, RELEASE
 from tests.helm.kubernetes import majority, traffic
 from tests.helm.kubernetes.release import (
     FULL,
@@ -56,7 +56,7 @@ def powered_off(machine: str) -> Iterator[None]:
 
 @contextmanager
 def out_of_service(release: Release, machine: str) -> Iterator[None]:
-    """Cut a machine's power and taint it during the block, as the README says."""
+    """Cut a machine's power and taint it during the block, as the guide says."""
     try:
         with powered_off(machine):
             release.documented("out-of-service=", MACHINE=machine)
@@ -85,7 +85,7 @@ def test_upgrade_from_the_last_release_and_rollback(release: Release) -> None:
 def test_five_rolling_restarts_with_the_production_values_keep_a_majority(release: Release) -> None:
     """No client is connected, so the pods stop at once, and DNS has the least time to forget their addresses."""
     release.put("secret generic", "tickets", {"backend": b"the ticket of the backend"})
-    files = (f"--values={CHART / 'values-production.yaml'}", "--values=-")
+    files = (f"--values={PRODUCTION}", "--values=-")
     release.output("helm", "install", RELEASE, CHART, "--wait", *files, given=json.dumps(image()).encode())
     release.settle("installed")
     release.output("helm", "test", RELEASE)

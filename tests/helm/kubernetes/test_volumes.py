@@ -1,4 +1,4 @@
-"""The README's steps for volumes, backups and the number of voters."""
+"""The guide's steps for volumes, backups and the number of voters."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 
 from tests.helm.charts import RELEASE
 from tests.helm.kubernetes import traffic
-from tests.helm.kubernetes.release import FULL, IMAGE, README, SCRIPTS, VOTERS, Release, own_cluster_only
+from tests.helm.kubernetes.release import FULL, IMAGE, MANUAL, SCRIPTS, VOTERS, Release, own_cluster_only
 from tests.support.wampclient import EVENT
 
 pytestmark = pytest.mark.long("make test-kubernetes")
@@ -50,7 +50,7 @@ def test_backup_and_restore(release: Release) -> None:
     retain(release, "saved")
     backup = release.documented("wampha backup")
     retain(release, "later")
-    (pod,) = re.findall(r"```yaml\n(# restore-pod.yaml\n.*?)```", README, re.DOTALL)
+    (pod,) = re.findall(r"```yaml\n(# restore-pod.yaml\n.*?)```", MANUAL, re.DOTALL)
     release.documented("--replicas=0")
     release.documented("--for=delete")
     release.kubectl("apply", "--filename=-", given=re.sub(r"image: .*", f"image: {IMAGE}", pod).encode())

@@ -20,6 +20,7 @@ from tests.chaos.proxy import FAIR, Weather
 from tests.checkers import history
 from tests.endurance.cluster import MONITORING_PORT, WAMPHA
 from tests.endurance.copies import Copies
+from tests.endurance.disk_faults import DiskFault
 from tests.endurance.distance import delayed
 from tests.endurance.features import former_files, queues
 from tests.endurance.infrastructure import Round
@@ -179,6 +180,9 @@ class Injector:
 
     def infrastructure(self) -> None:
         Round(self._trial).run()
+
+    def disk_fault(self, kind: str) -> None:
+        DiskFault(self._trial).run(kind)
 
     def none(self) -> None:
         """Only let the step's workloads run."""
@@ -502,7 +506,7 @@ ALL_KINDS: Final = KINDS | _by_name(
     *(Injector.step_clocks, Injector.mixture, Injector.add_observer, Injector.move, Injector.remove),
     *(Injector.flap, Injector.lose, Injector.weather, Injector.unplug, Injector.kill_beside_lag, Injector.power_off),
     *(Injector.restore, Injector.replace_voter, Injector.change_voters, Injector.infrastructure, Injector.none),
-    Injector.slow_down,
+    *(Injector.slow_down, Injector.disk_fault),
 )
 
 

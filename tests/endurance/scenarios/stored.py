@@ -7,9 +7,11 @@ from typing import Final
 
 from tests.chaos.dying_founder import STEPS
 from tests.chaos.proxy import Weather
+from tests.endurance import disk_faults, faults
 from tests.endurance.feature import Feature
 from tests.endurance.scenario import Row, Rows, Setup, Size, Step
 from tests.endurance.watches import power as stops
+from tests.endurance.watches.acknowledged import Acknowledged
 from tests.endurance.watches.backups import Backups
 from tests.endurance.watches.job_workers import JobWorkers
 from tests.endurance.watches.power import Outdated, Returning, Writers
@@ -43,6 +45,19 @@ def power(size: Size) -> Rows:
     refilled = _kill("all", Returning("ab"))  # the disks that were full must have all data by now
     steps = [step for names in ("a", "ab") for step in (_kill("all", stops.FullDisks(names)), refilled)]
     yield Row(Setup(), [stops.SmallDisks(), Writers()], steps, whole | majority, "full disks")
+
+
+def acknowledged(size: Size) -> Rows:
+    """No fault of `disk_faults.py` may cost an acknowledged message. The last row shows that the checks notice one."""
+    kinds = [*disk_faults.KINDS]
+    order = itertools.islice(faults.schedule(1, kinds), size(len(kinds), 200))
+    steps = [Step("disk-fault", options={"kind": kind}) for kind in order]
+    setup = Setup(election_timeout_s=2)
+    yield Row(setup, [Acknowledged()], steps, title="voters")
+    with_workers = Setup(observers="o", workers={"a": 2, "o": 2}, election_timeout_s=2)
+    yield Row(with_workers, [Acknowledged()], steps, title="workers")
+    power_failures = [Step("disk-fault", options={"kind": "power"})] * 3
+    yield Row(setup, [Acknowledged(on_disk=False)], power_failures, title="unsynced")
 
 
 def slow_links(size: Size) -> Rows:
@@ -99,4 +114,4 @@ def bad_workers(size: Size) -> Rows:
         yield Row(Setup(election_timeout_s=2), [workers], [Step("none")], {"that time less": 1.2}, library.name)
 
 
-ALL: Final = (power, slow_links, backups, voters, stored_upgrade, job_queue, long_jobs, bad_workers)
+ALL: Final = (power, acknowledged, slow_links, backups, voters, stored_upgrade, job_queue, long_jobs, bad_workers)

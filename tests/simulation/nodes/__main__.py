@@ -35,6 +35,7 @@ def main() -> int:
     parser.add_argument("--outdated", type=int, choices=(0, 1), default=0)
     parser.add_argument("--jobs", type=int, choices=(0, 1), default=0)
     parser.add_argument("--durability", type=int, choices=(0, 1), default=0)
+    parser.add_argument("--lost-disks", type=int, choices=(0, 1), default=0)
     parser.add_argument("--minority", type=int, choices=(0, 1), default=0)
     parser.add_argument("--sick-links", type=int, choices=(0, 1), default=0)
     parser.add_argument("--bystanders", type=int, choices=(0, 1), default=0)
@@ -58,6 +59,7 @@ def main() -> int:
                 "outdated",
                 "jobs",
                 "durability",
+                "lost_disks",
                 "minority",
                 "sick_links",
                 "bystanders",

@@ -14,6 +14,7 @@ from tests.simulation import defaults
 from tests.simulation.bystanders.run import run_bystanders
 from tests.simulation.durability.run import run_durability
 from tests.simulation.jobs.run import run_jobs
+from tests.simulation.lost_disks.run import run_lost_disks
 from tests.simulation.minority.run import run_minority
 from tests.simulation.nodes.client import Client
 from tests.simulation.nodes.editions import PLAIN
@@ -50,6 +51,7 @@ class Setting:
     outdated: bool = False  # the nodes' files differ in the settings for stored data (`simulation/outdated/`)
     jobs: bool = False  # job queues with all kinds of workers (`simulation/jobs/`)
     durability: bool = False  # long faults, and the check of G7 (`simulation/durability/`)
+    lost_disks: bool = False  # a minority's disks are lost, and G7 has no exception (`simulation/lost_disks/`)
     minority: bool = False  # a slow or damaged minority, and the check of G1f (`simulation/minority/`)
     sick_links: bool = False  # G1f and the order beside narrow or hanging links (`simulation/sick_links/`)
     bystanders: bool = False  # users and realms that must not get each other's events (`simulation/bystanders/`)
@@ -90,8 +92,8 @@ def run(seed: int, setting: Setting | None = None, load: type[Load] = Load) -> W
         moved = run_moves(seed) if setting.moves else run_rebalance(seed)
         _report(moved, setting.command(seed))
         return moved
-    if setting.sick_links:
-        site = run_sick_links(seed)
+    if setting.sick_links or setting.lost_disks:
+        site = run_sick_links(seed) if setting.sick_links else run_lost_disks(seed)
         _report(site, setting.command(seed))
         return site
     if setting.durability or setting.minority:

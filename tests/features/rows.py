@@ -83,9 +83,9 @@ FEATURES: Final = (
     Feature(
         "shared_registration",
         "dealer",
-        remark="includes `concurrency` and `force_reregister`; see [shared procedures](shared.md)",
+        remark="includes `concurrency` and `force_reregister`; see [shared procedures](calls.md)",
     ),
-    Feature("call_reroute", "dealer", remark="see [retries](shared.md#retries-on-another-callee)"),
+    Feature("call_reroute", "dealer", remark="see [retries](calls.md#retries-on-another-callee)"),
     Feature("registration_meta_api", "dealer", remark="see [meta API](meta-api.md)"),
     Feature("subscription_meta_api", "broker", remark="see [meta API](meta-api.md)"),
     Feature(
@@ -102,7 +102,7 @@ FEATURES: Final = (
     Feature(
         "x_resumable_sessions",
         "session",
-        remark="an extension, announced in WELCOME's details; see [resumable sessions](resumable-sessions.md)",
+        remark="an extension, announced in WELCOME's details; see [resumable sessions](wamp-extensions.md#resumable-sessions)",
     ),
     Feature("sharded_subscription", "broker", announced=False),
 )

@@ -1,4 +1,4 @@
-"""Presence with real nodes, workers, a client library and the last release without it (docs/reference/presence.md)."""
+"""Presence with real nodes, workers, a client library and the last release without it (docs/build/presence.md)."""
 
 from __future__ import annotations
 

@@ -190,11 +190,11 @@ def test_the_browser_of_the_readme_calls_its_backend_through_a_failover(tmp_path
 
 
 def test_the_clients_in_the_authentication_guide_log_in_with_its_configuration(tmp_path: Path) -> None:
-    page, methods = "docs/reference/clients.md", blocks("docs/reference/authentication.md", "yaml")[0]
+    page, methods = "docs/build/libraries.md", blocks("docs/reference/authentication.md", "yaml")[0]
     (port,) = free_ports(1)
     settings = yaml.safe_load(methods.replace("tcp:8080", f"tcp:{port}:interface=127.0.0.1"))
     node = NodeProcess(tmp_path, "node", port, settings)
-    websocket_class = blocks("docs/build/libraries.md", "javascript")[0].partition("const autobahn")[0]
+    websocket_class = blocks(page, "javascript")[0].partition("const autobahn")[0]
     for name, language, start in (("client.py", "python", ""), ("client.js", "javascript", websocket_class)):
         (code,) = (block for block in blocks(page, language) if "logged in with" in block)
         (tmp_path / name).write_text(start + code.replace("127.0.0.1:8080", f"127.0.0.1:{port}"))

@@ -77,7 +77,15 @@ def check_make(words: list[str], _: str) -> None:
 
 def check_docker(words: list[str], page: str) -> None:
     action, *rest = words
-    {"build": check_build, "run": check_run, "compose": check_compose, "stop": check_stop}[action](rest, page)
+    checks = {
+        "build": check_build,
+        "run": check_run,
+        "compose": check_compose,
+        "stop": check_stop,
+        "kill": check_kill,
+        "load": check_load,
+    }
+    checks[action](rest, page)
 
 
 def check_build(words: list[str], _: str) -> None:
@@ -120,6 +128,15 @@ def check_stop(words: list[str], _: str) -> None:
     assert f"stop_grace_period: {words[1]}s" in read("docker-compose.yml"), "Compose allows another time to stop"
 
 
+def check_kill(words: list[str], _: str) -> None:
+    assert words == ["--signal", "HUP"], "only SIGHUP reloads the configuration"
+
+
+def check_load(words: list[str], _: str) -> None:
+    options, _rest = split_options(words, (), ("-i",))
+    assert options, "the command names no file"
+
+
 def check_kubectl(words: list[str], page: str) -> None:
     if "--" in words:
         check(shlex.join(words[words.index("--") + 1 :]), page)
@@ -151,7 +168,8 @@ def check_python(words: list[str], page: str) -> None:
     if words[:2] == ["-m", "venv"]:
         assert f"ExecStart={words[2]}/bin/wampha " in read(UNIT), "the service runs another environment"
     elif words[0] == "-m":
-        assert (ROOT / f"{words[1]}.py").is_file(), f"the checkout has no module {words[1]}"
+        module = words[1].replace(".", "/")
+        assert (ROOT / f"{module}.py").is_file(), f"the checkout has no module {words[1]}"
     else:
         check_program(words, page)
 
@@ -298,6 +316,8 @@ def test_the_pytest_settings_name_the_real_plugin_and_valid_arguments() -> None:
         ("docker run -p 8080:80 wampha", "port 80"),
         ("docker run -v ./my.yaml:/etc/wampha.yaml wampha", "reads nothing"),
         ("docker run --entrypoint wampha wampha dev --none", "No such option"),
+        ("docker kill --signal USR1", "only SIGHUP"),
+        ("docker load", "names no file"),
         ("docker compose kill node-3", "no service node-3"),
         ("docker compose exec node-0 wampha stats", "no command stats"),
         ("kubectl port-forward POD 9999", "no port 9999"),

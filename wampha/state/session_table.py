@@ -317,7 +317,7 @@ LOST_MAX: Final = 10_000  # the most lost sessions to remember; about 3 MB
 class LostSession(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A resumable session whose node died. Only its id and login details survive.
 
-    See docs/reference/resumable-sessions.md.
+    See docs/reference/wamp-extensions.md#resumable-sessions.
     """
 
     id: int

@@ -155,7 +155,7 @@ class BackendTrial:
         self._awake = [copy for copy in copies if not copy.process.stopped]
 
     def run(self, *, is_slow: bool) -> None:
-        """With `is_slow`, an overtaken call may wait for one particular copy, as docs/reference/shared.md says."""
+        """With `is_slow`, an overtaken call may wait for one particular copy, as docs/reference/calls.md says."""
         if not self._callers:
             return
         self._share()

@@ -2,7 +2,7 @@
 
 The rest of the session's state died with its node. The cluster keeps the identity and the token's hash
 (`state/session_table.py`). The log decides which node gets the session, so it is never on two nodes
-(docs/reference/resumable-sessions.md).
+(docs/reference/wamp-extensions.md#resumable-sessions).
 
 Killing such a session leaves its record in the table. The node that proposed the kill then removes them
 (`session_registry.discarding`).

@@ -1,4 +1,4 @@
-"""Presence as clients see it: lists, changes, permissions, reloads and limits (docs/reference/presence.md)."""
+"""Presence as clients see it: lists, changes, permissions, reloads and limits (docs/build/presence.md)."""
 
 from __future__ import annotations
 

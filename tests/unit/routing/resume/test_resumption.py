@@ -1,4 +1,4 @@
-"""Sessions that outlive their connection (docs/reference/resumable-sessions.md)."""
+"""Sessions that outlive their connection (docs/reference/wamp-extensions.md#resumable-sessions)."""
 
 from __future__ import annotations
 

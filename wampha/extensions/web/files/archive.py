@@ -21,7 +21,7 @@ from wampha.extensions.web.files.public import (
     is_public,
     visible_names,
 )
-from wampha.extensions.web.files.static import FileResource, range_header
+from wampha.extensions.web.files.static import Chosen, FileResource, range_header
 from wampha.limits import MIB
 from wampha.names.urls import shown_url
 from wampha.system.filewatch import stat_fingerprints
@@ -227,7 +227,7 @@ class Archive(FileResource):
             request.send_text(
                 HTTPStatus.SERVICE_UNAVAILABLE, "The archive for this path cannot be read. See the node's log."
             )
-        elif range_header(request) is not None and isinstance(entry := self._find(request, files), Entry):
-            files.prepare_ranges(entry, self._loader.threads, partial(self._serve, request, lambda: files))
+        elif range_header(request) is not None and isinstance(chosen := self._find(request, files), Chosen):
+            files.prepare_ranges(chosen.entry, self._loader.threads, partial(self._serve, request, lambda: files))
         else:
             self._serve(request, lambda: files)

@@ -84,6 +84,14 @@ class Found(NamedTuple):
     is_html: bool = False  # the file has no extension, and contains a page
     lacks_slash: bool = False  # the path is a directory, and does not end with a slash
     listing: Sequence[str] | None = None
+    is_fallback: bool = False  # the file stands in for a missing one
+
+
+class Chosen(NamedTuple):
+    """The file that answers a request, before it is opened."""
+
+    entry: Entry
+    is_fallback: bool
 
 
 @implementer(IPushProducer)
@@ -222,8 +230,8 @@ class FileResource(ReadOnlyResource):
             gzip = _accepts_gzip(request)
             self._disk.run(request, lambda: self._open(request, get_files(), gzip), partial(self._respond, request))
 
-    def _find(self, request: Any, files: FileSource) -> Entry | Found:
-        """Return the file's `Entry` to send, or a `Found` for a directory listing, a redirect or a missing file."""
+    def _find(self, request: Any, files: FileSource) -> Chosen | Found:
+        """Return the file to send, or a `Found` for a directory listing, a redirect or a missing file."""
         names = _file_names(request.postpath)
         entry = files.find(names)
         if entry is not None and entry.is_directory:
@@ -234,18 +242,20 @@ class FileResource(ReadOnlyResource):
                 return Found(listing=tuple(files.list_directory(names)))
         elif request.postpath[-1:] == [b""]:  # a file name with a trailing slash
             entry = None
-        if entry is None and self._fallback:
+        is_missing = entry is None
+        if is_missing and self._fallback:
             entry = files.find(self._fallback)
-        return Found() if entry is None or entry.is_directory else entry
+        return Found() if entry is None or entry.is_directory else Chosen(entry, is_fallback=is_missing)
 
     def _open(self, request: Any, files: FileSource, gzip: bool) -> Found:
         """Find and open the requested file. Runs in a worker thread."""
         try:
-            entry = self._find(request, files)
-            if isinstance(entry, Found):
-                return entry
+            chosen = self._find(request, files)
+            if isinstance(chosen, Found):
+                return chosen
+            entry = chosen.entry
             is_page = self._guess_types and "." not in os.path.basename(entry.path) and is_html(files, entry)
-            return Found(files.open(entry, gzip=gzip), is_html=is_page)
+            return Found(files.open(entry, gzip=gzip), is_html=is_page, is_fallback=chosen.is_fallback)
         except OSError:
             return Found()
 
@@ -256,7 +266,7 @@ class FileResource(ReadOnlyResource):
         elif found is None:
             self._refuse(request)
         elif found.opened is not None:
-            self._send_file(request, found.opened, found.is_html)
+            self._send_file(request, found.opened, found)
         elif found.lacks_slash:
             # The redirect is relative, because a proxy may expose the directory under another path.
             name = request.path.rpartition(b"/")[2]
@@ -267,12 +277,18 @@ class FileResource(ReadOnlyResource):
         else:
             request.send_text(HTTPStatus.NOT_FOUND, "File not found.")
 
-    def _send_file(self, request: Any, opened: OpenFile, is_page: bool) -> None:
+    def _send_file(self, request: Any, opened: OpenFile, found: Found) -> None:
         if _has_changed(request, opened):
             opened.file.close()
             request.send_text(HTTPStatus.PRECONDITION_FAILED, "The file has changed. Request it again from the start.")
             return
-        byte_range = self._set_headers(request, opened, is_page)
+        request.setHeader(b"Cache-Control", self._cache_control)
+        byte_range = self._set_headers(request, opened, found.is_html)
+        if found.is_fallback:
+            # The missing file may appear at any time, so caches must ask again. They must use the ETag for that,
+            # because the file may be older than its substitute.
+            request.setHeader(b"Cache-Control", b"no-cache")
+            request.responseHeaders.removeHeader(b"Last-Modified")
         if byte_range is None or not byte_range.length or request.method == b"HEAD":
             opened.file.close()
             request.write(b"")
@@ -284,7 +300,6 @@ class FileResource(ReadOnlyResource):
         """Set the status and headers. Return the range to send, or None if the client's cached copy is current."""
         etag = b'"%b"' % opened.etag.encode()
         modified = formatdate(opened.modified_at, usegmt=True).encode()
-        request.setHeader(b"Cache-Control", self._cache_control)
         request.setHeader(b"ETag", etag)
         request.setHeader(b"Last-Modified", modified)
         if opened.is_gzipped is not None:

@@ -147,6 +147,14 @@ def test_a_large_file_is_unpacked_once_for_range_requests(tmp_path: Path, monkey
     assert made == ["a.txt"]
 
 
+def test_a_substitute_supports_ranges_and_is_not_cached(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(served, "_SKIPPED_MAX", 1)
+    website = site(write(tmp_path / "a.zip", {"a.txt": TEXT}), fallback="a.txt", cache_s=600)
+    answer = website.ask("/missing", range="bytes=5-6")
+    assert (answer.status, answer.body, answer.headers["cache-control"]) == (206, TEXT[5:7], "no-cache")
+    assert website.ask("/a.txt").headers["cache-control"] == "public, max-age=600"
+
+
 @pytest.mark.limit("_UNPACKED_MAX")  # range requests for further compressed files get the whole file
 def test_a_file_that_cannot_be_unpacked_is_sent_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(served, "_SKIPPED_MAX", 1)

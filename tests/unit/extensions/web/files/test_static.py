@@ -369,6 +369,21 @@ def test_the_fallback_file_serves_a_single_page_application(tmp_path: Path) -> N
     assert [browser.ask(path).body for path in ("/users/7", "/real.txt", "/.env")] == [b"app", b"real", b"app"]
 
 
+def test_a_substitute_is_revalidated_until_the_missing_file_appears(tmp_path: Path) -> None:
+    write_files(tmp_path, index__html="app")
+    browser = site(tmp_path, fallback="index.html", cache_s=600).connect()
+    for path in ("/", "/index.html"):
+        assert browser.ask(path).headers["cache-control"] == "public, max-age=600"
+    substitute = browser.ask("/new.js")
+    assert (substitute.body, substitute.headers["cache-control"]) == (b"app", "no-cache")
+    assert "last-modified" not in substitute.headers
+    again = browser.ask("/new.js", if_none_match=substitute.headers["etag"])
+    assert (again.status, again.headers["cache-control"]) == (304, "no-cache")
+    write_files(tmp_path, new__js="script")
+    real = browser.ask("/new.js", if_none_match=substitute.headers["etag"])
+    assert (real.body, real.headers["cache-control"]) == (b"script", "public, max-age=600")
+
+
 def test_a_client_that_does_not_read_pauses_the_file_and_times_out(tmp_path: Path) -> None:
     (tmp_path / "big").write_bytes(bytes(1_000_000))
     website = site(tmp_path)

@@ -257,7 +257,9 @@ def undecided(limits: Limits) -> WampError:
 
 def _details(realm: Realm, member: SessionRow) -> dict[str, Any]:
     """Return a session's details, in Crossbar's format if the realm is configured for that."""
-    return details_like_crossbar.session_details(member) if realm.rules.sessions_like_crossbar else member.details()
+    if not realm.rules.sessions_like_crossbar:
+        return member.details()
+    return details_like_crossbar.session_details(member, may_resume=bool(realm.rules.resumption))
 
 
 def _roles(call: MetaCall) -> frozenset[str] | None:

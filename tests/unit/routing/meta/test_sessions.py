@@ -89,7 +89,9 @@ def test_a_realm_can_show_sessions_in_crossbar_format(home: str, extra: dict[str
     told = place.ask("get", peer.session, by=watcher).payload.args()
     assert early == told == [joined]
     small = extra if extra and "authid" in extra else {}
-    assert (joined["session"], joined["realm"], joined["authextra"]) == (peer.session, "like", small)
+    added = {name: value for name, value in peer.opening[0].details["authextra"].items() if name.startswith("x_cb_")}
+    assert len(added) == 4
+    assert (joined["session"], joined["realm"], joined["authextra"]) == (peer.session, "like", small | added)
     peer.client_leaves()
     place.cluster.report_sessions()
     assert events(watcher) == [[peer.session]]
@@ -124,7 +126,7 @@ def test_crossbar_details_are_complete_when_many_sessions_join_at_once(home: str
     for extra in extras:
         place.home.join(realm="like", authextra=extra)
     place.cluster.report_sessions()
-    assert [joined["authextra"] for (joined,) in events(watcher)] == extras
+    assert [{name: joined["authextra"][name] for name in extras[0]} for (joined,) in events(watcher)] == extras
 
 
 def test_crossbar_format_shows_http_details_without_secrets(
@@ -141,9 +143,24 @@ def test_crossbar_format_shows_http_details_without_secrets(
         "type": "websocket",
         "protocol": "json",
         "peer": "tcp4:192.0.2.1:50000",
+        "channel_framing": "websocket",
+        "channel_serializer": "json",
+        "websocket_protocol": "wamp.2.json",
+        "is_server": True,
+        "own": None,
         "http_headers_received": {"host": "h", "hostname": "pi-4"},
     }
     assert "http_headers_received" not in told
+
+
+@pytest.mark.parametrize("resumption", [None, Resumption(grace_s=30)])
+def test_crossbar_format_denies_resumption_only_if_the_realm_has_none(resumption: Resumption | None) -> None:
+    rules = rules_with("like", {"user": Permissions((ALL,))}, sessions_like_crossbar=True, resumption=resumption)
+    place = Place("b", realms=[rules])
+    peer, asker = (place.join(node, realm="like") for node in (place.b, place.a))
+    (told,) = place.ask("get", peer.session, by=asker).payload.args()
+    shown = {key: value for key, value in told.items() if key.startswith("resum")}
+    assert shown == ({} if resumption else {"resumed": False, "resumable": False, "resume_token": None})
 
 
 @pytest.mark.feature("session_meta_api")

@@ -130,11 +130,13 @@ class Bench:
         proxies: Mapping[str, Any] | None = None,
         *,
         compression: bool = False,
+        sent_frame_bytes_max: int | None = None,
         get_status: int = 426,
         unnamed_subprotocol: str | None = None,
         **limits: Any,
     ) -> None:
         """`proxies` has the format of the setting `trusted_proxies`."""
+        self.sent_frame_bytes_max = sent_frame_bytes_max
         self.get_status = get_status
         self.unnamed_subprotocol = unnamed_subprotocol
         self.router = router or FakeRouter()
@@ -163,6 +165,7 @@ class Bench:
         return Service(
             proxies=self.proxies or None,
             compression=self.compression,
+            sent_frame_bytes_max=self.sent_frame_bytes_max,
             get_status=self.get_status,
             unnamed_subprotocol=self.unnamed_subprotocol,
             router=self.router,

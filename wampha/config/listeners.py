@@ -6,10 +6,10 @@ from typing import Literal, Self
 
 from pydantic import Field, model_validator
 
-from wampha.base.key_marks import Live, PerNode
+from wampha.base.key_marks import Added, Live, PerNode
 from wampha.config.authentication import Auth
 from wampha.config.mqtt import MQTT, MqttSettings
-from wampha.config.paths import AnyPath, GetStatus
+from wampha.config.paths import FRAME_BYTES_MIN, AnyPath, GetStatus
 from wampha.config.proxies import PROXY_PROTOCOL, UNIX, TrustedProxies
 from wampha.config.section import Endpoint, Origin, Section
 from wampha.config.tls import Tls
@@ -53,6 +53,12 @@ class ListenerSettings(Section):
         False,
         description="compress WebSocket messages for clients that offer permessage-deflate; an event is compressed "
         "once for all its receivers",
+    )
+    sent_frame_bytes_max: Added[int | None] = Field(
+        None,
+        ge=FRAME_BYTES_MIN,
+        description="maximum size of a WebSocket frame that the node sends to a WAMP client, without its header; a "
+        "longer message is split. Set it for clients with a frame limit, such as Netty's 65536",
     )
     get_status: GetStatus = Field(
         426,
@@ -127,9 +133,10 @@ class ListenerSettings(Section):
         return self
 
     @model_validator(mode="after")
-    def _check_compression(self) -> Self:
-        if self.compression and "websocket" not in self.protocols:
-            raise ValueError("has compression, which only WebSocket supports; remove it, or add websocket to protocols")
+    def _check_websocket(self) -> Self:
+        for key in ("compression", "sent_frame_bytes_max"):
+            if getattr(self, key) and "websocket" not in self.protocols:
+                raise ValueError(f"has {key}, which only WebSocket supports; remove it, or add websocket to protocols")
         return self
 
     @model_validator(mode="after")

@@ -8,11 +8,11 @@ from typing import Annotated, Any, Final, Literal, Self
 
 from pydantic import AfterValidator, ConfigDict, Field, model_validator
 
-from wampha.base.key_marks import Divided, Live, PerNode
+from wampha.base.key_marks import Added, Divided, Live, PerNode
 from wampha.config.authentication import Auth
 from wampha.config.components import DIRECTORY, ENVIRONMENT, INHERIT, PYTHON_PATH, ClassName
 from wampha.config.section import Origin, RealmName, RoleName, Section, Uri, fitting
-from wampha.limits import MIB, ConnectionLimits
+from wampha.limits import KIB, MIB, ConnectionLimits
 
 _FORBIDDEN: Final = re.compile(r"[?#%\\\x00-\x20\x7f]")
 _URL: Final = r"(https?://[^\s/?#\x00-\x20\x7f]+|/|\.\.?/)[\x21-\x7e]*"
@@ -56,6 +56,7 @@ UrlPath = Annotated[str, Field(min_length=1, max_length=255), AfterValidator(_ch
 
 
 GetStatus = Literal[200, 426]  # HTTP status for a plain GET request to a WebSocket path
+FRAME_BYTES_MIN: Final = KIB  # a node splits a message without a pause, so the number of its frames needs a limit
 
 # Fields that several types of path have.
 _ORIGINS: Final = Field(None, max_length=100, description="allowed origins (CORS) for browsers at this path")
@@ -89,6 +90,9 @@ class WebSocketPath(PathSettings):
     auth: Auth | None = Field(None, description="authentication methods for this path")
     origins: Live[tuple[Origin, ...] | None] = _ORIGINS
     compression: bool | None = Field(None, description="compress messages at this path for clients that offer it")
+    sent_frame_bytes_max: Added[int | None] = Field(
+        None, ge=FRAME_BYTES_MIN, description="maximum size of a WebSocket frame that the node sends at this path"
+    )
     get_status: GetStatus | None = Field(None, description="HTTP status for a plain GET request to this path")
     limits: Live[ConnectionLimits | None] = _LIMITS
 

@@ -31,6 +31,7 @@ class AccessSettings(NamedTuple):
     origins: Sequence[str]
     limits: tuple[ConnectionLimits | None, ...]  # later entries override earlier ones
     compression: bool
+    sent_frame_bytes_max: int | None
     get_status: int
     has_mqtt: bool
 
@@ -51,6 +52,7 @@ def access_settings(listener: ListenerSettings) -> dict[str | None, AccessSettin
         listener.origins,
         (listener.limits,),
         listener.compression,
+        listener.sent_frame_bytes_max,
         listener.get_status,
         MQTT in listener.protocols,
     )
@@ -61,17 +63,20 @@ def access_settings(listener: ListenerSettings) -> dict[str | None, AccessSettin
 
 def _path_settings(own: AccessSettings, section: WebSocketPath | LongPollPath) -> AccessSettings:
     compression = own.compression
+    sent_frame_bytes_max = own.sent_frame_bytes_max
     get_status = own.get_status
     if isinstance(section, LongPollPath):
         compression = False
     else:
         compression = own.compression if section.compression is None else section.compression
+        sent_frame_bytes_max = section.sent_frame_bytes_max or own.sent_frame_bytes_max
         get_status = own.get_status if section.get_status is None else section.get_status
     return AccessSettings(
         own.auth if section.auth is None else section.auth,
         own.origins if section.origins is None else section.origins,
         (*own.limits, section.limits),
         compression,
+        sent_frame_bytes_max,
         get_status,
         own.has_mqtt,
     )
@@ -88,6 +93,7 @@ class AccessPoint:
         self.listener_auth: Final = listener_auth(access.auth, key, slot)
         self.origins: Final = Origins(access.origins)
         self.compression: Final = access.compression
+        self.sent_frame_bytes_max: Final = access.sent_frame_bytes_max
         self.get_status: Final = access.get_status
         self.limits: Final = LiveLimits.of(access.limits_over(limits))
         self.changed: Callable[[Limits], None] = lambda _: None  # called after each reload

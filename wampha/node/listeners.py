@@ -122,6 +122,7 @@ class ClientListeners:
             limits=point.limits,
             proxies=proxies,
             compression=self._compression if point.compression else None,
+            sent_frame_bytes_max=point.sent_frame_bytes_max,
             get_status=point.get_status,
             unnamed_subprotocol=listener.unnamed_subprotocol,
         )

@@ -118,6 +118,7 @@ class Service:
     groups: FrameGroups = attrs.Factory(FrameGroups)  # shared by all listeners, so an event is framed once per format
     proxies: TrustedProxies | None = None
     compression: Compression | None = None
+    sent_frame_bytes_max: int | None = None  # for the payload of a WebSocket frame to a WAMP client
     get_status: int = HTTPStatus.UPGRADE_REQUIRED  # the response to a GET without a WebSocket upgrade
     _unnamed_subprotocol: str | None = None  # for clients that offer no subprotocol; None rejects them
 

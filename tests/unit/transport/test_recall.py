@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import zip_longest
 from typing import Any
 
 import pytest
@@ -36,15 +37,18 @@ def connect(bench: Bench, serializer: int, way: str) -> RecordingTransport:
     return bench.open_websocket(subprotocol, *[OFFER] * ("compressed" in way))
 
 
+@pytest.mark.parametrize("frame_bytes_max", [None, 20])  # 20 splits headers, even compressed ones
 @pytest.mark.parametrize("serializer", range(3))
 @pytest.mark.parametrize("way", ["rawsocket", "websocket", "batched", "compressed", "batched compressed"])
 def test_a_slow_client_gets_the_same_bytes_as_if_recalled_messages_had_never_been_sent(
-    serializer: int, way: str
+    serializer: int, way: str, frame_bytes_max: int | None
 ) -> None:
-    bench = Bench(serializers=[Wire()[family] for family in FAMILIES], compression=True)
+    serializers = [Wire()[family] for family in FAMILIES]
+    bench = Bench(serializers=serializers, compression=True, sent_frame_bytes_max=frame_bytes_max)
     transports = [connect(bench, serializer, way) for _ in range(2)]
     receivers = subscribers(bench)
-    mixed = [message for pair in zip(UNWANTED, KEPT, strict=True) for message in pair]
+    recalled = UNWANTED if frame_bytes_max is None else UNWANTED[:-1]  # the longest would have 50,000 frames
+    mixed = [message for pair in zip_longest(recalled, KEPT) for message in pair if message is not None]
     for transport, receiver, messages in zip(transports, receivers, (mixed, KEPT), strict=True):
         receiver.client.send(KEPT[1])  # queued before the transport is full
         transport.full()
@@ -60,7 +64,7 @@ def test_a_slow_client_gets_the_same_bytes_as_if_recalled_messages_had_never_bee
         seen.append(header)
         return header.id == 2 or header.uri == "secret"
 
-    assert receivers[0].client.recall(unwanted) == len(UNWANTED)
+    assert receivers[0].client.recall(unwanted) == len(recalled)
     assert seen == [header for header in map(header_of, mixed) if header is not None]
     assert bench.slow.total_bytes == 2 * receivers[1].client.used_bytes
     for transport, receiver in zip(transports, receivers, strict=True):

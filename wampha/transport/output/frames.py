@@ -77,15 +77,42 @@ def websocket_frame(first: int, body: bytes | memoryview, longest: int = _FRAGME
         return pack(">BBH", first, 126, length) + body
     if length <= longest:
         return pack(">BBQ", first, 127, length) + body
-    return b"".join(_fragments(first, memoryview(body)))
+    return b"".join(_fragments(first, memoryview(body), _FRAGMENT))
 
 
-def _fragments(first: int, body: memoryview) -> Iterator[bytes]:
-    opcode = first & ~_FIN
-    for at in range(0, len(body), _FRAGMENT):
-        fin = _FIN if at + _FRAGMENT >= len(body) else 0
-        yield websocket_frame(fin | opcode, body[at : at + _FRAGMENT])
+def _fragments(first: int, body: memoryview, size: int) -> Iterator[bytes]:
+    """Split one frame into frames of at most `size` bytes of payload. The last one gets the FIN bit of `first`."""
+    opcode = first & ~_FIN  # with the bit for compression, which only the first frame may have (RFC 7692, section 6)
+    for at in range(0, len(body), size):
+        fin = first & _FIN if at + size >= len(body) else 0
+        yield websocket_frame(fin | opcode, body[at : at + size], size)
         opcode = 0  # continuation
+
+
+def shortened(frames: bytes, frame_bytes_max: int) -> bytes:
+    """Return a framed WebSocket message with each payload above `frame_bytes_max` split into several frames."""
+    if len(frames) <= frame_bytes_max:
+        return frames
+    return b"".join(part for first, body in _parsed(frames) for part in _fragments(first, body, frame_bytes_max))
+
+
+def leading_payload(frames: bytes, bytes_max: int) -> bytes:
+    """Return up to `bytes_max` leading payload bytes of a framed WebSocket message, which may have fragments."""
+    payload = bytearray()
+    for _, body in _parsed(frames):
+        payload += body[: bytes_max - len(payload)]
+        if len(payload) == bytes_max:
+            break
+    return bytes(payload)
+
+
+def _parsed(frames: bytes) -> Iterator[tuple[int, memoryview]]:
+    """Yield the first byte and the payload of each unmasked WebSocket frame."""
+    rest = memoryview(frames)
+    while rest:
+        end = frame_length(rest)
+        yield rest[0], rest[header_length(rest) : end]
+        rest = rest[end:]
 
 
 def websocket_text(body: bytes) -> bytes:
@@ -108,9 +135,17 @@ def whole_binary(body: bytes) -> bytes:
     return websocket_frame(WEBSOCKET_BINARY, body, len(body))
 
 
-def header_length(frame: bytes) -> int:
+def header_length(frame: bytes | memoryview) -> int:
     """Return the header size of the unmasked WebSocket frame at the start of `frame`."""
     return 2 if frame[1] < _SHORT else 4 if frame[1] == _SHORT else 10
+
+
+def frame_length(frame: bytes | memoryview) -> int:
+    """Return the size of the unmasked WebSocket frame at the start of `frame`, with its header."""
+    if frame[1] < _SHORT:
+        return 2 + frame[1]
+    header = header_length(frame)
+    return header + int.from_bytes(frame[2:header], "big")
 
 
 def masked_length(data: bytes, at: int, end: int) -> tuple[int, int]:
@@ -156,6 +191,17 @@ class FrameGroups:
 
     def __init__(self) -> None:
         self._groups: Final[dict[tuple[int, Callable[[bytes], bytes], int], FrameGroup]] = {}
+        # (framing, longest frame) -> the framing that keeps this limit
+        self._shortening: Final[dict[tuple[Callable[[bytes], bytes], int], Callable[[bytes], bytes]]] = {}
+
+    def shortening(self, framing: Callable[[bytes], bytes], frame_bytes_max: int | None) -> Callable[[bytes], bytes]:
+        """Wrap a WebSocket framing so that it keeps a limit for frames. Equal arguments return the same function."""
+        if frame_bytes_max is None:
+            return framing
+        key = (framing, frame_bytes_max)
+        if key not in self._shortening:
+            self._shortening[key] = lambda body: shortened(framing(body), frame_bytes_max)
+        return self._shortening[key]
 
     def group(self, serializer: Serializer, framing: Callable[[bytes], bytes], bytes_max: int) -> FrameGroup:
         key = (id(serializer), framing, bytes_max)

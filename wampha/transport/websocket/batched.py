@@ -29,8 +29,8 @@ class BatchedWebSocketConnection(WebSocketConnection):
     def use(self, batching: Batching) -> None:
         assert self._serializer is not None
         self._batching = batching
-        self.outbox.group = self.service.groups.group(self._serializer, batching.framing, UNBOUNDED)
-        self.outbox.join = batching.join
+        self.outbox.group = self.service.groups.group(self._serializer, self._shortening(batching.framing), UNBOUNDED)
+        self.outbox.join = batching.joining(self.service.sent_frame_bytes_max)
 
     def unframed(self, frame: bytes, bytes_max: int) -> bytes:
         """Return up to `bytes_max` leading bytes of the WAMP message in an outgoing batch that has one message."""

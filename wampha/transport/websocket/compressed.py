@@ -18,7 +18,7 @@ from wampha.limits import KIB, MIB
 from wampha.messages.fallback_reader import opening_bytes_max
 from wampha.messages.model import InvalidPayload
 from wampha.transport.connection import OPEN
-from wampha.transport.output.frames import Serializer, header_length, websocket_frame
+from wampha.transport.output.frames import Serializer, leading_payload, websocket_frame
 from wampha.transport.output.write_batching import PORTION
 from wampha.transport.oversized import HEAD_BYTES, SKIPPING_MAX_S
 from wampha.transport.websocket.batched import BatchedWebSocketConnection
@@ -115,7 +115,8 @@ class CompressedWebSocketConnection(WebSocketConnection):
     def unframed(self, frame: bytes, bytes_max: int) -> bytes:
         """Return up to `bytes_max` leading bytes of the WAMP message in an outgoing frame, inflated if necessary."""
         if frame[0] & COMPRESSED:
-            frame = websocket_frame(frame[0] ^ COMPRESSED, inflated_prefix(frame[header_length(frame) :], bytes_max))
+            deflated = leading_payload(frame, len(frame))
+            frame = websocket_frame(frame[0] ^ COMPRESSED, inflated_prefix(deflated, bytes_max))
         return super().unframed(frame, bytes_max)
 
     # ---- input
@@ -280,7 +281,7 @@ class BatchedCompressedWebSocketConnection(CompressedWebSocketConnection, Batche
         """Switch to this batch format. Each outgoing message is compressed separately, so clients can share it."""
         super().use(batching)
         assert self._serializer is not None
-        framing = self._compressing(batching.framing)
+        framing = self._shortening(self._compressing(batching.framing))
         self.outbox.group = self.service.groups.group(self._serializer, framing, UNBOUNDED)
 
     def _split(self, body: bytes) -> Iterator[bytes]:

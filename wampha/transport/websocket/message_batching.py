@@ -12,7 +12,14 @@ from struct import pack
 from typing import Final, NamedTuple
 
 from wampha.errors import ProtocolViolation
-from wampha.transport.output.frames import WEBSOCKET_BINARY, WEBSOCKET_TEXT, Serializer, header_length, websocket_frame
+from wampha.transport.output.frames import (
+    WEBSOCKET_BINARY,
+    WEBSOCKET_TEXT,
+    Serializer,
+    frame_length,
+    header_length,
+    websocket_frame,
+)
 
 SEPARATOR: Final = b"\x1e"  # as specified
 AUTOBAHN_SEPARATOR: Final = b"\x18"  # Autobahn|Python and Crossbar read the specification's "30" as an octal number
@@ -35,7 +42,13 @@ class Batching:
             (lambda body: websocket_frame(first, body + separator)) if separator else _frame_binary
         )
         self.split: Final = partial(_split_separated, separator) if separator else _split_prefixed
-        self.join: Final[Callable[[Sequence[bytes]], bytes]] = partial(joined, first)
+        self.join: Final = partial(joined, first)
+
+    def joining(self, frame_bytes_max: int | None) -> Callable[[Sequence[bytes]], bytes]:
+        """Return a function like `join` whose batches fit into one frame with this limit."""
+        if frame_bytes_max is None or frame_bytes_max >= _JOINED_MAX:
+            return self.join
+        return partial(self.join, bytes_max=frame_bytes_max)
 
     def oversized_first(self, head: bytes, bytes_max: int) -> bytes:
         """Return the start of a batch's first message, or nothing if `head` shows that it is within `bytes_max`."""
@@ -76,17 +89,18 @@ def _cut(pending: bytearray, begin: int, end: int, used: int) -> bytes:
     return message
 
 
-def joined(first: int, frames: Sequence[bytes]) -> bytes:
-    """Concatenate frames. Merge adjacent data frames, which start with the byte `first`, into batches of up to 64 KiB.
+def joined(first: int, frames: Sequence[bytes], bytes_max: int = _JOINED_MAX) -> bytes:
+    """Concatenate frames. Merge adjacent data frames, whose first byte is `first`, into batches up to `bytes_max`.
 
-    Each element of `frames` that starts with `first` must be exactly one frame. A larger frame is not split.
+    A larger frame is not split. An element with several frames stays as it is: it is the data of a postponed write.
     """
     pieces: list[bytes] = []
     batch: list[bytes] = []
     size = 0
     for frame in frames:
-        body = frame[header_length(frame) :] if frame[0] == first else b""
-        if batch and (not body or size + len(body) > _JOINED_MAX):
+        can_merge = frame[0] == first and frame_length(frame) == len(frame)
+        body = frame[header_length(frame) :] if can_merge else b""
+        if batch and (not body or size + len(body) > bytes_max):
             pieces.append(websocket_frame(first, b"".join(batch)))
             batch = []
             size = 0

@@ -7,7 +7,7 @@ masked, unfragmented data frames. All output goes through the connection's outbo
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from http import HTTPStatus
 from typing import Any, ClassVar, Final
 
@@ -31,7 +31,8 @@ from wampha.transport.output.frames import (
     MASKED_HEADER_MIN,
     WEBSOCKET_BINARY,
     WEBSOCKET_TEXT,
-    header_length,
+    Serializer,
+    leading_payload,
     masked_length,
     websocket_binary,
     websocket_text,
@@ -260,6 +261,13 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol, metacla
                 self.batched.use(self, batching)
         except Exception:  # one of Autobahn's Deferreds would swallow it
             self.failed()
+
+    def opened(self, serializer: Serializer, framing: Callable[[bytes], bytes], bytes_max: int) -> None:
+        super().opened(serializer, self._shortening(framing), bytes_max)
+
+    def _shortening(self, framing: Callable[[bytes], bytes]) -> Callable[[bytes], bytes]:
+        """Apply `sent_frame_bytes_max` to a framing. This must come after compression, which needs whole messages."""
+        return self.service.groups.shortening(framing, self.service.sent_frame_bytes_max)
 
     def failHandshake(self, reason: str, code: int = 400, responseHeaders: Any = None) -> None:  # noqa: N802, N803 - Autobahn's names
         """Answer a rejected handshake or a plain HTTP request with a short text, and close."""
@@ -505,8 +513,7 @@ class WebSocketConnection(ClientConnection, WampWebSocketServerProtocol, metacla
 
     def unframed(self, frame: bytes, bytes_max: int) -> bytes:
         """Return up to `bytes_max` leading bytes of the WAMP message in an outgoing frame; b"" for a control frame."""
-        body = header_length(frame)
-        return b"" if frame[0] & _CONTROL else frame[body : body + bytes_max]
+        return b"" if frame[0] & _CONTROL else leading_payload(frame, bytes_max)
 
     def ping(self) -> bool:
         """Queue a ping. Every client must support it (RFC 6455, section 5.5.2)."""

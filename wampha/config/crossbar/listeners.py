@@ -12,21 +12,34 @@ from wampha.config.crossbar.endpoints import Relocation, endpoint
 from wampha.config.crossbar.mqtt import MqttEndpoint
 from wampha.config.crossbar.part import Part
 from wampha.config.crossbar.paths import joined, longpoll, services
+from wampha.config.paths import FRAME_BYTES_MIN
 from wampha.config.yaml_document import PathInFile
 from wampha.limits import Limits
 from wampha.transport.browsers import ANY, NULL, check_pattern
 
-# WebSocket options that are ignored without a note.
+# WebSocket options that are ignored without a note, because they change nothing that a client receives.
 _IRRELEVANT: Final = (
-    *("close_handshake_timeout", "auto_fragment_size", "tcp_nodelay", "auto_ping_size"),
-    *("echo_close_codereason", "fail_by_drop", "external_port", "show_server_version", "hixie76_aware"),
-    *("enable_hybi10", "enable_hixie76", "enable_flash_policy", "flash_policy"),
+    *("close_handshake_timeout", "tcp_nodelay"),  # these change only the timing
+    *("hixie76_aware", "enable_hixie76"),  # Crossbar ignores these too
+    "flash_policy",  # it applies only with `enable_flash_policy`
 )
-# Compression options that only tune memory per connection. They are ignored without a note.
-_DEFLATE_OPTIONS: Final = (
-    *("request_no_context_takeover", "request_max_window_bits", "no_context_takeover"),
-    *("max_window_bits", "memory_level"),
-)
+# WebSocket option -> (the value that matches Wampha's behavior, that behavior). Any other value gets a note.
+_VISIBLE_OPTIONS: Final[Mapping[str, tuple[Any, str]]] = {
+    "auto_ping_size": (0, "pings have no payload"),
+    "echo_close_codereason": (False, "the answer to a close frame does not repeat its code and reason"),
+    "fail_by_drop": (False, "a client that violates the protocol gets a close frame with the reason"),
+    "external_port": (None, "the port in a request's Host header is not checked"),
+    "show_server_version": (False, "HTTP responses name no version"),
+    "enable_hybi10": (True, "clients may also use version 8 of WebSocket"),
+    "enable_flash_policy": (False, "no policy file for Flash is served"),
+}
+# Compression option -> the values that match Wampha's handshake
+_DEFLATE_OPTIONS: Final[Mapping[str, tuple[Any, ...]]] = {
+    "request_no_context_takeover": (True,),
+    "no_context_takeover": (True,),
+    "request_max_window_bits": (0, 15),
+    "max_window_bits": (15,),
+}
 # Crossbar's key -> (Wampha's key, divisor that converts the unit)
 _LIMITS: Final = {
     "max_message_size": ("message_bytes_max", 1),
@@ -72,6 +85,7 @@ class ClientEndpoint:
     compression: bool = False
     get_status: int = _UPGRADE_REQUIRED
     named_subprotocol: bool = True  # True if clients must request a subprotocol
+    sent_frame_bytes_max: int | None = None
 
     @property
     def keys(self) -> dict[str, PathInFile]:
@@ -89,6 +103,7 @@ class ClientEndpoint:
         own |= (
             {"get_status": self.get_status} if self.get_status != listener.get("get_status", _UPGRADE_REQUIRED) else {}
         )
+        own["sent_frame_bytes_max"] = self.sent_frame_bytes_max
         different = {key: value for key, value in own.items() if value != listener.get(key)}
         return {"path": self.path, "type": "websocket", **different}
 
@@ -170,13 +185,16 @@ class Transports:
         get_status = 200 if options.take("enable_webstatus", bool, True) else _UPGRADE_REQUIRED
         if options.take("max_frame_size", object) not in (None, 0, limits.get("message_bytes_max")):
             options.skip("max_frame_size", "is ignored; only max_message_size limits what a client sends")
+        frame_bytes_max = _fragment_size(options)
         options.ignore(*_IRRELEVANT)
+        for key, (matching, behavior) in _VISIBLE_OPTIONS.items():
+            _note_difference(options, key, matching, behavior)
         named = options.take("require_websocket_subprotocol", bool, True)
         for key, values in _FIXED_OPTIONS.items():
             options.expect(key, *values)
         options.close()
         auth = authentication.auth(part.part("auth"), part, self._known)
-        yield ClientEndpoint(part.path, path, auth, origins, limits, compression, get_status, named)
+        yield ClientEndpoint(part.path, path, auth, origins, limits, compression, get_status, named, frame_bytes_max)
 
     def _rawsocket(self, part: Part) -> Iterator[ClientEndpoint]:
         part.ignore("id", "debug")
@@ -223,7 +241,8 @@ class Transports:
         if options.take("hsts", bool):
             self._web_options["hsts_max_age"] = age
         options.skip("client_timeout", "is ignored; Wampha's own timeouts close idle HTTP connections")
-        options.ignore("display_tracebacks", "hixie76_aware")
+        _note_difference(options, "display_tracebacks", False, "error pages show no traceback")
+        options.ignore("hixie76_aware")
         options.close()
         for path, service in services(part, self._relocation, self._program_settings):
             if path.split("/")[1] in sockets:
@@ -270,6 +289,9 @@ def _listener(
         listener |= {key: value for key, value in own.items() if value}
         if sockets and sockets[0].get_status != _UPGRADE_REQUIRED:
             listener["get_status"] = sockets[0].get_status
+        frame_limits = {entry.sent_frame_bytes_max for entry in sockets}
+        if len(frame_limits) == 1 and None not in frame_limits:  # a path cannot remove the listener's limit
+            listener["sent_frame_bytes_max"] = frame_limits.pop()
         if not all(entry.named_subprotocol for entry in sockets):
             listener["unnamed_subprotocol"] = "wamp.2.json"
         listener["auth"] = first.auth
@@ -317,11 +339,34 @@ def _with_scheme(origin: Any) -> Any:
     return f"*://{origin}" if str(origin).startswith("*") and origin != ANY and "://" not in origin else origin
 
 
+def _note_difference(options: Part, key: str, matching: Any, behavior: str) -> None:
+    """Add a note that describes Wampha's `behavior`, if the option has a value other than `matching`."""
+    if options.take(key, (object, bool)) not in (None, matching):
+        options.skip(key, f"is ignored; {behavior}")
+
+
+def _fragment_size(options: Part) -> int | None:
+    """Convert `auto_fragment_size` to `sent_frame_bytes_max`. In Crossbar, 0 means no limit."""
+    key = "auto_fragment_size"
+    size: int = options.take(key, int, 0)
+    if size < 0:
+        options.skip(key, "is negative, and is left out; write a size in bytes, or 0 for no limit")
+    if size <= 0:
+        return None
+    if size < FRAME_BYTES_MIN:
+        options.skip(key, f"is below the minimum, so frames have up to {FRAME_BYTES_MIN} bytes")
+    return max(size, FRAME_BYTES_MIN)
+
+
 def _compression(options: Part) -> bool:
     compression = options.section("compression")
     deflate = compression.part("deflate")
     if deflate is not None:
-        deflate.ignore(*_DEFLATE_OPTIONS)
+        stated = {key: deflate.take(key, (object, bool)) for key in _DEFLATE_OPTIONS}
+        if different := [key for key, value in stated.items() if value not in (None, *_DEFLATE_OPTIONS[key])]:
+            behavior = "each message is compressed on its own, and the client's offer limits the window"
+            deflate.note(f"is used without {', '.join(different)}; {behavior}", missing=False)
+        deflate.ignore("memory_level")
         deflate.close()
     compression.close()
     return deflate is not None

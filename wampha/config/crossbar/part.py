@@ -83,7 +83,24 @@ class Part:
         return value
 
     def strings(self, key: str) -> list[str]:
-        return [each for each in self.take(key, (list, tuple), ()) if isinstance(each, str)]
+        """Mark a key as used and return the strings in its list. Add a note for each other entry."""
+        entries = dict(enumerate(self.take(key, (list, tuple), ())))
+        return list(self._only_strings(key, entries).values())
+
+    def named_strings(self, key: str) -> dict[str, str]:
+        """Mark a key as used and return the strings in its section by name. Add a note for each other value."""
+        return self._only_strings(key, self.take(key, Mapping, {}))
+
+    def _only_strings(self, key: str, entries: Mapping[Any, Any]) -> dict[Any, str]:
+        """Leave out other values instead of converting them, because YAML may have changed them: 0755 becomes 493."""
+        strings = {}
+        for place, value in entries.items():
+            if isinstance(value, str):
+                strings[place] = value
+            else:
+                message = "is not a string, and is left out; write it in quotes"
+                self.notes.skip((*self.path, key, place), message, missing=True)
+        return strings
 
     def secret(self, key: str, effect: str = "") -> Any:
         """Mark a key as used and return its string. If that is `${NAME}`, return the environment variable's value.

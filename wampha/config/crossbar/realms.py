@@ -58,7 +58,11 @@ def _options(part: Part) -> dict[str, Any]:
     part.ignore("event_dispatching_chunk_size")  # Wampha always dispatches events in chunks
     checked = part.take("uri_check", str)
     part.close()
-    return {"uri_check": checked} if checked in ("strict", "loose") else {}
+    if checked in ("strict", "loose"):
+        return {"uri_check": checked}
+    if checked is not None:
+        part.skip("uri_check", "is left out; write strict or loose")
+    return {}
 
 
 def _store(part: Part) -> dict[str, Any]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Any, Final
 
 from wampha.config.crossbar.endpoints import Relocation
@@ -54,9 +53,9 @@ def environment(options: Part) -> dict[str, Any]:
     """Convert `options.env` to a program's `environment` and `inherit` settings."""
     section = options.section("env")
     inherited = section.take("inherit", (bool, list, tuple), True)
-    variables = {name: value for name, value in section.take("vars", Mapping, {}).items() if isinstance(value, str)}
+    variables = section.named_strings("vars")
     section.close()
     result: dict[str, Any] = {"environment": variables} if variables else {}
     if inherited is not True:
-        result["inherit"] = [name for name in inherited or () if isinstance(name, str)]
+        result["inherit"] = section.strings("inherit") if inherited else []
     return result

@@ -394,7 +394,7 @@ def test_options_of_websocket_become_limits_of_its_connections(tmp_path: Path) -
         "auto_ping_interval": 10_000,
         "auto_ping_timeout": 5_000,
         "open_handshake_timeout": 2_500,
-        "fail_by_drop": True,
+        "fail_by_drop": False,
         "tcp_nodelay": True,
         "enable_webstatus": False,
         "auto_fragment_size": 65_536,
@@ -422,7 +422,7 @@ def test_compression_is_converted() -> None:
     def websocket(**compression: Any) -> dict[str, Any]:
         return {"type": "websocket", "options": {"compression": compression}}
 
-    known = {"request_no_context_takeover": False, "request_max_window_bits": 11, "memory_level": 4}
+    known = {"request_no_context_takeover": True, "request_max_window_bits": 15, "memory_level": 4}
     conversion = made(node({**websocket(deflate=known), "endpoint": TCP}))
     assert conversion.settings["listeners"][0]["compression"] is True
     assert conversion.missing == conversion.different == ()

@@ -174,7 +174,7 @@ def test_access_log_and_hsts_are_converted(options: Any, kept: Any) -> None:
 
 
 def test_disabled_options_get_no_note() -> None:
-    made = converted(options={"hsts": False, "access_log": False, "display_tracebacks": True})
+    made = converted(options={"hsts": False, "access_log": False, "display_tracebacks": False})
     assert made.missing == made.different == ()
 
 

@@ -148,7 +148,12 @@ def test_a_node_becomes_a_configuration_that_loads(
     source.write_text(json.dumps({"version": 2, "controller": {}, "workers": workers}))
     done = CliRunner().invoke(main, ["convert", "crossbar-config", str(source), "-o", str(target)])
     left = [line for line in done.stderr.splitlines() if not line.startswith(("wampha: ", "warning: ", "hint: "))]
-    common: tuple[str, ...] = (".serializers", ".http_strict", ".routes", ".realms[0]")  # test_crossbar_differences.py has these
+    common: tuple[str, ...] = (
+        ".serializers",
+        ".http_strict",
+        ".routes",
+        ".realms[0]",
+    )  # test_crossbar_differences.py has these
     common += (".fail_by_drop", ".deflate")  # test_crossbar_options.py has these
     left = [line for line in left if not line.split(": ")[0].endswith(common)]
     assert {line.removeprefix("missing: ").split(": ")[0] for line in left} == named

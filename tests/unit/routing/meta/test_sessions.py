@@ -14,6 +14,7 @@ from wampha.limits import Limits
 from wampha.messages.model import NO_OPTIONS, Event, Goodbye, Invocation, Result
 from wampha.routing.meta import publishing
 from wampha.routing.rules.permissions import Permissions
+from wampha.routing.rules.realm_rules import ResumptionRules
 from wampha.routing.sessions import kill
 from wampha.state.changes import SessionJoined
 from wampha.state.commands import Down, Lead
@@ -153,8 +154,8 @@ def test_crossbar_format_shows_http_details_without_secrets(
     assert "http_headers_received" not in told
 
 
-@pytest.mark.parametrize("resumption", [None, Resumption(grace_s=30)])
-def test_crossbar_format_denies_resumption_only_if_the_realm_has_none(resumption: Resumption | None) -> None:
+@pytest.mark.parametrize("resumption", [None, ResumptionRules(30, 65536, 10)])
+def test_crossbar_format_denies_resumption_only_if_the_realm_has_none(resumption: ResumptionRules | None) -> None:
     rules = rules_with("like", {"user": Permissions((ALL,))}, sessions_like_crossbar=True, resumption=resumption)
     place = Place("b", realms=[rules])
     peer, asker = (place.join(node, realm="like") for node in (place.b, place.a))

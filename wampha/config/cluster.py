@@ -88,6 +88,12 @@ class ClusterSettings(Section):
         description="a starting voter reports that it is ready only once it reaches all running voters without a "
         "detour, or after 45 s",
     )
+    require_intact_majority: Live[PerNode[bool]] = Field(
+        False,
+        description="start a new cluster only with intact journals on a majority of the voters, or with all voters. "
+        "Otherwise the voters continue without a missing one after a minute, even if only that one has the stored "
+        "data. Set it on all voters; it has no effect without `node.data_dir`",
+    )
 
     @field_validator("voters")
     @classmethod

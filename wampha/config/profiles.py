@@ -49,7 +49,7 @@ def _run_dir(file: Path, _: Mapping[str, Any]) -> str | None:
     return directory if len(os.fsencode(directory)) <= _RUN_DIR_BYTES_MAX else None
 
 
-def _acknowledge_on_disk(_: Path, data: Mapping[str, Any]) -> bool | None:
+def _with_data_dir(_: Path, data: Mapping[str, Any]) -> bool | None:
     node = data.get("node")
     return True if isinstance(node, dict) and node.get("data_dir") else None
 
@@ -83,10 +83,10 @@ ENTRIES: Final = (
     ),
     Entry(
         setting="limits.acknowledge_on_disk",
-        value=Computed(_acknowledge_on_disk, "`true`, unless `node.data_dir` is null"),
+        value=Computed(_with_data_dir, "`true`, unless `node.data_dir` is null"),
         release="0.12",
-        former="No event [waits for the disk](storage.md#waiting-for-the-disk). The losses of [G7b, "
-        "G7e](guarantees.md#g7-stored-data-survives) and G14b include acknowledged events.",
+        former="No event [waits for the disk](storage.md#waiting-for-the-disk). The losses of "
+        "[G7b](guarantees.md#g7-stored-data-survives), G7e and G14b include acknowledged events.",
         price="Stored events must not [get slower](../../bench/FIGURES.md#recommended-defaults). Or a publisher on a "
         "standalone node needs PUBLISHED [before its own event](storage.md#when-stored-events-wait).",
     ),
@@ -237,7 +237,7 @@ ENTRIES: Final = (
         former="A [restart while another voter is down](storage.md#one-voter-is-down-and-another-restarts) always "
         "stops the cluster for a minute. [Without a data directory](storage.md#without-a-data-directory), the stored "
         "data is lost if a majority of the voters is down for over five seconds, even after clean stops.",
-        price="You cannot accept the rare losses of [G7h](guarantees.md#g7-stored-data-survives), or [undone "
+        price="You cannot accept the rare losses of [G7h](#exceptions-to-g7), or [undone "
         "deletions](storage.md#without-a-data-directory) without a data directory.",
     ),
     Entry(
@@ -259,6 +259,15 @@ ENTRIES: Final = (
         "as long.",
         price="A large, busy store is on a disk that wears out or is slow, such as an SD card. [Early "
         "rewrites](storage.md#early-rewrites) write more.",
+    ),
+    Entry(
+        setting="cluster.require_intact_majority",
+        value=Computed(_with_data_dir, "`true`, unless `node.data_dir` is null"),
+        release="0.15",
+        former="Voters with new or damaged disks wait only a minute for a missing voter. Acknowledged events that "
+        "only that voter has are [then lost](#exceptions-to-g7).",
+        price="A new cluster must start with a voter missing. Or the data directories are temporary, and service "
+        "matters more than stored data: with one dead voter and one empty or full disk, the cluster waits for you.",
     ),
 )
 

@@ -17,6 +17,13 @@ from wampha.ledger.timing import Timing
 from wampha.limits import Limits
 
 
+@attrs.define
+class LiveSettings:
+    """The settings of `cluster` that a reload changes in place."""
+
+    require_intact_majority: bool = False
+
+
 @attrs.frozen(eq=False, kw_only=True)
 class LedgerContext:
     name: str  # of this node; a node that is not among the voters is an observer
@@ -28,6 +35,7 @@ class LedgerContext:
     counters: Counters
     options: Options
     limits: Limits = attrs.Factory(Limits)  # a reload changes them in place
+    live: LiveSettings = attrs.Factory(LiveSettings)
 
     def election_timeout(self) -> float:
         return self.rng.uniform(self.timing.election_min_s, self.timing.election_max_s)

@@ -12,6 +12,7 @@ import msgspec
 
 from wampha.ledger.disk.lineage import Lineage
 from wampha.ledger.disk.seal import LogEnd
+from wampha.ledger.disk.voter_files import NO_LOSS, LossReport, Run
 
 Count = Annotated[int, msgspec.Meta(ge=0)]
 Seconds = Annotated[float, msgspec.Meta(ge=0)]
@@ -224,6 +225,10 @@ class State(Frame, frozen=True, tag=5):
     excused: tuple[str, ...] = ()  # the absent voters for which a founding need not wait (rule 416)
     standalone_ms: Count = 0  # the time of the last write, if it offers a standalone node's journal (rule 418)
     began_ms: Count = 0  # the time of that journal's first write, or 0 after a rewrite
+    # The number of each voter's latest run, as on its disk (rule 551). None without `cluster.require_intact_majority`.
+    runs: dict[str, Run] | None = None
+    announced_run: Run = 0  # its directory is not current, and this number supersedes the former ones (rule 552)
+    given_up: tuple[str, ...] = ()  # the missing voters whose data the operator has declared lost (rule 553)
 
 
 class Found(Frame, frozen=True, tag=6):
@@ -268,6 +273,9 @@ class Listed(Frame, frozen=True, tag=8):
     wanted: Voters
     ready: bool  # the sender wants a change, has the right to vote, and has stored the cluster's data (rule 94)
     dead_after_s: Seconds | None = None  # the sender may be declared dead after this silence (rule 470)
+    # Its disk has all that it knew when `voters` came into effect (rule 555). None without the setting or a change.
+    synced: bool | None = None
+    loss: LossReport = NO_LOSS  # the latest one that it knows (rule 554)
 
 
 AnyFrame = Raft | Ping | Reply | Claim | State | Found | Go | Listed

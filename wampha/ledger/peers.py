@@ -91,6 +91,8 @@ class Peers:
         if hung_up:
             self._forget_departed()
             self.hung_up[name] = self._now()
+            if self._identity.bootstrap:
+                self._identity.bootstrap.on_hung_up(name, self._now())
         if self._identity.member:
             self._identity.member.engine.peer_down(name)
         if self._identity.bootstrap:

@@ -22,7 +22,7 @@ clients, so that they fail over, and joins again as a new member (rule 4).
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
 from random import Random
 from typing import Any, Final
@@ -120,6 +120,7 @@ class RaftLedger:
             options=options or Options(),
             limits=limits or Limits(),
         )
+        self._live: Final = context.live
         self._cluster_identity: Final = ClusterIdentity(
             context,
             machine_factory=machine_factory,
@@ -273,6 +274,31 @@ class RaftLedger:
         """
         self._cluster_identity.want_voters(voters, journal)
         self._schedule_processing()
+
+    def require_intact_majority(self, is_required: bool) -> None:
+        """Apply `cluster.require_intact_majority`, before the start or at a reload."""
+        self._live.require_intact_majority = is_required
+
+    def awaited_copies(self) -> list[str]:
+        """Return the missing voters without whose data no cluster starts (protocol rule 550)."""
+        return self._bootstrap.awaited_copies(self._clock.now()) if self._bootstrap else []
+
+    def accept_loss(self, voters: Collection[str]) -> None:
+        """Stop waiting for these voters' data. Without any, clear the report of a loss (protocol rules 553, 554).
+
+        Raise ValueError, with a message for the operator, if there is no such wait or report.
+        """
+        roster = self._roster
+        if voters and self._bootstrap:
+            self._bootstrap.give_up(voters, self._clock.now())
+        elif voters:
+            raise ValueError(f"this node is an observer; use one of the voters {', '.join(self.voters)}")
+        elif awaited := self.awaited_copies():
+            raise ValueError(f"this node waits for the data of {', '.join(awaited)}; name those voters to give it up")
+        elif roster.loss.is_accepted:
+            raise ValueError("the cluster reports no loss")
+        else:
+            roster.merge_loss(roster.loss._replace(is_accepted=True))
 
     def transfer_leadership(self, done: Callable[[], None]) -> None:
         member = self._member
@@ -463,6 +489,8 @@ class RaftLedger:
     def _problems(self) -> Iterator[Problem]:
         if self._running and (message := self._voter_change.problem()):
             yield Problem("voters_changing", message)
+        if self._running and (message := self._roster.loss_message()):
+            yield Problem("data_may_be_lost", message)
         if self._running and self._bootstrap:
             yield from self._bootstrap.problems(self._clock.now())
 

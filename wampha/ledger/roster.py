@@ -5,6 +5,8 @@ effect*. That list has a version, and each node adopts the newest one that it he
 
 A node accepts a new wanted list only if the voters in both lists are a majority of each. Otherwise the added or the
 removed voters could found a second cluster (rule 90).
+
+The same report reaches every node, even outside a cluster. So it also spreads the news of a possible loss (rule 554).
 """
 
 from __future__ import annotations
@@ -12,9 +14,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final, Protocol
 
+from wampha.ledger.disk.stored_data import format_time
+from wampha.ledger.disk.voter_files import NO_LOSS, LossReport
 from wampha.ledger.frames import Listed, VoterList, encode
 from wampha.names.voters import share_majority
 from wampha.system.logger import Logger
+
+_MAY_BE_LOST: Final = (
+    "the cluster may have lost acknowledged events at {time}: it started although most voters had no intact journal. "
+    "Check your data, and restore a backup or a kept journal if you need to. Then run `wampha accept-loss` on any node "
+    "to clear this report"
+)
 
 
 class RosterLinks(Protocol):
@@ -63,6 +73,8 @@ class Roster:
         self.names: Final = self.current.names()  # changes in place, because all parts of the ledger share it
         self.heard: Final[dict[str, Listed]] = {}  # connected peer -> its last report
         self.ready = False  # as last reported; see `Listed`
+        self._synced: bool | None = None  # as last reported
+        self.loss = NO_LOSS  # the latest report that this node has heard
         self.agreed = True  # this node and all connected peers want the voters in effect
         self._peers: Final[set[str]] = set()  # the connected peers that get this node's reports
 
@@ -115,6 +127,8 @@ class Roster:
             return False
         self._hides_version = False
         changed = set(voters.names()) != set(self.names)
+        if self._synced:
+            self._synced = False
         self.current, self.names[:] = voters, voters.names()
         if changed:
             self._log.info("the voters are now {names}", names=", ".join(self.names))
@@ -128,10 +142,24 @@ class Roster:
         self.wanted = dict(wanted)
         self._publish()
 
-    def set_ready(self, ready: bool) -> None:
-        if ready != self.ready:
+    def set_ready(self, ready: bool, *, synced: bool | None) -> None:
+        if (ready, synced) != (self.ready, self._synced):
             self.ready = ready
+            self._synced = synced
             self._report(*self._peers)
+
+    def merge_loss(self, loss: LossReport) -> None:
+        """Adopt a report of a possible loss and pass it on, if it is news."""
+        if loss <= self.loss:
+            return
+        self.loss = loss
+        if message := self.loss_message():
+            self._log.warn("{sentence}", sentence=message)
+        self._report(*self._peers)
+
+    def loss_message(self) -> str | None:
+        """Return a message for the operator while a possible loss is not accepted."""
+        return None if self.loss.is_accepted else _MAY_BE_LOST.format(time=format_time(self.loss.time_ms))
 
     # ---- peers
 
@@ -147,13 +175,15 @@ class Roster:
 
     def on_listed(self, peer: str, listed: Listed) -> None:
         self.heard[peer] = listed
+        self.merge_loss(listed.loss)
         if self._hides_version and self._is_outdated(listed.voters):
             self._hides_version = False
             self._report(*self._peers)
         self._compare()
 
     def own_report(self) -> Listed:
-        return Listed(self._reported_list(), tuple(self.wanted.items()), self.ready, self._dead_after_s)
+        wanted = tuple(self.wanted.items())
+        return Listed(self._reported_list(), wanted, self.ready, self._dead_after_s, self._synced, self.loss)
 
     def _reported_list(self) -> VoterList:
         """Return the list in effect, but without a version that may be damaged, so that no member adopts it."""

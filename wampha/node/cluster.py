@@ -339,6 +339,7 @@ class ClusterLayer:
         self.files = files
         self.links = self._make_links(cluster)
         self.raft = self._raft(cluster, self.links, growth)
+        self.raft.require_intact_majority(cluster.require_intact_majority)
         if cluster.lifelines:
             self.links.use_lifelines(self.raft.exits)
         return self.links, self.raft
@@ -376,6 +377,7 @@ class ClusterLayer:
             if use_certificates:
                 use_certificates()
                 _log.info("the links between nodes reloaded their certificates")
+            raft.require_intact_majority(cluster.require_intact_majority)
             raft.want_voters(_voters(cluster), self._next_journal if becomes_voter else None)
             if becomes_voter:
                 self._next_journal = None

@@ -18,6 +18,7 @@ from twisted.internet import defer
 
 from wampha import __version__
 from wampha.admin.actions.backups import Backups, Membership
+from wampha.admin.actions.data_loss import DataLoss
 from wampha.admin.actions.drains import DrainState
 from wampha.admin.actions.rebalance.participant import Availability
 from wampha.admin.http.server import Routes
@@ -434,7 +435,7 @@ class Node:
         backups = Backups(
             ledger=self.ledger, read_index=self.router.read_index, membership=self._membership, clock=self._clock
         )
-        return {**self.monitor.socket_routes(), **backups.routes()}
+        return {**self.monitor.socket_routes(), **backups.routes(), **DataLoss(lambda: self.cluster.raft).routes()}
 
     def _membership(self) -> Membership:
         settings = self._compared(self.settings)  # the workers of a standalone node form a cluster of their own

@@ -172,6 +172,12 @@ GAUGES: Final[tuple[Family, ...]] = (
         ("kind",),
     ),
     Family(
+        "wampha_last_copy_awaited",
+        "1 for each missing voter without whose stored data no cluster starts",
+        lambda now: [((each.subject,), 1) for each in node_problems(now.status) if each.kind == "last_copy_awaited"],
+        ("voter",),
+    ),
+    Family(
         "wampha_disruptions",
         "closes, pauses, refusals and losses in the last five minutes, for each kind that is repeated on this node",
         lambda now: _of_disruptions(now, "count"),

@@ -47,7 +47,7 @@ def test_a_reported_problem_reaches_the_status_command_and_the_metrics() -> None
 
 
 def test_the_kinds_that_release_0_11_lacks_raise_an_alert_only_with_the_recommended_defaults() -> None:
-    always = {"journal_displaced"}
+    always = {"journal_displaced", "last_copy_unprotected"}
     assert separate_kinds(has_defaults=False) == {*always, "realms_full", "stored_data_dropped"}
     assert separate_kinds(has_defaults=True) == always
 

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 from wampha.ledger.context import LedgerContext
 from wampha.ledger.founding.cluster_identity import ClusterIdentity
+from wampha.ledger.founding.data_choice import is_majority
 from wampha.ledger.frames import Listed, VoterList
 from wampha.ledger.lease import LeaseBook
 from wampha.ledger.member import RaftMember
@@ -41,7 +42,9 @@ class VoterChange:
         self._silent_s: Final = context.timing.election_min_s
         self._identity: Final = identity
         self._roster: Final = identity.roster
+        self._live: Final = context.live
         self._step: _Step | None = None
+        self._to_sync: tuple[VoterList, int] | None = None  # the list in effect, and the log's end at its start
         self._is_new = False  # this node was no voter before the change, which is not complete
 
     def tick(self) -> bool:
@@ -50,7 +53,7 @@ class VoterChange:
         identity = self._identity
         member = self._identity.member
         self._is_new = not identity.is_voter or (self._is_new and roster.wants_change)
-        roster.set_ready(not roster.agreed and identity.is_prepared and not self._disk_fault())
+        roster.set_ready(not roster.agreed and identity.is_prepared and not self._disk_fault(), synced=self._sync())
         if roster.agreed or member is None or member.book is None or member.book.start is None:
             return False
         target = self._target()
@@ -98,6 +101,19 @@ class VoterChange:
             return f"the new voter {self._name} cannot write {journal.path}: {journal.failure}"
         return None
 
+    def _sync(self) -> bool | None:
+        """Start to sync the entries from before the list in effect. Return the value for `Listed.synced` (rule 555)."""
+        member = self._identity.member
+        journal = self._identity.storage.journal
+        if self._roster.agreed or member is None or journal is None or not self._live.require_intact_majority:
+            self._to_sync = None
+            return None
+        log_end = member.engine.log_end[1]
+        if self._to_sync is None or self._to_sync[0] != self._roster.current:
+            self._to_sync = (self._roster.current, log_end)
+        index = min(self._to_sync[1], log_end)  # a new leader may have cut the log
+        return journal.tables is member.tables and member.engine.applied >= index and journal.sync(index)
+
     # ---- the goal
 
     def _reports(self) -> dict[str, Listed]:
@@ -126,8 +142,22 @@ class VoterChange:
             return (_BEGUN if is_begun else _NOT_BEGUN).format(wanting=_joined(wanting), others=_joined(differing))
         if absent := [name for name in target if name not in reports]:
             return f"start {_joined(absent)} with that list; if that is done, check the log for a refused link"
-        unready = [name for name in target if not reports[name].ready]
-        return f"waiting until the cluster's data has reached {_joined(unready)}" if unready else None
+        return self._lacking_data(target, reports)
+
+    def _lacking_data(self, target: Mapping[str, str], reports: Mapping[str, Listed]) -> str | None:
+        """Describe the wait for a voter's copy, or for disks that could found a cluster without an event (rule 555)."""
+        if unready := [name for name in target if not reports[name].ready]:
+            return f"waiting until the cluster's data has reached {_joined(unready)}"
+        if target.keys() == set(self._roster.names):
+            return None
+        for voters in (target, self._next_voters(target)):
+            unsynced = [name for name in voters if name not in reports or self._is_unsynced(reports[name])]
+            if is_majority(unsynced, voters):
+                return f"waiting until the disks of {_joined(unsynced)} have synced the stored data; check those disks"
+        return None
+
+    def _is_unsynced(self, report: Listed) -> bool:
+        return report.synced is not None and not (report.synced and report.voters == self._roster.current)
 
     def _all_follow(self, target: Iterable[str], book: LeaseBook) -> bool:
         """Return True if these nodes have just answered. The link to a silent node stays open for two more seconds."""

@@ -147,6 +147,8 @@ class Journal:
         # The writer did not get some change. It then gets no append and no sync, until a rewrite is whole.
         self._has_gap = False
         self._awaited = 0  # the value of `_writer.finished` once the last rewrite and pledge are on the disk
+        self._voter_awaited = 0  # the same for the last `change_voter`
+        self._former_voter: VoterRecord | None = None  # the content of `voter.json` until then
 
         # Reports as of the last tick. They never decide whether a change counts as synced.
         self.failure: str | None = None  # the reason why the journal cannot be written; it stays during a retry
@@ -411,6 +413,23 @@ class Journal:
         self.voter = msgspec.structs.replace(self.voter, generation=max(generation, self.voter.generation))
         self._writer.store(VOTER_FILE, voter_files.encode(self.voter))
         self._awaited = self._writer.submitted
+
+    def change_voter(self, **changes: Any) -> None:
+        """Queue a write to `voter.json` that changes these fields. `stored_voter` shows when it has ended."""
+        assert self.voter is not None
+        self._former_voter = self.stored_voter
+        self.voter = msgspec.structs.replace(self.voter, **changes)
+        self._writer.store(VOTER_FILE, voter_files.encode(self.voter))
+        self._voter_awaited = self._writer.submitted
+
+    @property
+    def stored_voter(self) -> VoterRecord | None:
+        """`voter` without its queued changes. A failed write counts, because the journal is then no longer intact."""
+        return self.voter if self._writer.finished >= self._voter_awaited else self._former_voter
+
+    def has_all_of(self, tables: Tables) -> bool:
+        """Return True if the file and the writer's queue together have every change of `tables`."""
+        return self.tables is tables and not (self._has_gap or self._writer.failure)
 
     @property
     def busy(self) -> bool:

@@ -142,7 +142,25 @@ def _end_by_length(data: bytes, start: int) -> int | None:
 def _is_torn(rest: bytes) -> bool:
     """Return True if the file's unreadable last bytes look like a write that a power failure has interrupted.
 
-    That is one bad frame followed only by zeros, or at most `_TORN_BYTES` without a frame header.
+    That is a frame without its end, or at most `_TORN_BYTES` without a frame header. A whole frame is damaged instead,
+    because it may have been acknowledged.
     """
-    end = _end_by_length(rest, 0)
-    return len(rest) <= _TORN_BYTES if end is None else not rest[end:].strip(b"\x00")
+    if _begins_with_whole_frame(rest):
+        return False
+    return len(rest) <= _TORN_BYTES or _end_by_length(rest, 0) is not None
+
+
+def _begins_with_whole_frame(rest: bytes) -> bool:
+    """Return True if the first frame has all its bytes according to its length field, or else to its checksum."""
+    if len(rest) <= _HEADER_BYTES:
+        return False
+    length, checksum = _LENGTH_AND_CRC.unpack_from(rest)
+    if 0 < length <= len(rest) - _HEADER_BYTES or _end_by_checksum(rest, 0):
+        return True
+    first_end = max(_HEADER_BYTES + 1, len(rest) - _HEADER_BYTES)  # a part of the next header may follow
+    found = zlib.crc32(rest[_LENGTH_AND_CRC.size : first_end - 1])
+    for end in range(first_end, len(rest) + 1):
+        found = zlib.crc32(rest[end - 1 : end], found)
+        if found == checksum:
+            return True
+    return False

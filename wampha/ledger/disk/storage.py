@@ -57,9 +57,11 @@ class Storage:
         self.storing = journal is None  # the first journal of this run has been written, or the disk has failed
         self.current_until = -math.inf  # an offer in memory has all changes that were acknowledged before this time
         self.stopped_voters: set[str] = set()  # those that had stopped cleanly by then (rule 417)
+        self.saw_end = False  # the offer has all that this voter's last cluster has acknowledged (rule 554)
+        self.given_up: tuple[str, ...] = ()  # as in `State`; until this voter has a vote
         self._former: StoredData | None = None  # without a journal: the data of the cluster that this voter has left
         self._former_changed = 0  # the log index of its last batch of events and clears
-        self._is_known = journal is None  # the journal has been read once
+        self.is_known = journal is None  # the journal has been read once
         self._load_progress: tuple[int, float] | None = None  # the bytes read, and when that number last changed
         self._take_loaded()
 
@@ -159,7 +161,7 @@ class Storage:
         A node that still serves standalone may not (protocol rule 70). Neither may a voter that has not read its
         journal yet, or that has a restored backup which the cluster has not used (rule 77).
         """
-        return self._is_known and not self.standalone and self.restored_ms <= (lineage.restored_ms if lineage else 0)
+        return self.is_known and not self.standalone and self.restored_ms <= (lineage.restored_ms if lineage else 0)
 
     # ---- loading
 
@@ -196,7 +198,7 @@ class Storage:
         if self.journal and (data := self.journal.take_loaded()):
             self.offer = data
             self.loading = False
-            self._is_known = True
+            self.is_known = True
 
     def _watch_load(self, now: float) -> None:
         load = self._load
@@ -289,7 +291,7 @@ class Storage:
         happens after the voter has regained its right to vote, and after each snapshot from the leader.
         """
         journal = self.journal
-        if journal is None or not self._is_known:  # an observer that becomes a voter may still be loading
+        if journal is None or not self.is_known:  # an observer that becomes a voter may still be loading
             return
         if member.engine.on_applied is None:
             member.engine.on_applied = partial(_record, journal, member.machine)
@@ -320,6 +322,8 @@ class Storage:
 
     def offer_tables(self, member: RaftMember, lineage: Lineage, now_ms: int) -> None:
         """Keep the stored events and cookies of the cluster that this voter is leaving, for a new cluster (rule 66)."""
+        if not self.is_known:  # a future voter joins no other cluster until it has read its journal (rule 75)
+            return
         journal = self.journal
         position = _position(member)
         if journal and journal.tables is member.tables:  # later log entries have changed no stored data

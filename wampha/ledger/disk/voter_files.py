@@ -1,6 +1,7 @@
 """The small files next to the journal in `node.data_dir`.
 
-    voter.json            the node and cluster that the directory belongs to, and the last pledge (protocol rule 64)
+    voter.json            the node and cluster that the directory belongs to, and the last pledge (protocol rule 64);
+                          with `cluster.require_intact_majority`, also the voters' runs and a loss (rules 551, 554)
     lineage.json          the lineage of the last few journals, by generation (rule 73)
     restored              `wampha restore` has written the journal, and no cluster has used it yet (rule 77)
     journal.incomplete    the journal lacks changes, because a write has failed (rule 79)
@@ -10,7 +11,7 @@ Earlier releases know only the first, and leave the others alone. All functions 
 
 from __future__ import annotations
 
-from typing import Annotated, Final, Literal, TypeVar
+from typing import Annotated, Final, Literal, NamedTuple, TypeVar
 
 import msgspec
 
@@ -30,6 +31,18 @@ _GENERATIONS_MAX: Final = 8  # in each table of `lineage.json`
 _log: Final = Logger(namespace="wampha.ledger")
 _T = TypeVar("_T")
 
+Run = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]  # the number of a voter's run; a later run has a higher one
+
+
+class LossReport(NamedTuple):
+    """The report that a cluster was founded with data that may lack acknowledged events. The greater one is newer."""
+
+    time_ms: Annotated[int, msgspec.Meta(ge=0, lt=1 << 47)]
+    is_accepted: bool  # by the operator
+
+
+NO_LOSS: Final = LossReport(0, is_accepted=True)
+
 
 class VoterRecord(msgspec.Struct, frozen=True):
     """The content of `voter.json`, which says which node of which cluster the data directory belongs to.
@@ -44,6 +57,8 @@ class VoterRecord(msgspec.Struct, frozen=True):
     cluster: str
     node: str
     generation: int = 0
+    runs: dict[str, Run] = {}  # by voter name; the file omits this key and the next while they have their defaults
+    loss: LossReport = NO_LOSS
 
 
 class LineageRecord(msgspec.Struct, frozen=True):
@@ -91,7 +106,11 @@ def read_restored_ms(directory: DataDirectory) -> int:
 
 
 def encode(record: VoterRecord | LineageRecord) -> bytes:
-    return msgspec.json.encode(record) + b"\n"
+    fields = msgspec.structs.asdict(record)
+    for key, default in (("runs", {}), ("loss", NO_LOSS)):
+        if fields.get(key) == default:
+            del fields[key]
+    return msgspec.json.encode(fields) + b"\n"
 
 
 def _read(directory: DataDirectory, name: str, kind: type[_T], fate: str = "replaced") -> _T | None:

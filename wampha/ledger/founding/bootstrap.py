@@ -14,7 +14,7 @@ starts, and with `node.data_dir` writes it to disk.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Final
 
 import msgspec
@@ -25,7 +25,7 @@ from wampha.ledger.disk.lineage import UNKNOWN, Lineage
 from wampha.ledger.disk.storage import Storage
 from wampha.ledger.disk.stored_data import NO_DATA, Position, cluster_id, generation_of, next_generation
 from wampha.ledger.founding import data_reports, survivor
-from wampha.ledger.founding.data_choice import States, is_majority
+from wampha.ledger.founding.data_choice import FoundingObstacle, States, choose_data, is_majority
 from wampha.ledger.founding.data_reports import gives_way, lineage_of
 from wampha.ledger.founding.free_voters import FreeVoters
 from wampha.ledger.founding.host import BootstrapHost
@@ -33,6 +33,7 @@ from wampha.ledger.founding.pledges import Pledge, Pledged, Proposal, Proposing,
 from wampha.ledger.founding.quorum_watch import QuorumWatch
 from wampha.ledger.founding.regained_votes import RegainedVotes
 from wampha.ledger.founding.voter_reports import VoterReports
+from wampha.ledger.founding.voter_runs import VoterRuns
 from wampha.ledger.founding.voter_states import Free, Replaced, VoterState, Voting
 from wampha.ledger.frames import LOADING, Found, Go, Piece, State, Taken, VoteTime
 from wampha.system.logger import Logger
@@ -41,6 +42,10 @@ LONG_WAIT_S: Final = 60.0  # W: after this time without a leader, a majority sto
 _REPLACED: Final = (
     "another process with this node's name has taken its vote, so this one waits for a leader, and starts no new "
     "cluster. Stop this node. If the other process is gone for good, restart this node instead"
+)
+_UNWITNESSED: Final = (
+    "this voter's data directory is new, damaged or outdated, so it gets its vote only when a majority of the voters "
+    "has stored that fact; check the links and disks of {voters}"
 )
 
 
@@ -69,6 +74,8 @@ class Bootstrap:
         self._life: Final = VoterContext(life, now, context, host, storage)
         self._reports: Final = VoterReports(context, host)
         self._votes: Final = RegainedVotes(context.name)
+        self._runs: Final = VoterRuns(context, storage, self._reports)
+        self._reported_runs = self._runs.stored
         self._cluster: int | None = None  # as of the last tick
         self.leader_at = leader_at
         self.origin: tuple[str, int, int] | None = None  # the cluster's founder, and the position of its data
@@ -97,6 +104,11 @@ class Bootstrap:
         return self.state.survivor.absent if isinstance(self.state, Voting) else set()
 
     @property
+    def saw_end(self) -> bool:
+        """True if this voter has its vote, and has served until a majority ended (protocol rule 554)."""
+        return isinstance(self.state, Voting) and self.state.survivor.saw_end
+
+    @property
     def pledge(self) -> int | None:
         """The cluster that this life has promised to join, even after that cluster's start."""
         return self._pledge.proposal.cluster if self._pledge else None
@@ -120,6 +132,8 @@ class Bootstrap:
         if self.is_replaced:
             return
         self._watch_storage(now)
+        if isinstance(self.state, Free):
+            self._runs.announce()
         self._send_reports(now)
         if self._context.name not in self._context.voters:
             return  # a future voter only learns the cluster's lineage (rule 97)
@@ -133,6 +147,15 @@ class Bootstrap:
             self._tick_proposing(self.state, now)
         if isinstance(self.state, Pledge) and self.state.has_expired(now):
             self._life.host.drop_life()  # rule 52: this is equivalent to a crash, which is always safe
+
+    def tick_runs(self, now: float) -> None:
+        """Store and report the voters' runs while this voter has its vote (rule 551). Call this on every tick."""
+        if not isinstance(self.state, Voting):
+            return
+        self._runs.record(self._life.host.member)
+        if self._runs.stored != self._reported_runs:
+            self._reported_runs = self._runs.stored
+            self._send_reports(now)
 
     def _watch_storage(self, now: float) -> None:
         storage = self._life.storage
@@ -224,6 +247,10 @@ class Bootstrap:
         previous = self._reports.linked.get(voter, state)
         self._reports.record(voter, state, now)
         survivor.review_stops(self._life.storage, voter, state)
+        if voter in self._life.storage.given_up:
+            self._life.storage.given_up = ()
+        if isinstance(self.state, Voting) and not state.recovering:
+            self.state.survivor.on_vote_reported(voter)
         if state.pledge == LOADING or self._is_other_cluster_alive(state.cluster):
             # Restart the wait for missing voters, because this one may have newer data (rules 66, 75).
             self.leader_at = now
@@ -257,6 +284,11 @@ class Bootstrap:
         self._reports.forget(voter)
         self.settled = False  # both sides send their state again on the next link
 
+    def on_hung_up(self, voter: str, now: float) -> None:
+        member = self._life.host.member
+        if member and isinstance(self.state, Voting) and voter in self._context.voters:
+            self.state.survivor.on_hung_up(voter, member, now)
+
     def on_found(self, voter: str, found: Found, cluster: int | None, now: float) -> None:
         """Answer a proposal for a new cluster: promise to join it, unless this voter has promised already (rule 52).
 
@@ -266,12 +298,19 @@ class Bootstrap:
         """
         if not isinstance(self.state, Free) or found.life != self._life.id:
             return
-        if found.cluster == cluster or found.lineage is None:
+        if found.cluster == cluster or found.lineage is None or self._is_premature(voter, now):
             return
         proposal = Proposal(found.cluster, voter, Position(*found.position), found.lineage)
         if self._life.storage.accepts(generation_of(proposal.cluster), proposal.position, proposal.lineage):
             self._begin_pledge(Pledged(self._life, proposal, now))
             self._life.host.send(voter, self._report(cluster, now))
+
+    def _is_premature(self, founder: str, now: float) -> bool:
+        """Return True if a founder without the setting may have stopped waiting for the last copy (rule 550)."""
+        states = {voter: state for voter, state in self.voter_states(now).items() if state.recovering}
+        if self._runs.stored is None or (founder in states and states[founder].runs is not None):
+            return False
+        return founder not in states or choose_data(states, self._context.voters).wait is FoundingObstacle.LAST_COPY
 
     def on_initial_data(self, voter: str, message: Piece | Taken, now: float) -> None:
         """Handle a message of the transfer that copies stored data to a new cluster's voters (protocol rule 65)."""
@@ -290,9 +329,22 @@ class Bootstrap:
         """Return True if this voter, which has lost its Raft state, should ask the leader for its right to vote.
 
         It must not have promised to join a new cluster, and any vote from before the loss must have expired (protocol
-        rule 42).
+        rule 42). The other voters must know that its former directories are superseded (rule 552).
         """
-        return isinstance(self.state, Free | Replaced) and now - self._life.began_at > self._context.timing.embargo_s
+        if now - self._life.began_at <= self._context.timing.embargo_s:
+            return False
+        return self.is_replaced or (isinstance(self.state, Free) and not self._runs.awaited_witnesses())
+
+    def give_up(self, voters: Collection[str], now: float) -> None:
+        """Stop waiting for these voters' data (protocol rule 553). Raise ValueError unless it waits for just those."""
+        awaited = self.awaited_copies(now)
+        if not awaited:
+            reason = self.waiting_reason(now)
+            raise ValueError("this node does not wait for a voter's data" + (f" now: {reason}" if reason else ""))
+        if set(voters) != set(awaited):
+            raise ValueError(f"this node waits for the data of {', '.join(awaited)}; name exactly those voters")
+        self._log.warn("an operator has declared the stored data of {voters} lost", voters=", ".join(awaited))
+        self._life.storage.given_up = tuple(awaited)
 
     def on_vote_restored(self, cluster: int, time: VoteTime, now: float) -> None:
         """End the recovery, because the leader allows this voter to vote again (protocol rules 44, 48)."""
@@ -310,6 +362,7 @@ class Bootstrap:
         self.state = pledge
         self.origin = (proposal.founder, *proposal.position)
         self.lineage = proposal.lineage
+        self._runs.record(None)  # before the pledge, which is reported only once it is on the disk (rule 552)
         self._life.storage.pledge(generation_of(proposal.cluster))
 
     def _join(self, pledge: Pledge, grants_from: float) -> None:
@@ -319,6 +372,8 @@ class Bootstrap:
 
     def _begin_voting(self, cluster: int) -> None:
         self._cluster = cluster
+        self._life.storage.given_up = ()
+        self._life.storage.saw_end = False
         quorum = QuorumWatch(self._context, self._reports, self._life.began_at)
         self.state = Voting(quorum, survivor.AbsentVoterEvidence(self._context, self._reports), self._pledge)
 
@@ -380,9 +435,22 @@ class Bootstrap:
         return reason
 
     def problems(self, now: float) -> Iterator[Problem]:
-        """Yield the problems with the other voters' stored data, while this voter may vote."""
+        """Yield the problems with the other voters' stored data."""
         if not self.recovering:
             yield from data_reports.problems(self._context.name, self._states(now))
+            return
+        for voter in self.awaited_copies(now):
+            yield Problem("last_copy_awaited", f"no cluster starts without the stored data of {voter}", voter)
+        is_late = now - self._life.began_at > self._context.timing.grace_s
+        has_leader = now - self.leader_at < self._context.timing.election_max_s
+        if is_late and has_leader and (voters := self._runs.awaited_witnesses()):
+            yield Problem("disks_awaited", _UNWITNESSED.format(voters=", ".join(voters)), "vote")
+
+    def awaited_copies(self, now: float) -> list[str]:
+        """Return the missing voters whose data this voter waits for, without a time limit (protocol rule 550)."""
+        if not isinstance(self.state, Free):
+            return []
+        return FreeVoters(self._context, self._life.host, self.voter_states(now)).awaited_copies()
 
     def lineage_of(self, cluster: int) -> Lineage | None:
         """Return the lineage that the voters of `cluster` report, if any does."""
@@ -455,4 +523,7 @@ class Bootstrap:
             excused=excused,
             standalone_ms=storage.standalone_ms,
             began_ms=storage.offer.began_ms,
+            runs=self._runs.stored,
+            announced_run=self._runs.announced if self.recovering else 0,
+            given_up=storage.given_up,
         )

@@ -22,6 +22,7 @@ from wampha.ledger.disk.journal import Journal
 from wampha.ledger.disk.lineage import Lineage
 from wampha.ledger.disk.storage import Storage
 from wampha.ledger.disk.stored_data import StoredData, describe_content, has_events
+from wampha.ledger.disk.voter_files import LossReport
 from wampha.ledger.founding.bootstrap import Bootstrap
 from wampha.ledger.founding.voter_states import Free, Replaced
 from wampha.ledger.frames import AnyFrame, Raft, RaftBody, Reply, VoterList, encode
@@ -264,8 +265,25 @@ class ClusterIdentity:
         if storage.journal and bootstrap:
             if member and not self.recovering:
                 storage.follow(member, bootstrap.lineage)
+            bootstrap.tick_runs(self._context.clock.now())
+            self._store_loss()
             has_leader = member is not None and member.leaderless_s() < 2 * self._context.timing.election_max_s
             storage.tick(self._context.clock.now(), has_leader=has_leader or bootstrap.pledge is not None)
+
+    def report_loss(self) -> None:
+        self._store_loss()
+        time_ms = max(self.roster.loss.time_ms + 1, self._context.clock.wall_ms())
+        self.roster.merge_loss(LossReport(time_ms, is_accepted=False))
+        self._store_loss()
+
+    def _store_loss(self) -> None:
+        """Give the roster and `voter.json` the newer of their reports of a loss (protocol rule 554)."""
+        journal = self.storage.journal
+        if journal is None or journal.voter is None or not self._context.live.require_intact_majority:
+            return
+        self.roster.merge_loss(journal.voter.loss)
+        if self.roster.loss != journal.voter.loss:
+            journal.change_voter(loss=self.roster.loss)
 
     def has_events(self) -> bool:
         """Return True if the current cluster has retained events or a history."""
@@ -332,6 +350,7 @@ class ClusterIdentity:
         if self.member and self.bootstrap and not self.member.engine.recovering:
             self.storage.offer_tables(self.member, self.bootstrap.lineage, self._context.clock.wall_ms())
             self.storage.stopped_voters = self.bootstrap.absent_voters & self.member.machine.stopped_nodes()
+            self.storage.saw_end = self.bootstrap.saw_end
 
     def _end_offer(self, member: RaftMember, lineage: Lineage) -> None:
         """Free the data that this voter has kept in memory. Report if the cluster lacks some of it (rule 76)."""

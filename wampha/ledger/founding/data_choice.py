@@ -7,12 +7,14 @@ Each voter makes this choice from the `State` frames of the voters that may foun
 * A restored backup that no cluster has used yet overrules the journals, because the operator asked for it (rule 77).
 * Unless a majority confirms the data, the voters wait for the missing ones, which may have newer data (rule 63).
   Unconfirmed data usually loses its login cookies, because an old copy would undo logouts (rule 78).
+* With `cluster.require_intact_majority`, only the missing voters or the operator end that wait (rules 550, 553).
 """
 
 from __future__ import annotations
 
 import enum
 from collections.abc import Collection, Mapping
+from typing import Final
 
 import attrs
 
@@ -21,6 +23,12 @@ from wampha.ledger.disk.stored_data import NO_DATA, Position
 from wampha.ledger.frames import State
 
 States = Mapping[str, State]  # by voter name
+_LAST_COPY: Final = (
+    "waiting for {missing}, which may have the only copy of acknowledged events, because too few running voters have "
+    "an intact journal, as in a new cluster too. Start {missing}, or repair the link. If that data is gone for good, "
+    "run `wampha accept-loss {names}` on this node: the cluster then starts without the events that no running voter "
+    "has"
+)
 
 
 def is_majority(names: Collection[str], voters: Collection[str]) -> bool:
@@ -37,6 +45,7 @@ class FoundingObstacle(enum.Enum):
 
     MINORITY = enum.auto()  # they are too few
     RIVALS = enum.auto()  # their journals are unrelated; no time limit (rule 74)
+    LAST_COPY = enum.auto()  # a missing voter may have the only copy; no time limit (rule 550)
     EMPTIED = enum.auto()  # they have no data, although one of them once had; no time limit (rule 75)
     MEMORY = enum.auto()  # a missing voter may have newer data in memory; ends after W (rule 66)
     DISK = enum.auto()  # a missing voter may have the only current journal; ends after W (rule 63 a)
@@ -52,6 +61,7 @@ class DataChoice:
     wait: FoundingObstacle | None
     is_confirmed: bool = False  # a majority has intact journals from the history of the chosen data
     keeps_cookies: bool = False  # the chosen data has every logout, so its login cookies stay valid (rule 78)
+    may_lose_data: bool = False  # the chosen data may lack acknowledged events, and a voter has the setting (rule 554)
 
     @property
     def is_final(self) -> bool:
@@ -79,12 +89,17 @@ class DataChoice:
                 f"no cluster has a majority; {f'start {missing}, or ' if missing else ''}stop each voter with the "
                 "wrong data, move its journal away, and start it. `wampha stored --file` shows what a journal contains"
             )
+        if self.wait is FoundingObstacle.LAST_COPY:
+            return _LAST_COPY.format(missing=missing, names=" ".join(self.missing))
         if self.wait is FoundingObstacle.EMPTIED:
             emptied = ", ".join(_emptied(self.states))
             return (
                 f"waiting for {missing}, which may have the only stored data, because the journal of {emptied} is "
                 f"gone; to start without any data, stop {emptied} and delete voter.json in node.data_dir"
             )
+        return self._timed_waiting_reason(missing, wait_s)
+
+    def _timed_waiting_reason(self, missing: str, wait_s: float) -> str:
         then = f"the data of {self.founder} is used" if _ranked(self.states) else "the cluster starts without data"
         if self.wait is FoundingObstacle.MEMORY:
             return (
@@ -139,6 +154,7 @@ def choose_data(states: States, voters: Collection[str]) -> DataChoice:
         wait=wait,
         is_confirmed=is_confirmed,
         keeps_cookies=_keeps_cookies(chosen, states, is_confirmed=is_confirmed),
+        may_lose_data=_is_strict(states) and not is_confirmed and _may_lack_events(chosen, states, missing),
     )
 
 
@@ -203,16 +219,50 @@ def _rivals(heads: States) -> States:
 
 
 def _is_confirmed(chosen: State, ranked: States, voters: Collection[str]) -> bool:
-    confirming = []
-    for voter, state in ranked.items():
-        is_related = version_of(state).lineage.id == version_of(chosen).lineage.id or _contains(chosen, state)
-        if is_related and state.intact and not _has_backup(state):
-            confirming.append(voter)
+    lineage_id = version_of(chosen).lineage.id
+    related = {
+        voter: state
+        for voter, state in ranked.items()
+        if version_of(state).lineage.id == lineage_id or _contains(chosen, state)
+    }
+    confirming = [
+        voter
+        for voter, state in related.items()
+        if state.intact and not _has_backup(state) and not _is_superseded(voter, related)
+    ]
     return is_majority(confirming, voters)
 
 
+def _is_superseded(voter: str, states: States) -> bool:
+    """Return True if another voter knows a later run of this one than its directory does (rule 551)."""
+    own = states[voter].runs
+    if own is None:
+        return False
+    return any(state.runs.get(voter, 0) > own.get(voter, 0) for state in states.values() if state.runs)
+
+
+def _is_strict(states: States) -> bool:
+    """Return True if one of the voters has a journal and `cluster.require_intact_majority`."""
+    return any(state.runs is not None for state in states.values())
+
+
+def _may_lack_events(chosen: State, states: States, missing: Collection[str]) -> bool:
+    """Return False for unconfirmed data that is a backup or has had only one writer, and for a first start."""
+    if _has_backup(chosen) or (version_of(chosen).lineage.alone and chosen.intact):
+        return False
+    return bool(missing or _ranked(states) or _emptied(states))
+
+
 def _wait_for_missing(states: States, voters: Collection[str]) -> FoundingObstacle | None:
-    """Return the wait of a majority whose data is not confirmed, or None once it is over (rules 63 a, 66, 75)."""
+    """Return the wait of a majority whose data is not confirmed, or None once it is over (rules 63 a, 66, 75, 550)."""
+    if _is_strict(states):
+        missing = set(voters) - states.keys()
+        is_given_up = any(missing.issubset(state.given_up) for state in states.values())
+        return None if is_given_up else FoundingObstacle.LAST_COPY
+    return _wait_with_timer(states, voters)
+
+
+def _wait_with_timer(states: States, voters: Collection[str]) -> FoundingObstacle | None:
     ranked = _ranked(states)
     if not ranked and _emptied(states):
         return FoundingObstacle.EMPTIED

@@ -28,6 +28,10 @@ RESTORED_TOO_EARLY: Final = (
 _WITHOUT_DISK: Final = (
     "node.data_dir is not set on {voters}, so stored data may not survive a stop of all voters; set it on every voter"
 )
+_UNPROTECTED: Final = (
+    "the guarantee for acknowledged events (G7) does not hold yet, because cluster.require_intact_majority is not in "
+    "effect on {voters}; that needs release 0.15.0 or later, node.data_dir, and the setting"
+)
 
 
 def lineage_of(generation: int, origin: Position, own: Version) -> Lineage:
@@ -59,13 +63,16 @@ def gives_way(name: str, states: States, now_ms: int, *, has_events: bool) -> bo
 
 
 def problems(name: str, states: States) -> Iterator[Problem]:
-    """Yield the problems that a voter with a vote reports: a restore that waits, and voters that store nothing."""
+    """Yield the problems that a voter with a vote reports: a pending restore, and voters that risk stored data."""
     own = states[name]
     for voter in _unused_restores(own, states):
         yield Problem("restore_pending", _RESTORE_WAITS.format(voter=voter), voter)
     diskless = sorted(voter for voter, state in states.items() if state.position is None and not state.recovering)
     if diskless and own.position is not None:
         yield Problem("data_dir_missing", _WITHOUT_DISK.format(voters=", ".join(diskless)))
+    timed = sorted(voter for voter, state in states.items() if state.runs is None and not state.recovering)
+    if timed and own.runs is not None:
+        yield Problem("last_copy_unprotected", _UNPROTECTED.format(voters=", ".join(timed)))
 
 
 def waiting_reason(name: str, states: States) -> str | None:
@@ -90,9 +97,12 @@ def lacking_votes(states: States, voters: Collection[str], wait_s: float) -> str
     warning = ""
     if any(states[voter].position is None for voter in voting):
         warning = " (start no stopped voter until then: without node.data_dir, that can erase the stored data)"
+    then = "continue with their own newest data"
+    if any(state.runs is not None for state in states.values()):
+        then += " if a majority of the voters has an intact journal"
     return (
         f"no link to {missing}, and {restarted} cannot vote after a restart, so the voters can elect no leader. They "
-        f"wait up to {wait_s:.0f} s for {missing}{warning}, and then continue with their own newest data"
+        f"wait up to {wait_s:.0f} s for {missing}{warning}, and then {then}"
     )
 
 

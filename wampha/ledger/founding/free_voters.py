@@ -12,7 +12,14 @@ from __future__ import annotations
 from typing import Final
 
 from wampha.ledger.context import LedgerContext
-from wampha.ledger.founding.data_choice import DataChoice, States, choose_data, is_majority, position_of
+from wampha.ledger.founding.data_choice import (
+    DataChoice,
+    FoundingObstacle,
+    States,
+    choose_data,
+    is_majority,
+    position_of,
+)
 from wampha.ledger.founding.host import BootstrapHost
 from wampha.ledger.founding.voter_reports import is_free
 from wampha.ledger.frames import State
@@ -61,11 +68,23 @@ class FreeVoters:
 
     def waiting_reason(self, wait_s: float) -> str | None:
         """Return a message for the operator if a free majority founds no cluster yet. `wait_s` is W."""
+        choice = self._choice_of_majority()
+        if choice is None:
+            return None
+        return self._refusal(choice) or choice.waiting_reason(wait_s)
+
+    def awaited_copies(self) -> list[str]:
+        """Return the voters for whose data a free majority waits until the operator gives it up (rule 550)."""
+        choice = self._choice_of_majority()
+        if choice is None or choice.wait is not FoundingObstacle.LAST_COPY or self._refusal(choice):
+            return []
+        return [voter for voter in choice.missing if voter not in self._states]
+
+    def _choice_of_majority(self) -> DataChoice | None:
         context = self._context
         if context.name not in self._free or not is_majority(self._free, context.voters):
             return None
-        choice = choose_data(self._free, context.voters)
-        return self._refusal(choice) or choice.waiting_reason(wait_s)
+        return choose_data(self._free, context.voters)
 
     def _deciders(self) -> States:
         """Return the voters that may found a cluster: all if all are free, or else the free ones that have waited.

@@ -31,3 +31,6 @@ class BootstrapHost(Protocol):
 
     def has_events(self) -> bool:
         """Return True if the current cluster has retained events or a history."""
+
+    def report_loss(self) -> None:
+        """Tell all nodes that the new cluster may lack acknowledged events, and store that (protocol rule 554)."""

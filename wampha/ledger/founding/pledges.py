@@ -158,6 +158,7 @@ class Proposing(Pledge):
         self.grants_from: float | None = None  # the earliest time of the first lease; None until the cluster starts
         self._choice: Final = choice
         self._keeps_cookies: Final = choice.keeps_cookies or life.storage.standalone
+        self._may_lose_data = choice.may_lose_data and not life.storage.saw_end  # until that is reported
         self._sender: InitialDataSender | None = None
 
     def advance(self, states: States, now: float) -> None:
@@ -224,14 +225,22 @@ class Proposing(Pledge):
         if len(data.tables.cookies) and not self._keeps_cookies:
             _log.warn("forgetting all login cookies: too few voters have this data, so it may lack a logout")
             drop_cookies(data.tables)
+        self._report_loss()
         self._sender = InitialDataSender(self, data)
         self._adopt(data)
+
+    def _report_loss(self) -> None:
+        """Call this before the new journal is written, because that would look complete after a crash (rule 554)."""
+        if self._may_lose_data:
+            self._may_lose_data = False
+            self._life.host.report_loss()
 
     def _is_ready(self, state: State) -> bool:
         return state.ready or not self.proposal.has_data
 
     def _start_cluster(self, ready: States, now: float) -> None:
         life = self._life
+        self._report_loss()
         # Rule 54: an observer may still hold a lease from the previous cluster. Grant none until it has expired.
         hold = max(0.0, life.context.timing.stretched_lease_s - min(state.uptime for state in ready.values()))
         self.grants_from = now + hold

@@ -29,6 +29,7 @@ class AbsentVoterEvidence:
 
     def __init__(self, context: LedgerContext, reports: VoterReports) -> None:
         self.absent: set[str] = set()  # the voters without membership and link at this voter's last lease (rule 415)
+        self._ended: Final[set[str]] = set()  # those that have hung up while this voter was up to date, with a lease
         self._context: Final = context
         self._reports: Final = reports
 
@@ -44,6 +45,20 @@ class AbsentVoterEvidence:
         if self.absent:
             self.absent -= {incarnation.name for incarnation in member.tables.up}
             self.absent -= {voter for voter, state in self._reports.linked.items() if not state.recovering}
+
+    def on_hung_up(self, voter: str, member: RaftMember, now: float) -> None:
+        """Record that a voter has closed its link, so that all its earlier messages have arrived."""
+        engine = member.engine
+        if now < member.lease_end and (engine.is_leader or engine.applied == engine.log_end[1]):
+            self._ended.add(voter)
+
+    def on_vote_reported(self, voter: str) -> None:
+        self._ended.discard(voter)
+
+    @property
+    def saw_end(self) -> bool:
+        """True if a majority has ended or was absent while this voter still served, so it has all data (rule 554)."""
+        return is_majority(self._ended | self.absent, self._context.voters)
 
     def doubt(self, member: RaftMember, own: State) -> str | None:
         """Return the reason why the missing voters may have data that the linked ones lack, or None (rule 416)."""
@@ -101,9 +116,11 @@ def may_undo_deletions(context: LedgerContext, storage: Storage, others: States,
 
 
 def review_stops(storage: Storage, voter: str, state: State) -> None:
-    """Forget the clean stops if a voter's report shows that a majority has formed without this voter (rule 417)."""
+    """Forget the others' stops if a report shows that a majority has formed without this voter (rules 417, 554)."""
     if state.recovering:
         return
     is_other_cluster = generation_of(state.cluster or 0) != storage.offer.position.generation
     if is_other_cluster or voter in storage.stopped_voters:
         storage.stopped_voters.clear()
+    if is_other_cluster:
+        storage.saw_end = False

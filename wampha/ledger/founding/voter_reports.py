@@ -71,4 +71,5 @@ class VoterReports:
         theirs = self.linked.get(voter)
         if sent is None or theirs is None or sent.recovering or own.recovering or theirs.recovering:
             return False
-        return sent.cluster == own.cluster == theirs.cluster and sent.acknowledges_on_disk == own.acknowledges_on_disk
+        is_current = sent.acknowledges_on_disk == own.acknowledges_on_disk and sent.runs == own.runs
+        return is_current and sent.cluster == own.cluster == theirs.cluster

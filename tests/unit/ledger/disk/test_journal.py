@@ -162,21 +162,42 @@ def test_a_truncated_file_keeps_all_complete_frames(tmp_path: Path) -> None:
         again.end()
 
 
-def test_a_corrupted_last_record_counts_as_a_torn_write(tmp_path: Path) -> None:
-    node = Process(tmp_path)
-    node.keep(retained(1))
-    soon(lambda: node.journal._writer.queued_bytes == 0)
-    good = (tmp_path / "journal").stat().st_size
-    node.keep(retained(2))
-    node.end()
-    data = bytearray((tmp_path / "journal").read_bytes())
-    data[good + 30] ^= 1
+def test_a_whole_last_record_with_a_wrong_checksum_is_damage(tmp_path: Path) -> None:
+    data = bytearray(journal_with_a_snapshot(tmp_path))
+    data[-1] ^= 1
     (tmp_path / "journal").write_bytes(data)
-    with capturedLogs() as logs:
+    with capturedLogs():
         later = Process(tmp_path)
-    assert [one.publication for one in content(later.machine)[0]] == [1]
-    assert any("incomplete write" in line["log_format"] for line in logs)
+    assert publications(later) == [1, 2, 3, 4]
+    assert [problem.kind for problem in later.journal.problems()] == ["journal_damaged"]
     later.end()
+
+
+def read_all(data: bytes | bytearray) -> FrameReader:
+    frames = FrameReader(BytesIO(data))
+    list(frames)
+    return frames
+
+
+@pytest.mark.parametrize("torn_bytes", [0, 5, 20], ids=["last", "before a torn header", "before torn content"])
+def test_each_flipped_bit_of_a_whole_record_is_damage(torn_bytes: int) -> None:
+    record = pack(Frame(COMMAND, NOW_MS, b"event" + bytes(20)))
+    for bit in range(8 * len(record)):
+        data = bytearray(record + record[:torn_bytes])
+        data[bit // 8] ^= 1 << bit % 8
+        assert read_all(data).damaged, bit
+
+
+def test_sectors_of_zeros_do_not_excuse_a_whole_record() -> None:
+    record = pack(Frame(COMMAND, NOW_MS, b"event" + bytes(2000)))
+    assert read_all(record.replace(b"event", b"Event")).damaged
+
+
+def test_a_record_without_its_end_and_a_tail_of_zeros_are_torn_writes() -> None:
+    record = pack(Frame(COMMAND, NOW_MS, b"event" + bytes(20)))
+    for tail in (*(record[:length] for length in range(1, len(record))), bytes(4096)):
+        frames = read_all(record + tail)
+        assert (frames.damaged, frames.torn_bytes) == (False, len(tail))
 
 
 def journal_with_a_snapshot(directory: Path) -> bytes:

@@ -302,12 +302,29 @@ def test_a_voter_that_offers_the_tables_of_its_cluster_ignores_a_running_load(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     copy_sample("journal-2", tmp_path)
+    node = Voter(tmp_path)
     loads = []
     monkeypatch.setattr(DataDirectory, "run", lambda _, load, wait_s: loads.append(load))
-    node = Voter(tmp_path)
+    node.storage.release()
+    node.storage.tick(0.0, has_leader=False)
     member = Mock(tables=Tables(), cluster=0, engine=Mock(applied=3))
     node.storage.offer_tables(member, OURS, NOW_MS)
     loads[0].run()
     node.end()
     assert node.storage.loading_reason() is None
     assert node.journal.take_loaded() is None
+
+
+def test_a_future_voter_that_leaves_its_cluster_during_the_first_load_can_join_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    copy_sample("journal-2", tmp_path)
+    loads = []
+    monkeypatch.setattr(DataDirectory, "run", lambda _, load, wait_s: loads.append(load))
+    node = Voter(tmp_path)
+    node.storage.offer_tables(Mock(tables=Tables(), cluster=0, engine=Mock(applied=3)), OURS, NOW_MS)
+    assert not node.storage.may_join(OURS)
+    loads[0].run()
+    node.storage.tick(0.0, has_leader=True)
+    node.end()
+    assert node.storage.may_join(OURS) and node.storage.has_events

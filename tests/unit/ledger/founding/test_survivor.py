@@ -169,7 +169,7 @@ class Running:
         context = attrs.evolve(make_context(VirtualClock()), limits=limits)
         self.host: Final = Mock(member=Voter().member)
         self.host.member.served_until = LEASE_END
-        self.storage: Final = Mock(in_memory=False, loading=False, stopped_voters=set())
+        self.storage: Final = Mock(in_memory=False, loading=False, stopped_voters=set(), given_up=())
         self.bootstrap: Final = Bootstrap(context, self.host, self.storage, life=1, now=0, leader_at=0)
         self.bootstrap.on_state("b", VOTING, 0)
         self.bootstrap.on_vote_restored(CLUSTER, (1, 0.0), 0)

@@ -6,7 +6,7 @@ one only after the previous one is applied. So it can safely repeat a command th
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from wampha.base.metrics import Cut
@@ -90,7 +90,7 @@ class EventRules:
             context.joined = batch
         return outcome
 
-    def _store_batch(self, index: int, batch: StoreBatch) -> Outcome:  # noqa: PLR0912 - helper calls would slow every stored event
+    def _store_batch(self, index: int, batch: StoreBatch) -> Outcome:
         context = self._apply_context
         kept = context.tables.kept
         if batch.owner not in context.tables.up:
@@ -98,11 +98,51 @@ class EventRules:
         if batch.number != kept.handled_of(batch.owner).number + 1:
             context.counters.add("commands_stale")
             return Outcome.STALE
+        run = _Run(kept)
+        inbox_changes = InboxChanges() if type(batch) is InboxStoreBatch else None
+        events, refused, repeated = self._apply_requests(index, batch, run, inbox_changes)
+        run.finish()
+        for realm in run.shrunk:
+            kept.drop_empty(realm)
+        handled = kept.handled[batch.owner] = Handled(batch.number, index, tuple(refused), tuple(repeated))
+        kept.last_index = index
+        context.unreported += inbox_changes.work // REFERENCES_PER_CHANGE if inbox_changes else 0
+        early = EarlyEvents.of(batch) if run.shrunk else NO_EARLY_EVENTS  # that request is a `Clear`
+        context.changes.append(
+            EventsStored(
+                index,
+                batch.owner,
+                batch.number,
+                events,
+                handled.refused,
+                repeated,
+                early=[*early.behind_events, *early.behind_calls],
+                inbox_changes=inbox_changes,
+                behind_calls=early.behind_calls,
+            )
+        )
+        return Outcome.OK
+
+    def replay(self, batches: Iterable[tuple[int, StoreBatch]]) -> None:
+        """Apply a journal's consecutive batches, each with its log index. Check no owner, and record no change."""
+        kept = self._apply_context.tables.kept
+        run = _Run(kept)
+        for index, batch in batches:
+            self._apply_requests(index, batch, run, InboxChanges() if type(batch) is InboxStoreBatch else None)
+            kept.last_index = index
+        run.finish()
+        for realm in run.shrunk:
+            kept.drop_empty(realm)
+
+    def _apply_requests(
+        self, index: int, batch: StoreBatch, run: _Run, inbox_changes: InboxChanges | None
+    ) -> tuple[list[tuple[str, StoredEvent]], list[int], list[tuple[int, int]]]:
+        """Return the `events`, `refused` and `repeated` of `EventsStored`. The last events are still in `run`."""
+        context = self._apply_context
+        kept = context.tables.kept
         refused = []
         repeated = []
         events = []
-        run = _Run(kept)
-        inbox_changes = InboxChanges() if type(batch) is InboxStoreBatch else None
         for place, item in enumerate(batch.requests):
             if type(item) is EventToStore:
                 event = StoredEvent(index, place, item.event)
@@ -133,29 +173,9 @@ class EventRules:
                 run.begin(item)
             run.events.append(event)
             events.append((item.realm, event))
-        run.finish()
         for place in refused:
             run.shrunk[batch.requests[place].realm] = None
-        for realm in run.shrunk:
-            kept.drop_empty(realm)
-        handled = kept.handled[batch.owner] = Handled(batch.number, index, tuple(refused), tuple(repeated))
-        kept.last_index = index
-        context.unreported += inbox_changes.work // REFERENCES_PER_CHANGE if inbox_changes else 0
-        early = EarlyEvents.of(batch) if run.shrunk else NO_EARLY_EVENTS  # that request is a `Clear`
-        context.changes.append(
-            EventsStored(
-                index,
-                batch.owner,
-                batch.number,
-                events,
-                handled.refused,
-                repeated,
-                early=[*early.behind_events, *early.behind_calls],
-                inbox_changes=inbox_changes,
-                behind_calls=early.behind_calls,
-            )
-        )
-        return Outcome.OK
+        return events, refused, repeated
 
     def _change(
         self, request: Clear | Expire | InboxRequest, inbox_changes: InboxChanges | None, shrunk: dict[str, None]
@@ -171,7 +191,7 @@ class EventRules:
 
 
 class _Run:
-    """Consecutive events of one entry for the same histories. Adding them together is several times faster."""
+    """Consecutive events for the same histories. Adding them together is several times faster."""
 
     __slots__ = ("_histories", "_kept", "events", "realm", "shrunk", "specs")
 

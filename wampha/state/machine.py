@@ -64,8 +64,9 @@ class Machine:
         self.unsupported: str | None = None  # an error message once this release is too old to follow the log
         self._counters: Final = counters
         self.routes: Final = RouteRules(context)
-        others = (RegistrationRules, SessionRules, EventRules, OrderingRules, CookieRules, ErasureRules, InboxRules)
-        owned = [self.routes, *(rules(context) for rules in (*others, JobRules))]
+        self.events: Final = EventRules(context)
+        others = (RegistrationRules, SessionRules, OrderingRules, CookieRules, ErasureRules, InboxRules, JobRules)
+        owned = [self.routes, self.events, *(rules(context) for rules in others)]
         self._handlers: Final[Mapping[type[Command], Handler]] = {
             kind: handler for rules in (NodeRules(context, owned), *owned) for kind, handler in rules.handlers.items()
         }

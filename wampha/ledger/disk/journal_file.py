@@ -71,9 +71,10 @@ class FrameReader:
         self.damaged = False  # set before the first frame after the damage is yielded
 
     def __iter__(self) -> Iterator[Frame]:
-        while frame := _read(self._file, file := BytesIO()):
+        file = BytesIO()
+        while frame := _read(self._file, file):
             before = self.offset
-            self.offset = self._file.tell()
+            self.offset += _HEADER_BYTES + len(frame.content)
             if before // _REPORTED_BYTES < self.offset // _REPORTED_BYTES:
                 self._report(self.offset // 10**6)
             yield frame

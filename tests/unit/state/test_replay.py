@@ -1,0 +1,63 @@
+"""A start applies a journal's consecutive batches together, with the result of applying each."""
+
+from __future__ import annotations
+
+import tracemalloc
+from collections.abc import Iterable
+from io import BytesIO
+
+import pytest
+
+from tests.unit.state.commands import A, Log
+from tests.unit.state.random_commands import FIRST_COMMANDS, REALM, RandomCommands
+from wampha.base.metrics import Counters
+from wampha.ledger.disk.journal_file import COMMAND, END, PIECE, Frame, FrameReader, pack
+from wampha.ledger.disk.journal_replay import Replay
+from wampha.ledger.disk.stored_data import Position, StoredData, persistent_part
+from wampha.state import snapshot
+from wampha.state.commands import Command, EventToStore, KeptEvent, StoreBatch, encode
+from wampha.state.machine import Machine
+from wampha.state.tables import Tables
+
+
+def journal_of(commands: Iterable[tuple[int, Command]]) -> BytesIO:
+    frames = (Frame(COMMAND, 1, index.to_bytes(8) + encode(command)) for index, command in commands)
+    empty_snapshot = (Frame(PIECE, 1, snapshot.encode(Tables())[0]), Frame(END, 1, bytes(16)))
+    return BytesIO(b"".join(map(pack, (*empty_snapshot, *frames))))
+
+
+def replayed(journal: BytesIO) -> StoredData:
+    return Replay(Machine(Counters()), 2).load(FrameReader(journal))
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_a_replay_gives_the_tables_that_its_commands_gave_one_by_one(seed: int) -> None:
+    log = Log()
+    for command in FIRST_COMMANDS:
+        log(command)
+    source = RandomCommands(seed)
+    commands = []
+    for _ in range(200):
+        command = source.next(log.machine.tables)
+        log(command)
+        commands.append((log.index, command))
+    loaded = replayed(journal_of(commands))
+    assert loaded.position == Position(0, log.index)
+    tables = (loaded.tables, log.machine.tables)
+    ours, expected = (snapshot.encode(persistent_part(each))[1:] for each in tables)
+    assert ours == expected
+    ours, expected = (each.kept.archives[REALM].histories.keys() for each in tables)  # also the empty ones
+    assert ours == expected
+
+
+def test_a_replay_keeps_only_a_few_replaced_events_in_memory() -> None:
+    request = EventToStore(REALM, KeptEvent(1, "a", 0, 1, False, b"", b"", 0, 1, bytes(50_000)), True, ())
+    journal = journal_of((number, StoreBatch(A, number, 9, 1 << 20, (request,))) for number in range(1, 200))
+    tracemalloc.start()
+    try:
+        loaded = replayed(journal)
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert [each.index for each in loaded.tables.kept.archives[REALM].retained.of("a")] == [199]
+    assert peak < 1_000_000

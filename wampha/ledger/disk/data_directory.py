@@ -8,6 +8,7 @@ With `node.protect_data_dir`, the node repairs that:
   that volume returns (protocol rule 446).
 * It continues in a moved directory. With a second copy, the operator could restart from the outdated one (rule 447).
 * It does not do so if another directory has replaced the parent, because a deployment soon deletes the former one.
+  But it stays if it may not write to the configured path.
 """
 
 from __future__ import annotations
@@ -200,7 +201,7 @@ class DataDirectory:
         # A restart would use any journal at the configured path, so that one must not become outdated.
         if (self.path / FILE).exists() or _leads_to(self.path / "lock", lock):
             return None
-        if self._has_new_parent():  # a deployment, which will soon delete the former one
+        if self._has_new_parent() and _may_write(self.path):  # a deployment, which will soon delete the former one
             return None
         place = directory_of(lock)
         if _leads_to(place / "lock", lock) and mount_of(self.path) == self._mount:
@@ -413,6 +414,13 @@ def _identity_of(directory: Path) -> tuple[int, int] | None:
     except OSError:
         return None
     return found.st_dev, found.st_ino
+
+
+def _may_write(directory: Path) -> bool:
+    """Return True if this process may create files in the directory, or may create the missing directory."""
+    real = Path(os.path.realpath(directory))
+    nearest = next(filter(os.path.exists, (real, *real.parents)))
+    return os.access(nearest, os.W_OK | os.X_OK, effective_ids=True)
 
 
 def _is_link_to_outside(path: Path) -> bool:

@@ -8,8 +8,10 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import ExitStack
 from itertools import count
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import IO
 from unittest.mock import Mock
 
@@ -24,6 +26,7 @@ from wampha.ledger.disk.seal import LogEnd, Seal, take_seal
 from wampha.system.directories import Mount, make_directory, why_temporary
 
 HARMS = ("delete directory", "delete parent", "delete journal", "copy over", "replace directory")
+NOBODY = 65534  # a user id
 RENEWAL_S = data_directory._RENEWAL_S
 OWN_MOUNTS = ("unshare", "--mount", "--propagation=private")
 
@@ -329,6 +332,40 @@ def test_a_node_leaves_a_linked_directory_inside_the_former_parent(tmp_path: Pat
     assert stored_after_crash(node, data) == [1]
 
 
+@pytest.fixture
+def unprivileged_path() -> Iterator[Path]:
+    """Yield an empty directory, and run the test as a user whom permissions restrict."""
+    with ExitStack() as stack:
+        if os.geteuid() == 0:
+            os.seteuid(NOBODY)
+            stack.callback(os.seteuid, 0)
+        yield Path(stack.enter_context(TemporaryDirectory()))
+
+
+@pytest.mark.parametrize(
+    ("read_only", "has_data_dir", "stays"), [("app", False, True), ("app/data", True, True), ("app", True, False)]
+)
+def test_a_node_leaves_for_a_new_parent_only_if_it_may_write_there(
+    unprivileged_path: Path, read_only: str, has_data_dir: bool, stays: bool
+) -> None:
+    journal_writer._SURVEY_S = 1000
+    data = unprivileged_path / "app/data"
+    node = IdleNode(data)
+    check_place(node)
+    old = deploy(data.parent, "old")
+    if has_data_dir:
+        data.mkdir()
+    (unprivileged_path / read_only).chmod(0o555)
+    check_place(node)
+    if stays:
+        assert f"was moved to {old / 'data'}," in notes_of(node)
+    else:
+        node.retry()
+        shutil.rmtree(old)
+    node.acknowledge(2)
+    assert stored_after_crash(node, data) == [1, 2]
+
+
 def rescue_without_pause(node: IdleNode) -> None:
     """Let the node check its place, and rewrite its journal. Its clock stands still, so no pause can end."""
     writer = node.journal._writer
@@ -383,10 +420,10 @@ def test_a_new_parent_ends_the_pause_between_two_attempts_only_once(tmp_path: Pa
     node._times = iter([1.0, 2.0, 1.0 + RETRY_S])
     check_place(node)
     deploy(data.parent, "old")
-    data.write_text("in the way")
+    (data / "lock").mkdir(parents=True)  # in the way
     check_place(node)
     node.retry()
-    data.unlink()
+    shutil.rmtree(data)
     check_place(node)
     node.retry()
     assert not data.exists()

@@ -15,6 +15,7 @@ from bench.rig.errors import BenchError
 from bench.rig.process import running
 from bench.rig.routers import REPOSITORY, Wampha
 from tests.support.nodes import ALL_RIGHTS, REALM
+from tests.support.signing import signing_key
 
 GOALS_S: Final = {300: 1.0, 3000: 10.0}  # rooms -> the time until all are ready
 DECISION_S: Final = 0.03
@@ -42,7 +43,8 @@ async def _measure(backend_url: str, user_url: str, secret: str, rounds: int) ->
     from wampha_client.asyncio import Client  # noqa: PLC0415 - it is not installed
 
     def token() -> str:
-        return jwt.encode({"iss": "app", "aud": "app", "sub": "ann", "exp": int(time.time()) + TOKEN_S}, secret)
+        claims = {"iss": "app", "aud": "app", "sub": "ann", "exp": int(time.time()) + TOKEN_S}
+        return jwt.encode(claims, signing_key(secret))
 
     samples: dict[tuple[int, str], list[float]] = {}
     async with Client([backend_url], realm=REALM) as backend:

@@ -28,6 +28,7 @@ from bench.rig.routers import Wampha
 from tests.support.nodes import REALM
 from tests.support.provider import Provider
 from tests.support.rawclients import RawClient
+from tests.support.signing import signing_key
 from tests.support.wampclient import ABORT, AUTHENTICATE, CHALLENGE, HELLO, ROLES, WELCOME, Connection, connect
 from wampha.cli.client.authentication import Login
 from wampha.cli.client.target import Credentials
@@ -136,7 +137,7 @@ def issuers() -> tuple[dict[str, Any], dict[str, str]]:
     """Return a section `tokens`, and a ticket of each kind to compare, starting with the fixed one."""
     claims: dict[str, Any] = {"aud": "wampha", "sub": "ann", "exp": time.time() + 86400}
     keys = {"HS256": {"secret": RIGHT.decode()}}
-    tickets = {"fixed ticket": RIGHT.decode(), "HS256": jwt.encode({**claims, "iss": "HS256"}, RIGHT)}
+    tickets = {"fixed ticket": RIGHT.decode(), "HS256": jwt.encode({**claims, "iss": "HS256"}, signing_key(RIGHT))}
     for algorithm in ("ES256", "RS256"):
         provider = Provider(algorithm=algorithm)
         keys[algorithm] = {"public_keys": json.dumps(provider.jwks())}

@@ -22,6 +22,7 @@ from typing import Any, Final
 import jwt
 
 from tests.endurance.records import FILE, Recorder
+from tests.support.signing import signing_key
 
 TOKEN_SECRET: Final = "only inside the test's own network namespaces"
 TOKEN_S: Final = 120
@@ -47,7 +48,7 @@ class Load:
 
     def token(self, name: str, lasts_s: float = TOKEN_S, **claims: Any) -> str:
         claims |= {"iss": "endurance", "aud": "wampha", "sub": name, "exp": int(time.time() + lasts_s)}
-        return jwt.encode(claims, TOKEN_SECRET)
+        return jwt.encode(claims, signing_key(TOKEN_SECRET))
 
     def saw(self, effect: str, seen: object = True) -> None:
         if seen and effect not in self._seen:

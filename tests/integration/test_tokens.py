@@ -20,6 +20,7 @@ from jwt.utils import base64url_encode
 
 from tests.support.nodes import START_S, Cluster, NodeProcess, eventually, free_ports
 from tests.support.provider import Provider
+from tests.support.signing import signing_key
 from tests.support.wampclient import ABORT, CALL, HELLO, ROLES, WELCOME, Connection, ConnectionEndedError, connect
 from wampha.cli import main
 
@@ -64,7 +65,7 @@ def test_login_rotation_renewal_and_expiry(fresh_node: Callable[..., NodeProcess
     node = take_tokens(fresh_node(), users={"issuer": provider.url}, own=own)
     node.launch().wait_until_serving()
     claims = {"iss": "shop", "aud": "wampha", "sub": "bob", "exp": time.time() + 300}
-    assert outcome(node, jwt.encode(claims, SECRET)) == "shop:bob"
+    assert outcome(node, jwt.encode(claims, signing_key(SECRET))) == "shop:bob"
     assert outcome(node, provider.token(lifetime_s=-1)) == "wampha.error.token_expired"
     assert outcome(node, provider.token(groups=[f"{each:036}" for each in range(200)])) == "ann"
     provider.rotate()

@@ -12,6 +12,8 @@ from typing import Any, Self
 import jwt
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
+from tests.support.signing import signing_key
+
 DISCOVERY = "/.well-known/openid-configuration"
 Reply = tuple[int, dict[str, str], bytes]  # status, headers, body
 
@@ -76,7 +78,8 @@ class Provider:
         kid, now = next(reversed(self.keys)), time.time()
         claims = {"iss": self.url, "aud": "wampha", "sub": sub, "iat": int(now), "exp": now + lifetime_s, **claims}
         payload = json.dumps({name: value for name, value in claims.items() if value is not None}).encode()
-        return jwt.api_jws.encode(payload, self.keys[kid], self._algorithm, {"kid": kid, **(headers or {})})
+        key = signing_key(self.keys[kid], self._algorithm)
+        return jwt.api_jws.encode(payload, key, headers={"kid": kid, **(headers or {})})
 
     def jwks(self) -> dict[str, Any]:
         writer = jwt.get_algorithm_by_name(self._algorithm)

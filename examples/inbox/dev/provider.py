@@ -101,10 +101,11 @@ class Provider:
         if not (login := self._logins.get(refresh)):
             return Reply({"error": "invalid_grant"}, 400)
         now, (kid, key) = int(time.time()), self._keys[-1]
+        signer = jwt.PyJWK(jwt.algorithms.ECAlgorithm.to_jwk(key, as_dict=True))
         claims = {"iss": self.url, "sub": login["name"], "email": login["name"], "email_verified": True}
         tokens = {
             name: jwt.encode(
-                {**claims, "aud": audience, "iat": now, "exp": now + self._token_s}, key, "ES256", {"kid": kid}
+                {**claims, "aud": audience, "iat": now, "exp": now + self._token_s}, signer, "ES256", {"kid": kid}
             )
             for name, audience in (("access_token", AUDIENCE), ("id_token", login["client_id"]))
         }

@@ -77,7 +77,7 @@ class Program:
 
     def _token(self) -> str:
         claims = PLAN["claims"] | {"sub": self.name, "exp": int(time.time() + PLAN["token_s"])}
-        return jwt.encode(claims, PLAN["secret"])
+        return jwt.encode(claims, jwt.PyJWK(jwt.algorithms.HMACAlgorithm.to_jwk(PLAN["secret"], as_dict=True)))
 
     async def _obey(self, event: Event) -> None:
         self.is_sending = event.args == ["start"]

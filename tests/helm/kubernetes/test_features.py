@@ -17,6 +17,7 @@ from tests.helm.kubernetes.release import FULL, VOTERS, Release, image, realm
 from tests.support import mqtt
 from tests.support.chat import CHAT, PASSWORDS
 from tests.support.plugins import rules
+from tests.support.signing import signing_key
 from tests.support.wampclient import CALL, HELLO, RESULT, ROLES, WELCOME, AnsweredError, Connection, Session, connect
 from wampha.cli.configure.certs import Authority, write
 
@@ -56,7 +57,8 @@ def test_tls_tokens_workers_mqtt_sessions_and_new_certificates(release: Release)
         "config": {"node": {"workers": 2}, "cluster": {"wait_for_direct_links": True}, "tokens": {"users": issuer}},
         "listeners": {"secure": {"port": 8443, "tls": True, "protocols": ["websocket", "mqtt"], "auth": auth}},
     }
-    token = jwt.encode({"iss": "shop", "aud": "wampha", "sub": "lamp", "exp": int(time.time()) + 3600}, TOKEN_SECRET)
+    claims = {"iss": "shop", "aud": "wampha", "sub": "lamp", "exp": int(time.time()) + 3600}
+    token = jwt.encode(claims, signing_key(TOKEN_SECRET))
 
     def secure() -> ssl.SSLSocket:
         return context.wrap_socket(release.connect("secure"), server_hostname="localhost")

@@ -23,6 +23,7 @@ from tests.integration.leaks.growth import Census, census_of
 from tests.support import mqtt, pki
 from tests.support.nodes import REALM, Cluster, NodeProcess
 from tests.support.ports import free_ports
+from tests.support.signing import signing_key
 from tests.support.wampclient import ERROR, INVOCATION, WAIT_S, YIELD, ConnectionEndedError, Session
 
 SECRET: Final = "only-for-this-test-" + 45 * "1"
@@ -36,7 +37,7 @@ _IDLE_S: Final = 3600.0
 
 def token(name: str, role: str = "user", life_s: int = 7200) -> str:
     claims = {"sub": name, "role": role, "exp": int(time.time()) + life_s}
-    return jwt.encode({"iss": "test", "aud": "test", **claims}, SECRET)
+    return jwt.encode({"iss": "test", "aud": "test", **claims}, signing_key(SECRET))
 
 
 def role(name: str, *uris: str) -> dict[str, Any]:

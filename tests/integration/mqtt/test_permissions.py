@@ -14,6 +14,7 @@ from tests.support import mqtt
 from tests.support.mqtt import PUBACK, Message, connect, publish_packet
 from tests.support.nodes import ALL_RIGHTS, NodeProcess, free_ports
 from tests.support.plugins import rules
+from tests.support.signing import signing_key
 from tests.support.wampclient import ERROR, EVENT, INVOCATION, Session
 from wampha.cli.configure.certs import CA, Authority, write
 
@@ -221,9 +222,9 @@ def test_a_wrong_password_does_not_fall_back_to_anonymous(node):
 @pytest.mark.parametrize("username", ["aa:bb", None])
 def test_a_token_names_the_user(node, username):
     claims = {"iss": "test", "aud": "wampha", "sub": "corp:ann", "exp": time.time() + 600}
-    with node.user(username, jwt.encode(claims, SECRET)) as device:
+    with node.user(username, jwt.encode(claims, signing_key(SECRET))) as device:
         assert owns(device, "corp:ann") and not owns(device, "aa:bb")
-    node.user(username, jwt.encode({**claims, "exp": 1}, SECRET), reason=0x86).close()
+    node.user(username, jwt.encode({**claims, "exp": 1}, signing_key(SECRET)), reason=0x86).close()
 
 
 def test_a_certificate_names_the_user(node):

@@ -19,6 +19,7 @@ BUNDLE: Final = "examples/chat/www/wampha-client.js"  # another test compares it
 PYTHON: Final = "clients/python/src"
 _PRODUCT: Final = ("wampha", "twisted", "crossbar.py", "clients", BUNDLE)
 _INSTALLED: Final = (".venv", "clients/js/node_modules", "tests/integration/js/node_modules")
+_RAW_KEYS: Final = "ignore:Passing a key that is not a jwt.Key:DeprecationWarning"  # tests up to 0.14.0 pass one
 _RUN_S: Final = 1800
 # These checks demand that the packages refuse an input. A later release may accept more.
 _REFUSALS: Final = {
@@ -67,7 +68,7 @@ def run_tests(checkout: Path, name: str, *options: str) -> None:
         pytest.skip(f"{OLD} has no {name}")
     # The old tests run with today's libraries, so they need today's list of harmless warnings.
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["pytest"]["ini_options"]
-    filters = "--override-ini=filterwarnings=" + "\n".join(settings["filterwarnings"])
+    filters = "--override-ini=filterwarnings=" + "\n".join([*settings["filterwarnings"], _RAW_KEYS])
     command = [sys.executable, "-m", "pytest", "-q", "--tb=short", "--maxfail=3", filters, file, *options]
     environment = os.environ | {"PYTHONPATH": str(checkout)}
     done = subprocess.run(

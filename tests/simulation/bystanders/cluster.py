@@ -12,6 +12,7 @@ import jwt
 from tests.simulation.defaults import profile_sets
 from tests.simulation.file_site import ALLOW_ALL, FileSite, Response
 from tests.support import mqtt
+from tests.support.signing import signing_key
 from tests.support.wampclient import EVENT, SERIALIZERS, AnsweredError, Session
 
 SECRET = "only-for-the-simulation-" + 40 * "1"
@@ -43,7 +44,7 @@ class User(NamedTuple):
 
     def token(self) -> str:
         claims = {"sub": self.name, "role": self.role, "realm": self.realm}
-        return jwt.encode({"iss": "test", "aud": "test", "exp": 10**6, **claims}, SECRET)
+        return jwt.encode({"iss": "test", "aud": "test", "exp": 10**6, **claims}, signing_key(SECRET))
 
 
 def _role(name: str, *uris: str) -> dict[str, Any]:

@@ -10,6 +10,7 @@ from typing import Any
 
 import click
 import jwt
+from jwt.algorithms import HMACAlgorithm
 
 from wampha.auth.steps import Grant
 from wampha.cli.escapes import escape_controls
@@ -88,7 +89,8 @@ def _sign(
     if role != section.role and role not in section.roles.values():
         raise CommandFailed(Exit.USAGE, f"tokens.{name} does not give the role {role}; see its role and roles")
     claims = _claims(section, user=user, realm=realm, role=role, lifetime_s=seconds or 3600)
-    ticket = jwt.encode(claims, listed(section.secret)[0], "HS256")
+    jwk = HMACAlgorithm.to_jwk(listed(section.secret)[0], as_dict=True)
+    ticket = jwt.encode(claims, jwt.PyJWK(jwk), "HS256")  # PyJWT 2.16 deprecates a raw key, and 2.15 lacks `jwt.Key`
     checker = _checker(settings, {name: FixedKeys.of(section)})
     try:
         next(checker.steps([name], ticket, realm), None)

@@ -7,6 +7,7 @@ import msgspec
 import pytest
 
 from tests.support.core import Cluster
+from tests.support.signing import signing_key
 from tests.unit.extensions.tokens.site import ISSUER, USERS, Identity, Site, User
 from tests.unit.routing.resuming import RULES
 from tests.unit.routing.steps import run
@@ -28,7 +29,8 @@ def with_secrets(cluster: Cluster, provider: Identity, **secrets: list[str]) -> 
 
 
 def signed(site: Site, secret: str, lifetime_s: float = 300) -> str:
-    return jwt.encode({"iss": ISSUER, "aud": "wampha", "sub": "ann", "exp": site.now_s + lifetime_s}, secret)
+    claims = {"iss": ISSUER, "aud": "wampha", "sub": "ann", "exp": site.now_s + lifetime_s}
+    return jwt.encode(claims, signing_key(secret))
 
 
 def migrate(cluster: Cluster, user: User, site: Site) -> User:

@@ -17,6 +17,7 @@ from twisted.logger import capturedLogs, formatEvent
 from tests.support.core import Node
 from tests.support.manual import blocks
 from tests.support.provider import Provider
+from tests.support.signing import signing_key
 from tests.unit.extensions.tokens.files import pem
 from tests.unit.extensions.tokens.site import BACKEND, ISSUER, USERS, Identity, Site
 from wampha.extensions.tokens.keys import KEYS_MAX, KeysUnusable, keys_of, public_jwks, read_keys
@@ -37,8 +38,13 @@ def by_hand(site: Site, algorithm: Any, secret: bytes = b"") -> str:
     return (signed + b"." + (base64url_encode(hmac.digest(secret, signed, "sha256")) if secret else b"")).decode()
 
 
+def token_of(site: Site, key: Any, algorithm: str = "HS256", **headers: str) -> str:
+    return jwt.encode(claims(site), signing_key(key, algorithm), headers=headers)
+
+
 def encoded(site: Site, encoding: str) -> str:
-    return jwt.api_jws.encode(json.dumps(claims(site)).encode(encoding), site.provider.keys["key1"], "ES256")
+    key = signing_key(site.provider.keys["key1"], "ES256")
+    return jwt.api_jws.encode(json.dumps(claims(site)).encode(encoding), key)
 
 
 def forged(site: Site, **more: Any) -> str:
@@ -202,10 +208,10 @@ def test_a_token_joins_only_its_issuers_realm(site: Site) -> None:
 def test_two_issuers_never_share_a_name(provider: Identity) -> None:
     own = {**USERS, "issuer": "shop", "secret": SECRET, "authid_prefix": "shop:"}
     site = Site(Node(), provider, users=USERS, own=own)
-    assert site.log_in(jwt.encode(claims(site, iss="shop"), SECRET)).outcome == "shop:ann"
+    assert site.log_in(jwt.encode(claims(site, iss="shop"), signing_key(SECRET))).outcome == "shop:ann"
     assert site.log_in(site.token("shop:ann")).outcome == FAILED
     assert "authid_prefix of another issuer" in site.cause
-    assert site.log_in(jwt.encode(claims(site), SECRET)).outcome == FAILED
+    assert site.log_in(token_of(site, SECRET)).outcome == FAILED
     assert site.log_in(site.token(iss="shop")).outcome == FAILED
 
 
@@ -221,15 +227,14 @@ def test_no_token_gets_the_name_of_a_component_or_operator_and_a_reload_ends_suc
 @pytest.mark.limit("_TOKEN_SECRETS_MAX")
 def test_secrets_rotate_without_ending_sessions(site: Site) -> None:
     site.reload({"users": {**USERS, "secret": SECRET}})
-    user = site.log_in(jwt.encode(claims(site), SECRET, "HS512"))
+    user = site.log_in(token_of(site, SECRET, "HS512"))
     site.reload({"users": {**USERS, "secret": ["n" * 32, SECRET]}})
-    assert [site.log_in(jwt.encode(claims(site), each)).outcome for each in (SECRET, "n" * 32)] == ["ann"] * 2
+    assert [site.log_in(token_of(site, each)).outcome for each in (SECRET, "n" * 32)] == ["ann"] * 2
     site.reload({"users": {**USERS, "secret": "n" * 32}})
-    assert (user.outcome, site.log_in(jwt.encode(claims(site), SECRET)).outcome) == ("ann", FAILED)
+    assert (user.outcome, site.log_in(token_of(site, SECRET)).outcome) == ("ann", FAILED)
     assert SECRET not in str(site.node.audit)
 
 
-@pytest.mark.filterwarnings("error")  # overrides the project's filter for raw keys
 def test_the_manuals_example_signs_a_token_without_a_warning(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     pytest.importorskip("jwt", minversion="2.16")
     site.reload({"users": {**USERS, "issuer": "shop", "secret": SECRET}})
@@ -247,7 +252,7 @@ def test_the_manuals_example_signs_a_token_without_a_warning(site: Site, monkeyp
 )
 def test_a_signer_may_keep_the_line_break_of_the_secrets_file(site: Site, end: str, outcome: str) -> None:
     site.reload({"users": {**USERS, "secret": ["a" * 32, "b" * 32, "c" * 32, SECRET]}})
-    assert site.log_in(jwt.encode(claims(site), SECRET + end)).outcome == outcome
+    assert site.log_in(token_of(site, SECRET + end)).outcome == outcome
 
 
 def test_each_kind_of_public_key_works_as_pem_and_as_jwk(site: Site) -> None:
@@ -257,7 +262,7 @@ def test_each_kind_of_public_key_works_as_pem_and_as_jwk(site: Site) -> None:
         jwk = jwt.get_algorithm_by_name(algorithm).to_jwk(key.public_key())
         for text in ("\ufeff" + pem(key).replace("\n", "\r\n"), jwk, f'{{"keys": [{jwk}]}}'):
             site.reload({"users": {**USERS, "public_keys": text}})
-            assert site.log_in(jwt.encode(claims(site), key, algorithm, {"kid": "any"})).outcome == "ann"
+            assert site.log_in(token_of(site, key, algorithm, kid="any")).outcome == "ann"
 
 
 @pytest.mark.limit("KEYS_MAX", "_FIELD_CHARACTERS_MAX")
@@ -275,7 +280,7 @@ def test_weak_symmetric_and_encryption_keys_are_skipped_and_their_number_is_limi
 def test_a_token_without_a_kid_is_tried_with_few_keys(site: Site) -> None:
     keys = [ec.generate_private_key(ec.SECP256R1()) for _ in range(9)]
     site.reload({"users": {**USERS, "public_keys": "".join(map(pem, keys))}})
-    assert [site.log_in(jwt.encode(claims(site), key, "ES256")).outcome for key in keys[7:]] == ["ann", FAILED]
+    assert [site.log_in(token_of(site, key, "ES256")).outcome for key in keys[7:]] == ["ann", FAILED]
 
 
 def test_types_accepts_only_the_listed_kinds_and_a_reload_ends_the_other_logins(site: Site) -> None:
@@ -292,5 +297,5 @@ def test_types_accepts_only_the_listed_kinds_and_a_reload_ends_the_other_logins(
 def test_a_short_secret_still_works_with_one_warning(site: Site, algorithm: str, length: int, warnings: int) -> None:
     site.reload({"users": {**USERS, "secret": SECRET[:length]}})
     with capturedLogs() as events:
-        assert {site.log_in(jwt.encode(claims(site), SECRET[:length], algorithm)).outcome for _ in range(2)} == {"ann"}
+        assert {site.log_in(token_of(site, SECRET[:length], algorithm)).outcome for _ in range(2)} == {"ann"}
     assert sum("is too short for HS512; use 64" in formatEvent(each) for each in events) == warnings

@@ -14,6 +14,7 @@ from click.testing import CliRunner
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from tests.support.provider import Provider
+from tests.support.signing import signing_key
 from tests.unit.extensions.tokens.files import SECRET, pem, write
 from tests.unit.extensions.tokens.site import USERS
 from wampha.cli import main
@@ -127,7 +128,8 @@ def test_the_command_uses_the_entry_that_each_listener_and_the_dashboard_would(t
         ("staff", 0, "  at the dashboard (act)"),
         ("other", 1, "refused by tokens.operators: the token has kind 'other', which `require` does not accept"),
     ):
-        token = jwt.encode({"iss": USERS["issuer"], "aud": "wampha", "sub": "ann", "exp": 10**10, "kind": kind}, SECRET)
+        claims = {"iss": USERS["issuer"], "aud": "wampha", "sub": "ann", "exp": 10**10, "kind": kind}
+        token = jwt.encode(claims, signing_key(SECRET))
         result = CliRunner().invoke(main, ["token", "-c", str(path)], input=token, catch_exceptions=False)
         assert (result.exit_code, line in result.output.splitlines()) == (status, True), result.output
 

@@ -69,6 +69,11 @@ class Shop(FileSite):
         users = {each["kind"]: each["largest_user"] for each in self.get("/status")["disruptions"]}
         return {kind: (user["authid"], user["uri"]) for kind, user in users.items()}
 
+    def is_all_well(self) -> bool:
+        status = self.get("/status")
+        assert status["clients_affected"] == (lines(status, None)[-1] != "All is well.")
+        return not status["clients_affected"]
+
 
 Start = Callable[..., Shop]
 
@@ -132,8 +137,9 @@ def test_throttled_client_is_named_and_listed_first(start: Start, topic: str) ->
         shop.user("annie").pipeline(*[[PUBLISH, {}, topic]] * 80)
     shop.user("guard")
     shop.run(8)
-    assert shop.notes() == {}
+    assert shop.is_all_well()
     shop.run(4)
+    assert not shop.is_all_well()
     assert shop.notes() == {"clients_throttled": ("annie", topic)}
     rows = shop.get("/sessions?sort=throttled")["sessions"]
     assert [row["throttled"] for row in rows] == [True, False, False]
@@ -142,13 +148,14 @@ def test_throttled_client_is_named_and_listed_first(start: Start, topic: str) ->
     assert not any(row["throttled"] for row in shop.get("/sessions")["sessions"])
 
 
-def test_short_bursts_do_not_add_up(start: Start) -> None:
+def test_short_bursts_are_named_but_all_is_well(start: Start) -> None:
     shop = start()
     annie = shop.user("annie")
     for _ in range(4):
         annie.pipeline(*[[PUBLISH, {}, "shop.news"]] * 40)
         shop.run(15)
-    assert shop.notes() == {}
+    assert shop.notes() == {"clients_throttled": ("annie", "shop.news")}
+    assert shop.is_all_well()
 
 
 def test_pause_is_shown_while_it_lasts(start: Start) -> None:
@@ -246,20 +253,36 @@ def test_each_takeover_of_an_mqtt_client_id_counts_once(start: Start, options: d
     assert shop.notes() == {}
     for _ in range(10):
         shop.lamp(**options)
-    assert shop.notes() == {}
+    assert shop.is_all_well()
     shop.lamp(**options)
+    assert not shop.is_all_well()
     (note,) = shop.get("/status")["disruptions"]
     assert (note["kind"], note["count"]) == ("sessions_replaced", 10)
     assert "Largest user: 'annie' with client id 'lamp' in realm 'realm1' (10 times)" in note["message"]
+    assert "normal" not in note["message"]
 
 
-@pytest.mark.parametrize(("client_ids", "kinds"), [("abc", set()), (["", "", ""], {"clients_silent"})])
-def test_devices_with_one_login_count_separately_if_they_have_ids(start: Start, client_ids: Any, kinds: Any) -> None:
+def test_devices_that_share_an_id_and_reconnect_slowly_are_named(start: Start) -> None:
+    shop = start()
+    for _ in range(3):
+        shop.lamp(keep_alive=0)
+        shop.run(40)
+    assert shop.notes() == {}
+    shop.lamp()
+    (note,) = shop.get("/status")["disruptions"]
+    assert "normal if a client replaces its own stale connection; otherwise give each client its own" in note["message"]
+    assert (note["kind"], note["largest_user"]["authid"]) == ("sessions_replaced", "annie")
+    assert shop.is_all_well()
+
+
+@pytest.mark.parametrize(("client_ids", "is_all_well"), [("abc", True), ("aaa", False), (["", "", ""], False)])
+def test_missed_keep_alives_of_a_login_are_named(start: Start, client_ids: Any, is_all_well: bool) -> None:
     shop = start()
     for client_id in client_ids:
         shop.device("v0", client_id, username="annie", password="pw", keep_alive=1)
-    shop.run(4)
-    assert shop.notes().keys() == kinds
+        shop.run(4)
+    assert shop.notes() == {"clients_silent": ("annie", "")}
+    assert shop.is_all_well() == is_all_well
 
 
 def test_bridge_refusals_hide_the_path(start: Start) -> None:

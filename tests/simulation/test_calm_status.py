@@ -62,7 +62,9 @@ def test_healthy_fleet_is_all_well_and_faults_within_it_are_named(devices: int, 
         assert all(fleet.done[each] for each in ("stale connections", "long outages", "reloads", "sleeps"))
 
         expected = cause_ten_faults(fleet)
-        assert {note["kind"]: note["largest_user"]["authid"] for note in fleet.status()["disruptions"]} == expected
+        notes = fleet.status()["disruptions"]
+        assert {note["kind"]: note["largest_user"]["authid"] for note in notes} == expected
+        assert not any(note["may_be_normal"] for note in notes)
 
         fleet.is_active = False
         fleet.run(10)

@@ -3,11 +3,14 @@
 To add a reason, define a `Reason` beside the code that disrupts the client, and pass it to `Problems.count`. A repeated
 reason becomes a note in the status (`observe/status/disruption_notes.py`). It is never a problem, because one user
 must not fail a health check.
+
+Healthy clients cause some reasons too. The note then leaves "All is well" alone, unless one client is a *suspect*
+often enough.
 """
 
 from __future__ import annotations
 
-from collections import Counter, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable
 from statistics import median_low
 from typing import Final, NamedTuple, Protocol
@@ -29,6 +32,8 @@ class Reason(NamedTuple):
     remedy: str  # an imperative clause
     repeats: int = 3  # the number of fresh disruptions that cause the note
     per_user: bool = False  # one user alone must reach `repeats`, because single cases are normal in a crowd
+    normal_if: str = ""  # a clause that says how healthy clients cause this reason
+    suspect_repeats: int = 0  # with `normal_if`, the cases of one suspect that healthy clients don't reach
 
 
 class Identity(Protocol):
@@ -68,7 +73,8 @@ class Tally(NamedTuple):
     reason: Reason
     total: int
     age_s: float  # of the latest one
-    shares: list[Share]  # the largest first
+    shares: list[Share]  # of each login, the largest first
+    suspects: list[Share]  # of each client, the largest first; only for a reason with `normal_if`
 
 
 class _Minute:
@@ -105,41 +111,59 @@ class _Minute:
         self.shares = {user: self.shares[user] for user in (*steady, *self._weights)}
 
 
+class _Window:
+    """The disruptions for one reason in the last `FRESH_MINUTES`."""
+
+    def __init__(self) -> None:
+        self.minutes: Final = deque[_Minute](maxlen=FRESH_MINUTES)  # oldest first
+
+    def add(self, now: float, user: User, uri: str, cause: str) -> None:
+        minutes = self.minutes
+        if not minutes or now - minutes[-1].began_at >= _MINUTE_S:
+            minutes.append(_Minute(now))
+        minutes[-1].add(user, uri[:DISRUPTION_TEXT_MAX], cause[: 2 * DISRUPTION_TEXT_MAX])
+        minutes[-1].last_at = now
+
+    def expire(self, now: float) -> None:
+        while self.minutes and now - self.minutes[0].began_at >= FRESH_MINUTES * _MINUTE_S:
+            self.minutes.popleft()
+
+    def shares(self) -> list[Share]:
+        shares: dict[User, Share] = {}
+        for minute in self.minutes:
+            for user, share in minute.shares.items():
+                earlier = shares[user].count if user in shares else 0
+                shares[user] = Share(user, earlier + share.count, share.uri, share.cause)
+        return sorted(shares.values(), key=lambda share: (-share.count, share.user))
+
+
 class Disruptions:
     """The disruptions of one process's clients in the last `FRESH_MINUTES`, in limited tables."""
 
     def __init__(self, now: Callable[[], float]) -> None:
-        self._minutes: Final[dict[Reason, deque[_Minute]]] = {}  # reason -> its minutes, oldest first
+        self._cases: Final = defaultdict[Reason, _Window](_Window)  # reason -> all its cases, by login
+        self._suspects: Final = defaultdict[Reason, _Window](_Window)  # reason -> its suspect cases, by client
         self._now: Final = now
 
-    def add(self, reason: Reason, who: Identity, uri: str, cause: str, client_id: str = "") -> None:
+    def add(
+        self, reason: Reason, who: Identity, uri: str, cause: str, *, client_id: str = "", is_suspect: bool = True
+    ) -> None:
         now = self._now()
-        if reason not in self._minutes:
-            self._minutes[reason] = deque(maxlen=FRESH_MINUTES)
-        minutes = self._minutes[reason]
-        if not minutes or now - minutes[-1].began_at >= _MINUTE_S:
-            minutes.append(_Minute(now))
-        user = User(who.realm[:DISRUPTION_TEXT_MAX], who.authid[:DISRUPTION_TEXT_MAX], client_id[:DISRUPTION_TEXT_MAX])
-        minutes[-1].add(user, uri[:DISRUPTION_TEXT_MAX], cause[: 2 * DISRUPTION_TEXT_MAX])
-        minutes[-1].last_at = now
+        user = User(who.realm[:DISRUPTION_TEXT_MAX], who.authid[:DISRUPTION_TEXT_MAX])
+        self._cases[reason].add(now, user, uri, cause)
+        if reason.normal_if and is_suspect:
+            self._suspects[reason].add(now, user._replace(client_id=client_id[:DISRUPTION_TEXT_MAX]), uri, cause)
 
     def fresh(self) -> list[Tally]:
         """Return a tally for each reason with a fresh disruption, even if that is too rare for a note."""
         now = self._now()
         tallies = []
-        for reason, minutes in self._minutes.items():
-            while minutes and now - minutes[0].began_at >= FRESH_MINUTES * _MINUTE_S:
-                minutes.popleft()
-            if minutes:
-                total = sum(minute.total for minute in minutes)
-                tallies.append(Tally(reason, total, now - minutes[-1].last_at, _summed_shares(minutes)))
+        for reason, cases in self._cases.items():
+            suspects = self._suspects[reason]
+            cases.expire(now)
+            suspects.expire(now)
+            if cases.minutes:
+                total = sum(minute.total for minute in cases.minutes)
+                age_s = now - cases.minutes[-1].last_at
+                tallies.append(Tally(reason, total, age_s, cases.shares(), suspects.shares()))
         return tallies
-
-
-def _summed_shares(minutes: deque[_Minute]) -> list[Share]:
-    shares: dict[User, Share] = {}
-    for minute in minutes:
-        for user, share in minute.shares.items():
-            earlier = shares[user].count if user in shares else 0
-            shares[user] = Share(user, earlier + share.count, share.uri, share.cause)
-    return sorted(shares.values(), key=lambda share: (-share.count, share.user))

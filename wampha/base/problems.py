@@ -61,13 +61,22 @@ class Problems:
         self._sources: Final[list[Callable[[], Iterable[Problem]]]] = []
         self.disruptions: Final = Disruptions(now)
 
-    def count(self, reason: Reason, who: Identity, uri: str = "", cause: str = "", *, client_id: str = "") -> None:
+    def count(
+        self,
+        reason: Reason,
+        who: Identity,
+        uri: str = "",
+        cause: str = "",
+        *,
+        client_id: str = "",
+        is_suspect: bool = True,
+    ) -> None:
         """Count one close, pause, refusal or loss. If it is repeated, the status shows a note for some minutes.
 
         Only those who may see clients see `who`, `uri` and `cause`. These must contain no payload or secret.
-        Each `client_id` of a user is counted separately.
+        For `Reason.suspect_repeats`, a case counts only with `is_suspect`, and separately for each `client_id`.
         """
-        self.disruptions.add(reason, who, uri, cause, client_id)
+        self.disruptions.add(reason, who, uri, cause, client_id=client_id, is_suspect=is_suspect)
 
     def report(self, kind: str, message: str, subject: str = "", *, for_s: float = math.inf) -> None:
         """Show a problem in the node's status until `clear` is called or `for_s` seconds have passed.

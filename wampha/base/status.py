@@ -141,6 +141,10 @@ class TallyStatus(TypedDict):
     count: int
     age_s: float
     shares: list[ShareStatus]  # the largest few
+    # Release 0.14.0 lacks these.
+    normal_if: NotRequired[str]
+    suspect_repeats: NotRequired[int]
+    suspects: NotRequired[list[ShareStatus]]
 
 
 class ConfigStatus(TypedDict):

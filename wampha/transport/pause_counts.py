@@ -20,13 +20,15 @@ from wampha.state.commands import Incarnation
 
 SAMPLED_CLIENTS_MAX: Final = 1000  # each takes some microseconds, on a node that may be overloaded
 _INTERVAL_S: Final = 1.0
-_BURST_S: Final = 10.0  # a rate limit is meant to spread a burst, so only a longer time at the limit counts
+_BURST_S: Final = 10.0  # a rate limit is meant to spread a burst, so only a longer time at the limit is suspect
 _THROTTLED: Final = Reason(
     "clients_throttled",
     "clients sent faster than `session_messages_per_s` allows, so all their messages were delayed",
     "let them send less, or raise that limit or `session_messages_burst` for their role; "
     "`wampha sessions --sort throttled` lists them",
     repeats=2,
+    normal_if="they send short bursts",
+    suspect_repeats=2,
 )
 _PAUSED: Final = Reason(
     "clients_paused",
@@ -79,9 +81,10 @@ class PauseCounts:
         self._sampled_at = self._counters.seconds()
 
     def _count_throttled(self, client: PausedClient, limiter: RateLimiter) -> None:
-        if limiter.throttled_s() >= _BURST_S:
-            cause = f"its limit is {limiter.per_s:g} messages per second"
-            self._counters.problems.count(_THROTTLED, client.user, uri_of(client.pending_message), cause)
+        cause = f"its limit is {limiter.per_s:g} messages per second"
+        is_lasting = limiter.throttled_s() >= _BURST_S
+        uri = uri_of(client.pending_message)
+        self._counters.problems.count(_THROTTLED, client.user, uri, cause, is_suspect=is_lasting)
 
 
 def _cause_of(awaited: Hashable) -> str:

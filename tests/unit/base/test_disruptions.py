@@ -17,7 +17,7 @@ def test_tally_adds_up_five_minutes_and_keeps_the_latest_uri() -> None:
         now = 60.0 * minute
         disruptions.add(REASON, ANN, f"com.t{minute}", "full")
     now += 10
-    assert disruptions.fresh() == [Tally(REASON, 5, 10, [Share(ANN, 5, "com.t6", "full")])]
+    assert disruptions.fresh() == [Tally(REASON, 5, 10, [Share(ANN, 5, "com.t6", "full")], [])]
     now += 290
     assert disruptions.fresh() == []
 

@@ -24,7 +24,7 @@ _DISRUPTIONS: Final = {
     Reason.MAXIMUM_CONNECT_TIME: LOGINS_EXPIRED,
     Reason.SESSION_TAKEN_OVER: SESSIONS_REPLACED,
 }
-# Each device on a mobile network meets these now and then, so the cases of a fleet with one login must not add up.
+# Each device on a mobile network meets these now and then, so a fleet with one login must not be one suspect.
 _COUNTED_BY_CLIENT: Final = (Reason.KEEP_ALIVE_TIMEOUT, Reason.SESSION_TAKEN_OVER)
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from wampha.base.disruptions import DISRUPTION_TEXT_MAX, FRESH_MINUTES, Disruptions, Share, User
 from wampha.base.problems import quoted
@@ -31,8 +31,11 @@ def tallies_of(disruptions: Disruptions) -> list[TallyStatus]:
             count=total,
             age_s=round(age_s, 1),
             shares=[_share_status(share) for share in shares[:_REPORTED_SHARES]],
+            normal_if=reason.normal_if,
+            suspect_repeats=reason.suspect_repeats,
+            suspects=[_share_status(share) for share in suspects[:_REPORTED_SHARES]],
         )
-        for reason, total, age_s, shares in disruptions.fresh()
+        for reason, total, age_s, shares, suspects in disruptions.fresh()
     ]
 
 
@@ -65,28 +68,46 @@ def with_disruption_notes(status: ClusterReport, *, with_users: bool) -> Cluster
 
 def disruption_notes(nodes: Iterable[NodeStatus], *, with_users: bool) -> list[dict[str, Any]]:
     """Return a note for each reason that is repeated on these nodes together."""
-    notes = []
-    for names, tallies in _by_kind(nodes):
-        first = tallies[0]
-        count = sum(tally["count"] for tally in tallies)
-        largest = _largest_share(tallies)
-        repeats = largest["count"] if first["per_user"] else count
-        if repeats < first["repeats"]:
-            continue
-        age_s = min(tally["age_s"] for tally in tallies)
-        note: dict[str, Any] = {
-            "node": names[0] if len(names) == 1 else None,
-            "kind": first["kind"],
-            "message": f"{first['effect']} ({_frequency(count, age_s, names)}); {first['remedy']}",
-            "subject": "",
-            "count": count,
-            "age_s": age_s,
-        }
-        if with_users:
-            note["message"] += _details(largest)
-            note["largest_user"] = largest
-        notes.append(note)
-    return notes
+    notes = (_note(names, tallies, with_users=with_users) for names, tallies in _by_kind(nodes))
+    return [note for note in notes if note is not None]
+
+
+def _note(names: Sequence[str], tallies: Sequence[TallyStatus], *, with_users: bool) -> dict[str, Any] | None:
+    """Return the note for one kind's tallies, or None if its cases are too rare."""
+    reason = max(tallies, key=lambda tally: "normal_if" in tally)  # the first one, but rather none of release 0.14.0
+    count = sum(tally["count"] for tally in tallies)
+    suspect = _repeated_suspect(reason, tallies)
+    largest = suspect or _largest_share(tallies, "shares")
+    assert largest is not None
+    repeats = largest["count"] if reason["per_user"] else count
+    if repeats < reason["repeats"]:
+        return None
+    remedy = reason["remedy"]
+    may_be_normal = bool(reason.get("normal_if")) and suspect is None
+    if may_be_normal:
+        remedy = f"that is normal if {reason['normal_if']}; otherwise {remedy}"
+    age_s = min(tally["age_s"] for tally in tallies)
+    note: dict[str, Any] = {
+        "node": names[0] if len(names) == 1 else None,
+        "kind": reason["kind"],
+        "message": f"{reason['effect']} ({_frequency(count, age_s, names)}); {remedy}",
+        "subject": "",
+        "count": count,
+        "age_s": age_s,
+        "may_be_normal": may_be_normal,
+    }
+    if with_users:
+        note["message"] += _details(largest)
+        note["largest_user"] = largest
+    return note
+
+
+def _repeated_suspect(reason: TallyStatus, tallies: Iterable[TallyStatus]) -> ShareStatus | None:
+    """Return the share of the client that has more cases than a healthy one can have, or None."""
+    suspect = _largest_share(tallies, "suspects")
+    if suspect is None or suspect["count"] < reason["suspect_repeats"]:
+        return None
+    return suspect
 
 
 def _by_kind(nodes: Iterable[NodeStatus]) -> Iterator[tuple[list[str], list[TallyStatus]]]:
@@ -101,14 +122,16 @@ def _by_kind(nodes: Iterable[NodeStatus]) -> Iterator[tuple[list[str], list[Tall
         yield sorted(names[kind]), tallies[kind]
 
 
-def _largest_share(tallies: Iterable[TallyStatus]) -> ShareStatus:
+def _largest_share(tallies: Iterable[TallyStatus], table: Literal["shares", "suspects"]) -> ShareStatus | None:
     counts = Counter[User]()
     latest: dict[User, ShareStatus] = {}
     for tally in sorted(tallies, key=lambda tally: tally["age_s"]):
-        for share in tally["shares"]:
+        for share in tally.get(table, ()):
             user = User(share["realm"], share["authid"], share.get("client_id", ""))
             counts[user] += share["count"]
             latest.setdefault(user, share)
+    if not counts:
+        return None
     user, count = counts.most_common(1)[0]
     return {**latest[user], "count": count}
 

@@ -26,6 +26,8 @@ CLIENTS_SILENT: Final = Reason(
     "clients were disconnected because they answered no ping (`limits.ping_timeout_s`), or missed their keep-alive",
     "check their network, and that they don't block their event loop",
     per_user=True,
+    normal_if="many MQTT devices share a login, and each seldom loses its network",
+    suspect_repeats=3,
 )
 LOGINS_EXPIRED: Final = Reason(
     "logins_expired",
@@ -37,8 +39,9 @@ SESSIONS_REPLACED: Final = Reason(
     "sessions_replaced",
     "clients were disconnected because another one took their session key or MQTT client id",
     "give each client its own",
-    repeats=10,  # clients that share an id reach this soon; one that replaces its own stale connection does not
     per_user=True,
+    normal_if="a client replaces its own stale connection",
+    suspect_repeats=10,  # clients that share an id reach this soon, unless they wait long before they reconnect
 )
 
 
@@ -81,7 +84,7 @@ class Ending(NamedTuple):
     may_retry: bool = False  # a login is refused because its authenticator has crashed
     is_routine: bool = False  # the status does not count it
     disruption: Reason | None = None  # the status counts it under this reason, instead of the one for `cause`
-    client_id: str = ""  # the status counts it for this client, instead of for its whole login
+    client_id: str = ""  # the status suspects this client, instead of its whole login
 
     def audit_fields(self) -> dict[str, str]:
         """Return the reason and message for the audit log, omitting empty ones."""

@@ -15,6 +15,7 @@ from wampha.observe.status.disruption_notes import disruption_notes, tallies_of
 from wampha.observe.status.health import are_clients_affected, cluster_notes
 
 SILENT = Reason("silent", "clients were silent", "check them", per_user=True)
+REPLACED = SILENT._replace(kind="replaced", normal_if="they reconnect", suspect_repeats=4)
 
 
 def process(*names: str) -> NodeStatus:
@@ -72,6 +73,39 @@ def test_tally_of_an_earlier_release_lacks_client_ids() -> None:
     del earlier["disruptions"][0]["shares"][0]["client_id"]
     (note,) = disruption_notes([earlier, process("ann")], with_users=True)
     assert "Largest user: 'ann' in realm 'ann' (3 times)" in note["message"]
+
+
+def test_suspect_adds_up_across_nodes_until_its_cases_expire() -> None:
+    now = 0.0
+    tables = {name: Disruptions(lambda: now) for name in "ab"}
+
+    def replace_on_each_node(*client_ids: str) -> dict[str, Any]:
+        for disruptions in tables.values():
+            for client_id in client_ids:
+                disruptions.add(REPLACED, User("shop", "fleet"), "", "", client_id=client_id)
+        nodes: list[NodeStatus] = [{"name": name, "disruptions": tallies_of(each)} for name, each in tables.items()]
+        (note,) = disruption_notes(nodes, with_users=True)
+        return note
+
+    assert not are_clients_affected([replace_on_each_node("lamp", "door")])
+    note = replace_on_each_node("lamp")
+    assert are_clients_affected([note])
+    assert (note["count"], note["largest_user"]["client_id"], note["largest_user"]["count"]) == (6, "lamp", 4)
+    now = 300.0
+    assert not are_clients_affected([replace_on_each_node("lamp", "door")])
+
+
+def test_tally_of_an_earlier_release_counts_for_the_note_but_has_no_suspects() -> None:
+    disruptions = Disruptions(lambda: 0.0)
+    for _ in range(3):
+        disruptions.add(REPLACED, User("shop", "fleet"), "", "")
+    (tally,) = tallies_of(disruptions)
+    earlier = tally.copy()
+    del earlier["normal_if"], earlier["suspect_repeats"], earlier["suspects"]
+    (note,) = disruption_notes([{"name": "a", "disruptions": [earlier, tally]}], with_users=True)
+    assert (note["largest_user"]["count"], note["may_be_normal"]) == (6, True)
+    (note,) = disruption_notes([{"name": "a", "disruptions": [earlier]}], with_users=True)
+    assert not note["may_be_normal"]
 
 
 def test_backticks_of_a_queued_procedure_are_escaped() -> None:

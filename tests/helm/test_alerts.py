@@ -152,6 +152,10 @@ CAUSES: Final[dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]]] = {
         [{"series": f'up{{job="{JOB}",instance="{name}"}}', "values": "1x60"} for name in "abc"],
     ),
     "WamphaNoLeader": ([series("wampha_raft_has_leader", "0x60")], [series("wampha_raft_has_leader", "1x30 0x1 1x30")]),
+    "WamphaLastCopyAwaited": (
+        [series("wampha_last_copy_awaited", "1x60", voter="router-wampha-2")],
+        [series("wampha_last_copy_awaited", "_x30 1x2 stale", voter="router-wampha-2")],
+    ),
     "WamphaNodeSuspended": (
         [series("wampha_serving", "1x60"), series("wampha_ready", "0x60")],
         [

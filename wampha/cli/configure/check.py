@@ -76,7 +76,7 @@ def check(path: Path | None, cbdir: str | None) -> None:
     host_notes, host_summary = _host_advice(loaded.settings, has_defaults=loaded.defaults.are_applied)
     data_dir = loaded.settings.node.data_dir or "only in memory"
     auths = loaded.settings.auth_sections()
-    for note in (*defaults_notes(loaded), *key_notes(loaded.settings)):
+    for note in (*defaults_notes(loaded), *key_notes(loaded.settings), *_last_copy_advice(loaded.settings)):
         click.echo(escape_controls(note), err=True)  # scripts may expect only the summary for a good file
     for line in (
         *(f"warning: {warning}" for warning in version_warnings()),
@@ -172,6 +172,24 @@ def _host_advice(settings: Settings, *, has_defaults: bool) -> tuple[list[str], 
         "scripts or a reverse proxy use such a name, add it to monitoring.hosts"
     )
     return [note], ""
+
+
+def _last_copy_advice(settings: Settings) -> list[str]:
+    """Return a note if a timer can give up this voter's stored data, unless the file says that this is intended."""
+    cluster = settings.cluster
+    if cluster is None or len(cluster.voters) == 1 or all(each.name != settings.node.name for each in cluster.voters):
+        return []
+    if not settings.node.data_dir:
+        is_useless = cluster.require_intact_majority
+        return ["note: cluster.require_intact_majority has no effect without node.data_dir"] if is_useless else []
+    if "require_intact_majority" in cluster.model_fields_set:
+        return []
+    note = (
+        "note: voters with new or damaged disks wait only a minute for a missing voter, and then give up the "
+        "acknowledged events that only it has, even all. To let them wait, set cluster.require_intact_majority: true "
+        "on all voters; `false` removes this note"
+    )
+    return [note]
 
 
 def _growth_advice(settings: Settings) -> list[str]:

@@ -30,6 +30,13 @@ groups:
         annotations:
           summary: the cluster has no leader, so nodes are suspended and clients cannot subscribe or register
           action: A majority of the voters must run and reach each other on port 8071. Check the pods, NetworkPolicy and DNS. Without node.data_dir, start only enough voters for a majority, and wait until they serve.
+      - alert: WamphaLastCopyAwaited
+        expr: max by (job, voter) (wampha_last_copy_awaited{job="wampha"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "the cluster waits for {{ $labels.voter }}, which may have the only copy of acknowledged events"
+          action: "Start {{ $labels.voter }} with its volume, or repair its link. If its data is gone for good, run wampha accept-loss {{ $labels.voter }} on a waiting voter, and name any other missing voter too. That loses the events that no running voter has."
       - alert: WamphaNodeSuspended
         expr: wampha_serving{job="wampha"} == 0 or (wampha_ready{job="wampha"} == 0 unless wampha_raft_recovering{job="wampha"} == 1)
         for: 1m
@@ -264,7 +271,7 @@ groups:
           summary: "{{ $labels.instance }} has a job queue with due jobs that finishes none"
           action: Run wampha jobs, or open the dashboard's Jobs view. Both name the queue and show its jobs' last errors.
       - alert: WamphaProblem
-        expr: wampha_problems{job="wampha", kind!~"not_ready|config_refused|full|certificate_expires|replication_lag|leader_late|log_lines_lost|link_down|link_detour|link_faulty|slow_clients|callers_slowed|store_exceeds_memory|job_queue_stalled|history_crowded|job_queue_differs|job_delay_ignored|queue_filling|mqtt_settings_differ|expiry_blocked|setting_waits|link_behind|event_too_large|event_too_large_for_link|single_machine|authenticator_overloaded|callee_unresponsive|callee_crashing"} > 0
+        expr: wampha_problems{job="wampha", kind!~"not_ready|last_copy_awaited|config_refused|full|certificate_expires|replication_lag|leader_late|log_lines_lost|link_down|link_detour|link_faulty|slow_clients|callers_slowed|store_exceeds_memory|job_queue_stalled|history_crowded|job_queue_differs|job_delay_ignored|queue_filling|mqtt_settings_differ|expiry_blocked|setting_waits|link_behind|event_too_large|event_too_large_for_link|single_machine|authenticator_overloaded|callee_unresponsive|callee_crashing"} > 0
         for: 2m
         labels: {severity: warning}
         annotations:

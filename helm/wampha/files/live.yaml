@@ -1,4 +1,5 @@
 # Settings that a running node reloads, including all keys below them. Written by `make chart`.
+- /cluster/require_intact_majority
 - /cluster/secret
 - /cluster/tls/mode
 - /cluster/voters

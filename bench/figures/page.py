@@ -1,4 +1,4 @@
-"""Write bench/FIGURES.md, the users' docs/reference/figures.md, the plots and the README's table.
+"""Write bench/FIGURES.md, the users' docs/reference/figures.md and the plots.
 
 Run it with `python -m bench.figures.page`.
 `sections.toml` has the methods. The figures come from `bench/results.jsonl`, and from the runs of the fault tests.
@@ -12,7 +12,7 @@ from typing import Final
 
 import msgspec
 
-from bench.figures import plots, readme, results, summary
+from bench.figures import losses, plots, results, summary
 from bench.figures.results import Figure
 from bench.figures.tables import Tables
 from tests.chaos import report as faults
@@ -21,7 +21,6 @@ from tests.chaos.results import recorded
 ROOT: Final = Path(__file__).parents[2]
 IMAGES: Final = ROOT / "docs" / "images"
 PAGE: Final = ROOT / "bench" / "FIGURES.md"
-README: Final = ROOT / "README.md"
 USERS_PAGE: Final = ROOT / "docs" / "reference" / "figures.md"
 
 
@@ -54,7 +53,7 @@ LAYOUT: Final = msgspec.toml.decode(Path(__file__).with_name("sections.toml").re
 
 
 def files(figures: Sequence[Figure], fault_runs: Sequence[faults.Run]) -> dict[Path, str]:
-    """Return the text of both pages, of each plot and of the README."""
+    """Return the text of both pages and of each plot."""
     runs = [each.run for each in figures if each.run]
     machines = "; ".join(sorted({run.machine for run in runs} - {""}))
     software = ", ".join(sorted({name for run in runs for name in run.software}))
@@ -75,8 +74,7 @@ def files(figures: Sequence[Figure], fault_runs: Sequence[faults.Run]) -> dict[P
         if part.plot_kind:
             made[IMAGES / f"{part.plot}.svg"] = part.draw(figures)
     if failover := [each for each in figures if each.benchmark == "failover"]:
-        made[README] = readme.filled(README.read_text(), failover)
-        made[IMAGES / "failover_losses.svg"] = readme.chart(failover)
+        made[IMAGES / "failover_losses.svg"] = losses.chart(failover)
     return made
 
 

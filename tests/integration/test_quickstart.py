@@ -166,7 +166,7 @@ def test_the_browser_of_the_readme_calls_its_backend_through_a_failover(tmp_path
         pytest.skip(HOW)
 
     def example(language: str) -> str:
-        (code,) = blocks("README.md", language)
+        _excerpt, code = blocks("README.md", language)
         code = re.sub(r", shuffle(=True|: true)", "", code)  # so the kill hits each program
         return re.sub(r"\b808([123])\b", lambda shown: str(cluster.nodes[f"node{shown[1]}"]["ports"][0]), code)
 

@@ -28,7 +28,7 @@ DOCUMENTS = [
     str(path.relative_to(ROOT))
     for path in (
         *sorted(ROOT.glob("*.md")),
-        ROOT / "docs/index.md",
+        *sorted(ROOT.glob("docs/*.md")),
         *sorted((ROOT / "docs").glob("*/*.md")),
         *(ROOT / f"{folder}/README.md" for folder in ("bench", "helm/wampha", "tests")),
         *sorted(ROOT.glob("wampha/**/README.md")),
@@ -87,6 +87,19 @@ def test_the_example_error_in_the_quickstart_is_reported_as_shown(
 @pytest.mark.parametrize("text", blocks("python", README, QUICKSTART, AUTHENTICATION))
 def test_a_documented_program_is_valid_python(text: str) -> None:
     ast.parse(text)
+
+
+@pytest.mark.parametrize("language", ["python", "javascript"])
+def test_the_readme_opens_with_lines_of_its_programs(language: str) -> None:
+    """tests/integration/test_quickstart.py runs those programs."""
+    excerpt, program = blocks(language, README)
+    code = [line for line in excerpt.splitlines() if not line.startswith(("#", "//"))]
+    assert code
+    assert [line for line in code if line not in program] == []
+
+
+def test_the_readme_and_the_manual_start_with_the_same_commands() -> None:
+    assert blocks("console", (ROOT / "docs/index.md").read_text())[0] == blocks("console", README)[0]
 
 
 @pytest.mark.parametrize("document", DOCUMENTS)

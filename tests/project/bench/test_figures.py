@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.figures import page, plots, readme, results, summary
+from bench.figures import page, plots, results, summary
 from bench.figures.results import Figure, Peer, Run, Value
 from bench.figures.tables import Tables, number
 from bench.rig import command
@@ -20,6 +20,7 @@ from wampha.config.defaults import NEWEST
 
 TABLE = REPOSITORY / "bench/programs.toml"
 FIGURES = results.read()
+README = (REPOSITORY / "README.md").read_text()
 CASES_OF_DEFAULTS = ("waits for the disk", "stored on disk")
 
 
@@ -101,16 +102,15 @@ def test_a_sentence_of_the_readme_has_the_figure_of_the_users_page(label: str, p
     ratio = peer.ratio.value if peer.ratio else figure.value / peer.value
     values = {"ours": figure.value, "theirs": peer.value, "ratio": ratio}
     shown = {name: number(summary.two_digits(value)) for name, value in values.items()}
-    assert words.format(**shown) in page.README.read_text()
+    assert words.format(**shown) in README
 
 
 def test_the_readme_admits_figures_without_defaults_and_otherwise_has_both_ratios_to_mosquitto() -> None:
-    text = page.README.read_text()
     quoted = ("scenario-high_load", "scenario-container_size", "restarts-used", "restarts-1gb-small")
-    assert ("without `defaults`" in text) == any(map(_is_recorded_without_defaults, quoted))
+    assert ("without `defaults`" in README) == any(map(_is_recorded_without_defaults, quoted))
     for figure in FIGURES:
         if (figure.benchmark, figure.name) == ("durable", "one node, 1 in flight, µs"):
-            assert f"{number(summary.two_digits(figure.peers[0].ratio.value))} times" in text
+            assert f"{number(summary.two_digits(figure.peers[0].ratio.value))} times" in README
 
 
 @pytest.mark.parametrize(("defaults", "words"), [("none", "without `defaults`."), ("0.12", 'with `defaults: "0.12"`.')])
@@ -137,26 +137,39 @@ def test_the_conclusions_of_the_readme_follow_from_the_failovers() -> None:
     layer = "Planned restart: Wampha, Autobahn with the layer"
     assert [_most(failovers[layer, case]) for case in ("Calls to retry", "Stored events lost")] == [0, 0]
 
-    most = _most(failovers["Crash: Wampha, own client", "Plain events lost"])
-    nats = "Crash: NATS, tuned nats-py"
-    most_of_nats = _most(failovers[nats, "Plain events lost"])
-    assert f"lost at most {most:g}, and NATS {most_of_nats:g}." in page.README.read_text()
-    assert failovers[nats, "Slowest call, s"].value < failovers["Crash: Wampha, own client", "Slowest call, s"].value
+
+def _slowest_call_s(failure: str, setup: str) -> float:
+    key = ("failover", f"{failure}: {setup}", "Slowest call, s")
+    (figure,) = (each for each in FIGURES if (each.benchmark, each.name, each.case) == key)
+    return figure.value
 
 
-def _failovers(setup: str, *, unanswered: int) -> list[Figure]:
-    values = {"Slowest call, s": 2.5, "Slowest stored event, s": 1, "Unanswered calls": unanswered}
-    values |= dict.fromkeys(("Calls to retry", "Stored events lost", "Plain events lost"), 7)
-    names = [f"{failure}: {setup}" for failure in ("Planned restart", "Crash", "Power failure")]
-    return [Figure(name=name, case=case, value=value) for name in names for case, value in values.items()]
+@pytest.mark.parametrize(
+    ("row", "failure", "column", "setup"),
+    [
+        ("restarts", "Planned restart", 3, "default Autobahn"),
+        ("crashes", "Crash", 1, "own client"),
+        ("crashes", "Crash", 2, "Autobahn with the layer"),
+        ("crashes", "Crash", 3, "default Autobahn"),
+        ("loses power", "Power failure", 1, "own client"),
+        ("loses power", "Power failure", 2, "Autobahn with the layer"),
+        ("loses power", "Power failure", 3, "default Autobahn"),
+    ],
+)
+def test_a_cell_of_the_readme_has_the_rounded_time_of_its_failover(
+    row: str, failure: str, column: int, setup: str
+) -> None:
+    (line,) = re.findall(rf"(?m)^\| {row}.*", README)
+    seconds = _slowest_call_s(failure, f"Wampha, {setup}")
+    words = "under a second" if seconds < 1 else f"about {seconds:.0f}&nbsp;s"
+    assert words in line.split(" | ")[column]
 
 
-def test_the_readme_has_a_column_for_each_measured_client_and_shows_unanswered_calls_beside_the_time() -> None:
-    figures = _failovers("Wampha, default Autobahn", unanswered=3) + _failovers("Wampha, own client", unanswered=0)
-    lines = readme.filled("<!-- failover --><!-- end -->", figures).splitlines()
-    assert "| Median of three rounds | Wampha, own client | Wampha, default Autobahn |" in lines
-    assert "| Crash: slowest call | 2.5&nbsp;s | 2.5&nbsp;s, and 3&nbsp;unanswered |" in lines
-    assert "| Crash: slowest stored event | 1&nbsp;s | 1&nbsp;s |" in lines
+@pytest.mark.parametrize("failure", ["Planned restart", "Crash", "Power failure"])
+@pytest.mark.parametrize("peer", ["Crossbar.io, tuned Autobahn", "NATS, tuned nats-py"])
+def test_the_other_products_recover_about_as_fast_as_the_readme_says(failure: str, peer: str) -> None:
+    assert "recover about as fast" in README
+    assert 0.5 < _slowest_call_s(failure, peer) / _slowest_call_s(failure, "Wampha, own client") < 2
 
 
 def test_the_plot_of_a_failover_marks_unanswered_calls_in_the_colour_of_its_legend() -> None:

@@ -11,7 +11,7 @@ import pytest
 
 from tests.released import record
 from tests.support.releases import COMMITS, ROOT
-from tools.docs.lint import OLDER_UPGRADES
+from tools.docs.lint import OLDER_UPGRADES, OLDEST_UPGRADES
 from tools.release.version import CHANGELOG, PLACES, UPGRADING, set_version, versions_in
 from wampha import __version__
 
@@ -50,7 +50,8 @@ def test_the_changelog_has_a_dated_heading_for_each_release() -> None:
 
 
 def test_the_upgrade_page_has_steps_for_each_release_and_the_commits_of_the_unnumbered_ones() -> None:
-    page, numbers = (ROOT / UPGRADING).read_text() + (ROOT / OLDER_UPGRADES).read_text(), [*COMMITS, __version__]
+    page = "".join((ROOT / each).read_text() for each in (UPGRADING, OLDER_UPGRADES, OLDEST_UPGRADES))
+    numbers = [*COMMITS, __version__]
     steps = re.findall(r"^## From (\S+) to (\S+)$", page, flags=re.M)
     assert steps[::-1] == list(pairwise(numbers))
     listed = re.findall(r"^\| (\d\S+) \| (\w+) \|", page, flags=re.M)

@@ -150,7 +150,7 @@ ENTRIES: Final = (
         value="least_busy",
         release="0.12",
         former="Calls follow the registration's policy, and don't [avoid slow and crashing "
-        "instances](shared.md#the-least-busy-instance).",
+        "instances](calls.md#the-least-busy-instance).",
         price="Callees must get their calls in the exact rotation of `roundrobin`.",
     ),
     Entry(
@@ -245,7 +245,7 @@ ENTRIES: Final = (
         value=True,
         release="0.14",
         former="A client library repeats a `repeatable` call until its timeout, even if that call [crashes each "
-        "backend](repetitions.md#a-call-that-ends-its-backend) that runs it.",
+        "backend](calls.md#a-call-that-ends-its-backend) that runs it.",
         price="Callees often lose their connection during a call, as devices on a mobile network do. Or a "
         "deployment ends instances [without a drain](../build/backends.md#deploy-without-failed-calls), so that a long "
         "call can lose three of them. Or an `on_missed` or `sequential` handler makes such calls, and must be retried "

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import contextlib
 import glob
 import importlib.util
 import os
@@ -238,6 +239,24 @@ def startup_problems(program: Program) -> Iterator[tuple[str, str]]:
     for key, name in program.python_names:
         if message := _import_problem(name, directories):
             yield key, message
+
+
+def source_text(component: ComponentSettings) -> str:
+    """Return the text of the component's own modules, without those that they import. Omit unreadable ones.
+
+    A command and an installed package have none.
+    """
+    directories = [*component.python_path, component.directory or "."]
+    texts = []
+    for _, name in component.python_names:
+        source = None
+        search_path: Sequence[Path] = [Path(directory) for directory in directories]
+        for part in name.split(".")[:-1]:
+            source, search_path = _find_module(part, search_path) or (None, [])
+        if source is not None:
+            with contextlib.suppress(OSError):
+                texts.append(source.read_text(errors="replace"))
+    return "\n".join(texts)
 
 
 def _import_problem(name: str, directories: Sequence[str]) -> str | None:

@@ -14,16 +14,17 @@ from wampha.cli.configure.check_calls import call_notes
 from wampha.cli.configure.check_defaults import defaults_notes
 from wampha.cli.configure.check_directory import check_directory
 from wampha.cli.configure.check_large_events import large_event_notes
-from wampha.cli.configure.check_proxies import busy_client_notes
+from wampha.cli.configure.check_proxies import busy_client_notes, unreachable_port_notes
 from wampha.cli.configure.check_tokens import key_notes
 from wampha.cli.escapes import escape_controls
 from wampha.cli.exit_status import CommandFailed
 from wampha.cli.operate.admin import SOCKET_NAME
 from wampha.cli.operate.admin_client import fetch_status
+from wampha.config.auth_components import singleton_advice, unshared_advice
 from wampha.config.crossbar.file import find, is_node_file, node_directory
 from wampha.config.crossbar.load import examine as examine_crossbar
 from wampha.config.json_schema import json_schema
-from wampha.config.load import examine
+from wampha.config.load import Loaded, examine
 from wampha.config.paths import BridgePath
 from wampha.config.schema import Settings
 from wampha.errors import ConfigError
@@ -37,6 +38,10 @@ from wampha.node.store_size import store_notes
 _COMMON_NAMES = (
     'note: auth.tls joins several common names of a certificate, as in "Users,ann". Use that authid in permissions '
     "and principals; a principal with only one of the names refuses the certificate, unless it has its fingerprint"
+)
+_CONVERT_FIRST = (
+    "note: a Crossbar.io file cannot hold the settings that the following notes name. If you need one, first convert "
+    "the file with `wampha convert crossbar-config`"
 )
 _TO_HTTP = ("wampha.components.to_http.Forwarder", "wampha.components.to_http.Callee")
 
@@ -76,7 +81,9 @@ def check(path: Path | None, cbdir: str | None) -> None:
     host_notes, host_summary = _host_advice(loaded.settings, has_defaults=loaded.defaults.are_applied)
     data_dir = loaded.settings.node.data_dir or "only in memory"
     auths = loaded.settings.auth_sections()
-    for note in (*defaults_notes(loaded), *key_notes(loaded.settings), *_last_copy_advice(loaded.settings)):
+    setting_notes = [*_setting_notes(loaded), *host_notes]
+    cluster_notes = [*_last_copy_advice(loaded.settings), *_cluster_notes(loaded.settings)]
+    for note in (*defaults_notes(loaded), *key_notes(loaded.settings), *cluster_notes):
         click.echo(escape_controls(note), err=True)  # scripts may expect only the summary for a good file
     for line in (
         *(f"warning: {warning}" for warning in version_warnings()),
@@ -84,17 +91,33 @@ def check(path: Path | None, cbdir: str | None) -> None:
         *directory_warnings,
         *loaded.remarks,
         *_growth_advice(loaded.settings),
-        *(f"note: {each.message}" for each in memory_only_notes(loaded.settings)),
-        *large_event_notes(loaded.settings),
-        *_mqtt_advice(loaded.settings),
-        *([] if loaded.defaults.are_applied else _changed_behavior_notes(loaded.settings)),
-        *busy_client_notes(loaded.settings, is_crossbar=is_crossbar),
-        *(f"note: {each.message}" for each in store_notes(loaded.settings)),
         *{_COMMON_NAMES for _, auth in auths if auth.tls and (auth.tls.role or auth.tls.type != "static")},
-        *host_notes,
+        *([_CONVERT_FIRST] if is_crossbar and setting_notes else []),
+        *setting_notes,
         f"{path}: OK, {describe(loaded.settings)}; data: {data_dir}{host_summary}",
     ):
         click.echo(escape_controls(line))
+
+
+def _setting_notes(loaded: Loaded) -> list[str]:
+    """Return the notes that advise a setting, which only a file in Wampha's format can hold."""
+    settings = loaded.settings
+    return [
+        *(f"note: {each.message}" for each in memory_only_notes(settings)),
+        *large_event_notes(settings),
+        *_mqtt_advice(settings),
+        *([] if loaded.defaults.are_applied else _changed_behavior_notes(settings)),
+        *busy_client_notes(settings),
+        *(f"note: {each.message}" for each in store_notes(settings)),
+    ]
+
+
+def _cluster_notes(settings: Settings) -> list[str]:
+    """Return notes on the easy mistakes of a new cluster, which its status does not show."""
+    if settings.cluster is None:
+        return []
+    advice = (*singleton_advice(settings), *unshared_advice(settings))
+    return [*unreachable_port_notes(settings), *(f"note: {each}" for each in advice)]
 
 
 def _changed_behavior_notes(settings: Settings) -> list[str]:

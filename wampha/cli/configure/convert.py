@@ -21,6 +21,10 @@ _DEFAULTS_HINT: Final = (
     f'hint: for a cluster, uncomment the line `defaults: "{RECOMMENDED}"` in the result. It turns on data on disk, '
     "backups and faster recovery; `wampha check` lists its changes"
 )
+_GUIDE_HINT: Final = (
+    'hint: for a cluster, follow docs/migrate/crossbar.md, "Convert to a cluster". It adds '
+    f'`defaults: "{RECOMMENDED}"`, which turns on data on disk, backups and faster recovery'
+)
 
 
 @click.group()
@@ -54,7 +58,7 @@ def crossbar_config(source: Path, target: Path | None) -> None:
         conversion = read_and_convert(source, Relocation(source.parent, target.parent) if target else Relocation())
     except ConfigError as error:
         raise CommandFailed(Exit.FAILED, str(error)) from None
-    notes = [*conversion.different, *conversion.cluster_warnings()]
+    notes = [_GUIDE_HINT, *conversion.different, *conversion.cluster_warnings()]
     _write(conversion.text(source.name), target, notes, conversion.missing)
 
 
@@ -78,10 +82,10 @@ def mosquitto_config(source: Path, target: Path | None) -> None:
         text = conversion.text(str(source))
     except ConfigError as error:
         raise CommandFailed(Exit.FAILED, str(error)) from None
-    _write(text, target, conversion.different, conversion.missing)
+    _write(text, target, [_DEFAULTS_HINT, *conversion.different], conversion.missing)
 
 
-def _write(text: str, target: Path | None, different: Collection[str], missing: Collection[str]) -> None:
+def _write(text: str, target: Path | None, notes: Collection[str], missing: Collection[str]) -> None:
     if target is None:
         click.echo(text, nl=False)
     else:
@@ -89,8 +93,7 @@ def _write(text: str, target: Path | None, different: Collection[str], missing: 
             create_private_file(target, text)
         except click.ClickException as error:
             raise CommandFailed(Exit.FAILED, error.message) from None
-    print_note(_DEFAULTS_HINT)
-    for line in different:
+    for line in notes:
         print_note(line)
     for line in missing:
         print_note(f"missing: {line}")

@@ -12,6 +12,7 @@ from collections.abc import Collection, Mapping
 from typing import Any, Final
 
 from wampha.config.components import check_function
+from wampha.config.crossbar.comments import Added
 from wampha.config.crossbar.part import Part
 
 _NOT_IN_A_NAME: Final = re.compile(r"[^A-Za-z0-9_-]+")
@@ -66,7 +67,10 @@ class Functions:
 
     def realms(self) -> list[dict[str, Any]]:
         """Return the private realm for the authenticators, or [] if there are none."""
-        offers = {"uri": "authenticate.*", "allow": {"register": True}}
+        offers = Added(
+            {"uri": "authenticate.*", "allow": {"register": True}},
+            "authenticators of type `function` register in this realm, which no client can join.",
+        )
         return (
             [{"name": self._realm, "roles": [{"name": self._realm, "permissions": [offers]}]}]
             if self._components

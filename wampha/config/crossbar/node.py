@@ -9,8 +9,10 @@ from typing import Any, Final
 import yaml
 
 from wampha.config import consistency, error_messages
+from wampha.config.auth_components import singleton_advice
 from wampha.config.crossbar import mqtt
 from wampha.config.crossbar.authentication import Known
+from wampha.config.crossbar.comments import Added, with_reasons
 from wampha.config.crossbar.components import Components
 from wampha.config.crossbar.endpoints import Relocation
 from wampha.config.crossbar.functions import Functions, Names
@@ -67,12 +69,15 @@ class Conversion:
         return format_path(self.origins.source_path(self.settings, path))
 
     def cluster_warnings(self) -> list[str]:
-        """Return a warning for each component that a cluster may move. A standalone node needs none."""
-        return [
+        """Return warnings on the components that a cluster may move. A standalone node needs none."""
+        moves = [
             f'warning: {self.source_path(("components", index))}: in a cluster, "{component["name"]}" {_MOVES}'
             for index, component in enumerate(self.settings.get("components", ()))
             if component.get("run") == "one"
         ]
+        settings = error_messages.validate(Document("converted", frozen(self.settings)))
+        assert settings is not None, "`convert` has removed all invalid values"
+        return [*moves, *(f"warning: in a cluster, {advice}" for advice in singleton_advice(settings))]
 
     def text(self, source: str) -> str:
         """Return the settings as YAML. A leading comment names the file `source`, and lists the differences."""
@@ -80,7 +85,8 @@ class Conversion:
         for title, notes in (("Missing here", self.missing), ("Different here", self.different)):
             lines += [f"{title}:", *(f"  {line}" for line in notes)] if notes else []
         lines += self.cluster_warnings()
-        return written((*lines, *SUGGESTION), self.settings, Dumper=_Dumper, width=120)
+        text = written((*lines, *SUGGESTION), self.settings, Dumper=_Dumper, width=120)
+        return with_reasons(text, self.settings)
 
 
 class _Dumper(yaml.SafeDumper):
@@ -91,6 +97,7 @@ class _Dumper(yaml.SafeDumper):
 
 
 _Dumper.add_representer(Reference, yaml.SafeDumper.represent_dict)
+_Dumper.add_representer(Added, yaml.SafeDumper.represent_dict)
 
 
 def convert(
@@ -204,7 +211,8 @@ def _add_trusted(realms: list[dict[str, Any]]) -> None:
     everything = {"uri": "*", "allow": dict.fromkeys(ACTIONS, True), "disclose": {"caller": True, "publisher": True}}
     for each in realms:
         if all(role["name"] != _TRUSTED for role in each["roles"]):
-            each["roles"].append({"name": _TRUSTED, "permissions": convert_permissions([everything]).permissions})
+            role = {"name": _TRUSTED, "permissions": convert_permissions([everything]).permissions}
+            each["roles"].append(Added(role, "Crossbar.io has this role in every realm, and allows it everything."))
 
 
 def _remove_invalid(settings: dict[str, Any], notes: Notes) -> None:

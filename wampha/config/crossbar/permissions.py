@@ -10,6 +10,7 @@ text before its star. A role that may call everything may also call the meta pro
 
 from __future__ import annotations
 
+import copy
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import combinations
@@ -17,6 +18,7 @@ from typing import Any, Final, NamedTuple
 
 from pydantic import ValidationError
 
+from wampha.config.crossbar.comments import Added
 from wampha.config.realms import Permission as Stated
 from wampha.config.rules import permission_of
 from wampha.config.section import parse_stars, with_stars
@@ -27,6 +29,10 @@ from wampha.routing.rules.permissions import ACTIONS, Permission, Permissions
 _META: Final = "wamp."
 _COMPONENT: Final = re.compile(r"[a-z0-9][a-z0-9_\-]*")  # Crossbar ignores wildcards with other components
 _NOTHING: Final[Mapping[str, Any]] = {}
+_HIDDEN: Final = (
+    "in Crossbar.io, an exact permission also denies the longer URIs that start with it. Delete this to allow them."
+)
+_META_CALLS: Final = "in Crossbar.io, this role may also call wamp.session.kill and the like. Delete this to deny that."
 
 
 class _Rule(NamedTuple):
@@ -34,7 +40,7 @@ class _Rule(NamedTuple):
 
     match: str
     uri: str  # without stars
-    stated: Mapping[str, Any]  # in Wampha's format
+    stated: dict[str, Any]  # in Wampha's format
 
     @property
     def allow(self) -> Mapping[str, bool]:
@@ -48,7 +54,7 @@ class Converted(NamedTuple):
     differences: list[str]  # decisions that differ from Crossbar; each message follows the role's name
 
 
-def convert_permissions(stated: Iterable[Mapping[str, Any]]) -> Converted:
+def convert_permissions(stated: Iterable[dict[str, Any]]) -> Converted:
     """Return Wampha permissions that decide as Crossbar does, and messages about the differences that were found.
 
     Each input has Wampha's format, with `uri`, `allow`, and optionally `match` and `disclose`.
@@ -85,7 +91,7 @@ def _register_difference(permissions: Permissions, patterns: Iterable[Permission
 class _Rules:
     """A model of how Crossbar looks up a role's permissions."""
 
-    def __init__(self, stated: Iterable[Mapping[str, Any]]) -> None:
+    def __init__(self, stated: Iterable[dict[str, Any]]) -> None:
         self.plain: Final[dict[str, _Rule]] = {}  # exact and prefix permissions, by their text
         self.wild: Final[dict[str, _Rule]] = {}  # wildcards, by the text before the first star
         for each in stated:
@@ -110,7 +116,7 @@ class _Rules:
             if uri.startswith(".") or (not uri and rule.match != PREFIX):
                 continue  # no URI can match it
             if rule.match == PREFIX:
-                yield dict(rule.stated)
+                yield copy.copy(rule.stated)  # keeps the reason of an `Added`
                 continue
             if not uri.endswith("."):
                 exact = {**rule.stated, "uri": uri}
@@ -119,7 +125,7 @@ class _Rules:
                 yield exact
             hides_grant = any(self._allowed_below(uri[:-1]).values())
             if hides_grant and "*" not in uri:
-                yield {**_prefix(uri, rule.stated), "allow": {}}
+                yield Added({**_prefix(uri, rule.stated), "allow": {}}, _HIDDEN)
 
     def wildcard_permissions(self) -> Iterator[dict[str, Any]]:
         """Yield the wildcard permissions that have an effect in Crossbar."""
@@ -168,7 +174,7 @@ class _Rules:
         rule = self._longest(_META)
         if rule is None or rule.uri == _META or not self._allowed_below(_META).get("call"):
             return None
-        return {**rule.stated, **_prefix(_META, rule.stated)}
+        return Added({**rule.stated, **_prefix(_META, rule.stated)}, _META_CALLS)
 
     def allowed(self, uri: str) -> frozenset[str]:
         """Return the actions that Crossbar allows on a URI."""

@@ -70,4 +70,5 @@ def test_the_named_line_is_valid_in_a_converted_file_and_removes_the_note(tmp_pa
 def test_a_crossbar_file_must_be_converted_first(tmp_path: Path) -> None:
     endpoint = {"type": "twisted", "server_string": "haproxy:tcp:8080"}
     (note,) = notes(tmp_path, conversion.node({**conversion.WEB, "endpoint": endpoint}))
-    assert "convert the file" in note
+    output = CliRunner().invoke(check, [str(tmp_path / "checked.json")]).output
+    assert output.index("first convert the file") < output.index(note)

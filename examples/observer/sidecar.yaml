@@ -1,5 +1,5 @@
 # An application with an observer in each pod, for the Helm release `router` in the same namespace.
-# docs/migrate/high-availability.md has the steps.
+# README.md has the steps.
 apiVersion: apps/v1
 kind: StatefulSet   # A node's certificate must contain its name, so the pods need fixed names.
 metadata: {name: app}

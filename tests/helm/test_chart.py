@@ -449,7 +449,7 @@ def test_the_first_commands_of_the_readme_give_the_values_of_the_manual() -> Non
     commands = blocks("helm/wampha/README.md", "console")[0]
     assert re.findall(r" -f (\S+)", commands) == [f"helm/wampha/{PRODUCTION.name}"]
     objects = render(production_values({"observers": {"replicas": 1}}))
-    limits = yaml.safe_load(blocks("docs/operate/production.md", "yaml")[0])["limits"]
+    limits = yaml.safe_load("".join(blocks("docs/operate/production.md", "yaml")))["limits"]
     del limits["address_connections_max"]  # a Service can give all clients one address
     assert configuration(objects)["limits"] == limits
     profile = configuration(objects)["defaults"]

@@ -251,7 +251,7 @@ def test_the_renewal_hook_copies_both_files_and_then_reloads(tmp_path: Path) -> 
 def test_the_files_of_other_routers_are_checked_and_converted(tmp_path: Path) -> None:
     crossbar, mosquitto = tmp_path / "crossbar", tmp_path / "mosquitto"
     shutil.copytree(ROOT / "packaging/image/node", crossbar / ".crossbar")
-    for line in lines_with("migrate/crossbar", "wampha c"):
+    for line in lines_with("migrate/crossbar", "wampha c.* .crossbar/"):
         output_of(line, crossbar)
     assert [realm.name for realm in load(crossbar / "config.yaml", {}).realms] == ["realm1"]
     mosquitto.mkdir()

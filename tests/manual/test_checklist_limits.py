@@ -10,7 +10,7 @@ from wampha.limits import Limits
 
 
 def test_a_devices_burst_of_its_largest_messages_fits_a_backends_queue() -> None:
-    (text,) = blocks("docs/operate/production.md", "yaml")
+    text = "".join(blocks("docs/operate/production.md", "yaml"))
     page = yaml.safe_load(text)
     (realm,) = page["realms"]
     (device,) = (role for role in realm["roles"] if role["name"] == "device")

@@ -49,6 +49,7 @@ RUN_BY: Final = {
     "build/offline": "integration/packages/frameworks/test_editor.py",
     "build/tracing": "integration/packages/test_tracing.py",
     "operate/load-balancers": "integration/proxies.py",
+    "migrate/crossbar": "dropin/test_cluster_guide.py",
     "migrate/high-availability": "endurance/watches/buildbot.py",
     "migrate/mosquitto": "integration/mqtt/mosquitto/test_converted.py",
 }
@@ -57,6 +58,7 @@ VARIABLES: Final = {
     **dict.fromkeys(("WAMPHA_SECRET", "BACKEND_TICKET", "WEB_TICKET"), "0123456789abcdef"),
     **dict.fromkeys(("ALICE_HASH", "BOB_HASH"), HASH),
 }
+STARTED_ELSEWHERE: Final = ("# per node", "token.secret", "NODE_NAME", "# add this line", "builtin:json-schema")
 ADDRESS: Final = r'\bdocs/([\w/-]+\.md)(?:#([\w-]+)|, "(\w[^"]*)")?'
 
 
@@ -114,7 +116,7 @@ def completed(shown: dict[str, Any]) -> dict[str, Any]:
     return whole
 
 
-@pytest.mark.parametrize("code", in_language("yaml", but=("# per node", "builtin:json-schema")))
+@pytest.mark.parametrize("code", in_language("yaml", but=STARTED_ELSEWHERE))
 def test_a_configuration_loads(directory: Path, code: str) -> None:
     """Integration tests start the configurations that this test omits."""
     (directory / "config.yaml").write_text(yaml.safe_dump(completed(yaml.safe_load(code))))

@@ -142,8 +142,6 @@ def check_kubectl(words: list[str], page: str) -> None:
         check(shlex.join(words[words.index("--") + 1 :]), page)
     elif words[0] == "port-forward":
         assert f"}}{words[-1]}{{" in read("helm/wampha/templates/_helpers.tpl"), f"the chart has no port {words[-1]}"
-    elif words[0] in ("create", "apply"):
-        assert page in read("tests/helm/kubernetes/test_sidecar.py"), "no test runs this command"
     else:
         assert words[:2] in (["describe", "pod"], ["rollout", "restart"]), "add a check for this command"
 
@@ -210,6 +208,7 @@ CHECKS: Final[dict[str, Callable[[list[str], str], None]]] = {
 RUN_BY: Final = {
     **dict.fromkeys(("mkdir", "cp", "cd", ".", "pytest"), "test_quickstart.py"),
     **dict.fromkeys(("openssl", "mosquitto_pub", "install"), "test_main_path_examples.py"),
+    "haproxy": "../dropin/test_cluster_guide.py",
     **dict.fromkeys(("npm", "npx", "export"), "packages/frameworks/test_runtimes.py"),
 }
 

@@ -86,7 +86,7 @@ class Fleet(FileSite):
 
 
 def _sections(logins: dict[str, str]) -> dict[str, Any]:
-    checklist = yaml.safe_load(blocks("docs/operate/production.md", "yaml")[0])
+    checklist = yaml.safe_load("".join(blocks("docs/operate/production.md", "yaml")))
     (checked_realm,) = checklist["realms"]
     limits = {role["name"]: role.get("limits", {}) for role in checked_realm["roles"]}
     roles = [{**USER, "name": name, "limits": limits[name]} for name in ("backend", "user", "device")]

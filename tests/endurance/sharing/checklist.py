@@ -11,6 +11,7 @@ from click.testing import CliRunner
 
 from tests.chaos.nodes import HostNode
 from tests.endurance.cluster import FeatureCluster
+from tests.support.manual import blocks
 from tools.docs.commands import command_at
 from wampha.cli.configure import certs
 
@@ -33,7 +34,7 @@ def apply(cluster: FeatureCluster) -> None:
     """Configure the nodes. They keep their addresses, and the realm and listener by which the driver watches them."""
     _create_files(cluster)
     for node in cluster:
-        page = _example("operate/production.md")
+        page = _checklist()
         del page["defaults"]  # the page names a profile only after its release
         _place(cluster, node, page)
         (realm,) = page["realms"]
@@ -48,13 +49,16 @@ def apply(cluster: FeatureCluster) -> None:
 
 def apply_limits(node: HostNode) -> None:
     """Give a node only the checklist's limits. It keeps its listeners and roles."""
-    page = _example("operate/production.md")
+    page = _checklist()
     node.settings["limits"] |= page["limits"]
 
 
 def _example(page: str) -> Section:
-    text = re.findall(r"^```yaml\n(.*?)^```$", (_DOCS / page).read_text(), flags=re.MULTILINE | re.DOTALL)[0]
-    return dict(yaml.safe_load(text))
+    return dict(yaml.safe_load(blocks(f"docs/{page}", "yaml")[0]))
+
+
+def _checklist() -> Section:
+    return dict(yaml.safe_load("".join(blocks("docs/operate/production.md", "yaml"))))
 
 
 def _create_files(cluster: FeatureCluster) -> None:

@@ -32,7 +32,7 @@ def deploy_application(release: Release, observer_image: str) -> None:
     pod["containers"][0] |= {"image": IMAGE, "command": ["python3", "-c", program]}
     pod["initContainers"][0]["image"] = observer_image
     (release.directory / "sidecar.yaml").write_text(yaml.safe_dump(manifest))
-    (commands,) = (each for each in blocks("docs/migrate/high-availability.md", "console") if "kubectl" in each)
+    (commands,) = blocks("examples/observer/README.md", "console")
     release.shell(re.sub(r"(?m)^\$ ", "", commands))
 
 

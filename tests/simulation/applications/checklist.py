@@ -17,7 +17,7 @@ PAGE = releases.ROOT / "docs" / "operate" / "production.md"
 
 def read_limits() -> Changes:
     """Return the limits of the node and of the role `user`, and the settings of the procedures that users call."""
-    example = re.findall(r"^```yaml\n(.*?)^```$", PAGE.read_text(), flags=re.MULTILINE | re.DOTALL)[0]
+    example = "".join(re.findall(r"^```yaml\n(.*?)^```$", PAGE.read_text(), flags=re.MULTILINE | re.DOTALL))
     file = yaml.safe_load(example)
     del file["limits"]["message_special_values_max"]  # 0.13.0 lacks it, and no application sends such values
     (realm,) = file["realms"]

@@ -55,7 +55,7 @@ def prepare(project: Path, cluster: Cluster) -> None:
     principals = {name: {"ticket": "demo", "role": role} for name, role in ROLES.items()}
     for node in cluster:
         node.settings["realms"] += yaml.safe_load(blocks(GUIDE, "yaml")[0])["realms"]
-        node.settings["limits"] = yaml.safe_load(blocks("docs/operate/production.md", "yaml")[0])["limits"]
+        node.settings["limits"] = yaml.safe_load("".join(blocks("docs/operate/production.md", "yaml")))["limits"]
         node.settings["listeners"][0]["auth"]["ticket"] = {"principals": principals}
     connect = CONNECT.replace("URLS", json.dumps([node.url for node in cluster]))
     own = {"keeper.mjs": connect + BACKEND, "index.html": f'<script type="module">{connect}{PAGE}</script>'}

@@ -93,6 +93,18 @@ def test_tables_look_the_same_whatever_remains_to_be_removed(disposal: DeferredC
     assert pending
 
 
+def test_a_snapshot_keeps_the_routes_of_a_node_that_dies_while_it_is_written(disposal: DeferredCleanup) -> None:
+    lazy, dead = machine(), Incarnation("a", 1)
+    log = [Up(dead, (), "", ""), *(AddRoute(dead, number, "r", "exact", f"a.{number}") for number in range(1, 11))]
+    for index, command in enumerate(log, 1):
+        lazy.execute(index, command)
+    expected = lazy.snapshot()
+    encoder = lazy.begin_snapshot()
+    lazy.execute(20, Leave(dead))
+    assert disposal, "the routes were not abandoned"
+    assert list(iter(encoder.piece, None)) == expected
+
+
 def test_rows_share_their_equal_parts_and_a_death_leaves_the_removal_for_later(disposal: DeferredCleanup) -> None:
     lazy, dead, other = machine(), Incarnation("a", 1), Incarnation("b", 2)
     joins = tuple(Join(each, "r", "me", "".join("user"), "", "", Transport("".join("tcp"))) for each in (1, 2))

@@ -240,6 +240,13 @@ class TestReceivedSnapshots:
         assert bench.log() == [(29, 1), (30, 1)]
         assert (bench.engine.applied, bench.engine.committed, bench.engine.installed) == (30, 30, 1)
 
+    def test_a_snapshot_from_a_leader_of_an_earlier_term_is_ignored(self) -> None:
+        bench = Bench()
+        bench.append(2, (1, 0), (2, 2))
+        bench.snapshot(1, 30, b"table")
+        assert (bench.restored, bench.taken(Taken)) == ([], [])
+        assert bench.log() == [(1, 0), (2, 2)]
+
     def test_an_incomplete_snapshot_changes_nothing_and_does_not_block_entries(self) -> None:
         bench = Bench()
         bench.append(1, (1, 0), (2, 1), (3, 1), commit=2)

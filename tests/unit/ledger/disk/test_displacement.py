@@ -682,6 +682,21 @@ def test_a_failing_rescue_advises_a_backup(tmp_path: Path) -> None:
     node.end()
 
 
+def test_a_directory_that_is_deleted_after_a_failed_write_needs_a_rescue(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    node = IdleNode(data)
+    with pytest.MonkeyPatch.context() as patches:
+        patches.setattr(data_directory, "sync_data", Mock(side_effect=OSError(errno.EIO, "Input/output error")))
+        node.keep(retained(2, "com.h.2"))
+        node.journal.sync(node.index)
+        node.retry()
+        assert "Input/output error" in node.problem() and "wampha backup" not in node.problem()
+        shutil.rmtree(data)
+        soon(lambda: "cannot write it again: Input/output error; run `wampha backup`" in node.problem())
+    node.end()
+    assert stored(data) == [1, 2]
+
+
 def test_a_node_creates_the_deleted_target_of_a_symbolic_link_again(tmp_path: Path) -> None:
     target = tmp_path / "target"
     target.mkdir()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from threading import Event, current_thread
 from unittest.mock import Mock
 
 import pytest
@@ -43,6 +44,29 @@ def test_the_last_of_many_lists_is_written_in_format_1(tmp_path):
         file.save(VoterList(1, 1, number, STORED.voters))
     file.save(STORED)
     file.close()
+    assert [path.read_bytes() for path in tmp_path.iterdir()] == [CHECKED]
+
+
+def test_a_list_that_arrives_during_a_write_waits_for_the_same_thread(tmp_path, monkeypatch):
+    """Two threads would share one temporary file, and the older list could win."""
+    file = VoterListFile(tmp_path, "a", "demo")
+    has_begun, may_end, writers = Event(), Event(), []
+    replace = file._replace
+
+    def replace_slowly(content):
+        writers.append(current_thread())
+        has_begun.set()
+        assert may_end.wait(30)
+        replace(content)
+
+    monkeypatch.setattr(file, "_replace", replace_slowly)
+    file.save(VoterList(1, 1, 1, STORED.voters))
+    assert has_begun.wait(30)
+    file.save(STORED)
+    may_end.set()
+    writers[0].join(30)
+    file.close()
+    assert writers == [writers[0], writers[0]]
     assert [path.read_bytes() for path in tmp_path.iterdir()] == [CHECKED]
 
 

@@ -16,7 +16,7 @@ from tests.support.wampclient import INVOCATION, PUBLISH, PUBLISHED, REGISTER, W
 _SLEEPER: Final[dict[str, Any]] = {"name": "asleep", "clean": False, "session_expiry": 86_400}
 _REQUESTS: Final = {1: EVENT, 2: JOB}  # request id -> the kind that it publishes
 _ANSWER_S: Final = 2.0
-_DISPATCH_S: Final = 3.0  # a new dispatcher of jobs may wait for 2 s
+_DISPATCH_S: Final = 15.0  # after a death, the dispatcher may keep jobs for 10 s, for workers that return
 
 
 class Publisher(NamedTuple):
@@ -88,8 +88,9 @@ class Clients:
     def _run_jobs(self, node: str) -> list[str]:
         session, got = self._cluster.session(node, resumable=False)
         session.send([REGISTER, 1, {}, QUEUE["call"]])
-        values = []
-        while self._cluster.run(_DISPATCH_S, lambda: bool(got)):
+        owed = self._receipts[JOB].acknowledged()
+        values: list[str] = []
+        while self._cluster.run(0.1 if owed.issubset(values) else _DISPATCH_S, lambda: bool(got)):
             message = got.pop(0)
             if message[0] == INVOCATION:
                 values.append(message[4][1])

@@ -15,6 +15,7 @@ from tests.simulation.nodes.disks import FastDirectory
 from wampha.ledger.disk.journal_file import FILE
 
 MACHINES: Final = ("v0", "v1", "v2", "v3", "v4")
+_SETTLE_S: Final = 1.0
 _TAIL_BYTES: Final = 30  # they lie in a journal's last record
 
 
@@ -26,10 +27,15 @@ class Directory(NamedTuple):
 
 
 class FragileCluster(Cluster):
-    """A serving cluster of three or five of the `MACHINES`."""
+    """A serving cluster of three or five of the `MACHINES`.
+
+    A replaced directory may return at any time. A copy of a directory that stays in use may return only after `settle`,
+    because no voter can recognize it before the next run is on the peers' disks (protocol rule 551).
+    """
 
     def __init__(self, seed: int = 1, voters: int = 3) -> None:
-        self.former: dict[str, list[Directory]] = {name: [] for name in MACHINES}  # machine -> its ended runs
+        self._former: dict[str, list[Directory]] = {name: [] for name in MACHINES}  # machine -> those that may return
+        self._recent: dict[str, list[Directory]] = {name: [] for name in MACHINES}  # machine -> its other ended runs
         super().__init__(seed, voters, SYNCED)
         self.members = list(self.voters)  # during a change, the voters of both lists
         self.names = list(MACHINES)
@@ -63,7 +69,7 @@ class FragileCluster(Cluster):
         self.crash(name, power=power)
         self.mend_disk(name)
         files = {path.name: path.read_bytes() for path in self.data_dir(name).glob("*")}
-        self.former[name].append(Directory(deepcopy(self.disks[name]), files))
+        self._recent[name].append(Directory(deepcopy(self.disks[name]), files))
 
     def switch_on(self, name: str) -> None:
         """Start a node, or let a paused one continue."""
@@ -80,7 +86,7 @@ class FragileCluster(Cluster):
 
     def wipe(self, name: str) -> None:
         self.note(f"{name} gets an empty disk")
-        self._install(name, Directory(Disk(), {}))
+        self._replace(name, Directory(Disk(), {}))
 
     def flip_bit(self, name: str) -> None:
         """Flip a bit in the journal, often in its last record. A node would refuse a damaged first line."""
@@ -94,21 +100,32 @@ class FragileCluster(Cluster):
         journal.data[offset] ^= 1 << self.chance.randrange(8)
 
     def return_to_former_run(self, name: str) -> None:
-        """Replace the directory by that of an earlier run, or by an empty one if this was the first run."""
-        earlier = self.former[name][:-1]
-        if not earlier:
+        """Replace the directory by that of an earlier run, or else by an empty one."""
+        if not self._former[name]:
             self.wipe(name)
             return
-        number = self.chance.randrange(len(earlier))
-        self.note(f"{name} gets the directory of its run {number + 1}")
-        self._install(name, earlier[number])
+        number = self.chance.randrange(len(self._former[name]))
+        self.note(f"{name} gets its former directory {number + 1} of {len(self._former[name])}")
+        self._replace(name, self._former[name][number])
 
     def boot_former_machine(self, name: str) -> None:
         """Start the machine TWIN with this name, and with the directory of one of its ended runs."""
         self.note(f"a former machine of {name} boots")
         self.replaced = name
-        self._install(TWIN, self.chance.choice(self.former[name]))
+        self._install(TWIN, self.chance.choice(self._former[name]))
         self.start(TWIN)
+
+    def settle(self) -> None:
+        """Let a healthy cluster run for a moment. The directories of the voters' ended runs may then return."""
+        self.run(_SETTLE_S)
+        for name in self.voters:
+            self._former[name] += self._recent[name]
+            self._recent[name].clear()
+
+    def _replace(self, name: str, directory: Directory) -> None:
+        self._former[name] += self._recent[name][-1:]
+        self._recent[name].clear()
+        self._install(name, directory)
 
     def _install(self, name: str, directory: Directory) -> None:
         self.disks[name] = deepcopy(directory.disk)

@@ -14,6 +14,7 @@ from wampha.ledger.founding.bootstrap import LONG_WAIT_S
 _SHORT_S: Final = (0.3, 1, 3, 7, 9)
 _LONG_S: Final = {LONG_WAIT_S + 10: 90, 2 * LONG_WAIT_S + 10: 8, 5 * LONG_WAIT_S + 10: 2}  # absence -> its share
 _LEASE_S: Final = 2.0  # a partitioned node may serve for this long
+_LOOK_S: Final = 0.1  # so the next fault can hit a voter that has just got its vote
 _HEAL_S: Final = 30.0  # less than LONG_WAIT_S, so no timer may be needed once all voters run
 
 
@@ -59,6 +60,8 @@ class Schedule:
             self._clients.collect()
             is_healthy = number == rounds - 1 or draw.random() < 0.6
             self._repair(waits=is_healthy)
+            if is_healthy and draw.random() < 0.7:
+                self._cluster.settle()
         self._publish()
         self._clients.check(draw.choice(self._cluster.voters))
 
@@ -87,9 +90,12 @@ class Schedule:
         cluster = self._cluster
         *minority, name = sorted(self._draw.sample(cluster.voters, len(cluster.voters) // 2 + 1))  # the last one dials
         cluster.switch_off(name)
-        if self._draw.random() < 0.5:
+        has_new_disk = self._draw.random() < 0.6
+        if has_new_disk:
             cluster.wipe(name)
         self._repair(waits=True)
+        if not has_new_disk:
+            cluster.settle()
         cluster.split([TWIN, *minority])
         for other in self._some(minority):
             cluster.switch_off(other, power=self._draw.random() < 0.5)
@@ -130,11 +136,11 @@ class Schedule:
             cluster.run(self._draw.uniform(0, 4))
             return
         cluster.run(0.5)
-        for _ in range(round(_HEAL_S / 0.5)):
+        for _ in range(round(_HEAL_S / _LOOK_S)):
             if all(map(cluster.is_ready, cluster.voters)) and cluster.has_wanted_voters():
                 self._note_progress()
                 return
-            cluster.run(0.5)
+            cluster.run(_LOOK_S)
         reasons = {name: cluster.describe(name) for name in cluster.members}
         raise AssertionError(f"the faults ended {_HEAL_S:.0f} s ago: {reasons}")
 

@@ -209,7 +209,7 @@ class State(Frame, frozen=True, tag=5):
     position: tuple[Count, Count] | None = None  # of its stored data (rule 61); None without journal and data
     intact: bool = False  # it has stored data, and that is not damaged
     highest_generation: Count = 0  # that it has stored or pledged
-    waited: bool = False  # it has had no leader for a minute (rule 63)
+    waited: bool = False  # it has had no leader for a minute, and need not wait longer (rules 63, 550)
     progress: Count = 0  # rises while the founding that it pledged to advances (rule 65)
     ready: bool = False  # it has written the initial data of that cluster
     origin: tuple[str, Count, Count] | None = None  # its cluster's founder, and the position of that founder's data

@@ -25,7 +25,7 @@ from wampha.ledger.disk.lineage import UNKNOWN, Lineage
 from wampha.ledger.disk.storage import Storage
 from wampha.ledger.disk.stored_data import NO_DATA, Position, cluster_id, generation_of, next_generation
 from wampha.ledger.founding import data_reports, survivor
-from wampha.ledger.founding.data_choice import FoundingObstacle, States, choose_data, is_majority
+from wampha.ledger.founding.data_choice import States, is_majority
 from wampha.ledger.founding.data_reports import gives_way, lineage_of
 from wampha.ledger.founding.free_voters import FreeVoters
 from wampha.ledger.founding.host import BootstrapHost
@@ -298,19 +298,12 @@ class Bootstrap:
         """
         if not isinstance(self.state, Free) or found.life != self._life.id:
             return
-        if found.cluster == cluster or found.lineage is None or self._is_premature(voter, now):
+        if found.cluster == cluster or found.lineage is None:
             return
         proposal = Proposal(found.cluster, voter, Position(*found.position), found.lineage)
         if self._life.storage.accepts(generation_of(proposal.cluster), proposal.position, proposal.lineage):
             self._begin_pledge(Pledged(self._life, proposal, now))
             self._life.host.send(voter, self._report(cluster, now))
-
-    def _is_premature(self, founder: str, now: float) -> bool:
-        """Return True if a founder without the setting may have stopped waiting for the last copy (rule 550)."""
-        states = {voter: state for voter, state in self.voter_states(now).items() if state.recovering}
-        if self._runs.stored is None or (founder in states and states[founder].runs is not None):
-            return False
-        return founder not in states or choose_data(states, self._context.voters).wait is FoundingObstacle.LAST_COPY
 
     def on_initial_data(self, voter: str, message: Piece | Taken, now: float) -> None:
         """Handle a message of the transfer that copies stored data to a new cluster's voters (protocol rule 65)."""
@@ -392,7 +385,8 @@ class Bootstrap:
 
     def voter_states(self, now: float) -> dict[str, State]:
         """Return the `State` frame of this voter, and of each voter that has sent one recently, by voter name."""
-        return {**self._reports.fresh(now), self._context.name: self._report(self._cluster, now)}
+        own = msgspec.structs.replace(self._report(self._cluster, now), waited=self._has_waited(now))
+        return {**self._reports.fresh(now), self._context.name: own}
 
     def waiting_reason(self, now: float) -> str | None:
         """Return a message for the operator if no cluster can serve yet although a majority runs, or else None.
@@ -499,6 +493,8 @@ class Bootstrap:
         excused: tuple[str, ...] = ()
         if isinstance(self.state, Free) and uptime_s <= self._context.timing.grace_s:
             excused = self.state.excused
+        runs = self._runs.stored
+        allows_timer = runs is None or bool(storage.given_up)  # a founder of release 0.14.0 knows only that (rule 550)
         return State(
             life=self._life.id,
             recovering=self.recovering,
@@ -508,7 +504,7 @@ class Bootstrap:
             position=storage.position,
             intact=storage.intact,
             highest_generation=storage.highest_generation,
-            waited=self._has_waited(now),
+            waited=allows_timer and self._has_waited(now),
             progress=pledge.progress if pledge else 0,
             ready=has_data and not storage.writing,
             origin=None if self.recovering else self.origin,
@@ -523,7 +519,7 @@ class Bootstrap:
             excused=excused,
             standalone_ms=storage.standalone_ms,
             began_ms=storage.offer.began_ms,
-            runs=self._runs.stored,
+            runs=runs,
             announced_run=self._runs.announced if self.recovering else 0,
             given_up=storage.given_up,
         )

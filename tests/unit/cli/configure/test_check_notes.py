@@ -93,3 +93,30 @@ def test_a_new_file_with_a_bridge_gets_no_note(tmp_path: Path) -> None:
     output = CliRunner().invoke(check, [str(file)]).stdout
     assert "note:" not in output
     assert output.endswith("a.data\n")
+
+
+@pytest.mark.parametrize(
+    ("profile", "node", "stated", "expected"),
+    [
+        ("0.14", {}, {}, "wait only a minute"),
+        ("0.14", {}, {"require_intact_majority": False}, None),
+        ("0.14", {}, {"voters": VOTERS}, None),
+        ("0.14", {"name": "observer"}, {"advertise": "localhost:8079"}, None),
+        ("0.15", {}, {}, None),
+        ("0.15", {"data_dir": None}, {}, None),
+        ("0.15", {"data_dir": None}, {"require_intact_majority": True}, "no effect without node.data_dir"),
+    ],
+)
+def test_check_says_what_the_timer_can_cost(
+    tmp_path: Path, profile: str, node: Any, stated: Any, expected: str | None
+) -> None:
+    voters = [{"name": name, "address": f"localhost:{port}"} for port, name in enumerate("abc", 8071)]
+    cluster = {**CLUSTER, "voters": voters, **stated}
+    file = tmp_path / "a.yaml"
+    file.write_text(
+        json.dumps(client_settings(8080) | {"defaults": profile, "node": {"name": "a", **node}, "cluster": cluster})
+    )
+    result = CliRunner().invoke(check, [str(file)])
+    assert result.exit_code == 0, result.output
+    notes = [line for line in result.stderr.splitlines() if "require_intact_majority" in line]
+    assert [expected in note for note in notes] == ([True] if expected else [])

@@ -134,3 +134,55 @@ def test_the_choice_of_some_of_five_voters(name: str) -> None:
     states, founder, wait = OF_FIVE[name]
     chosen = choose_data(dict(zip("abcde", states, strict=False)), tuple("abcde"))
     assert (chosen.founder, chosen.wait) == (founder, wait)
+
+
+# ---- with `cluster.require_intact_majority` (rules 550-554)
+
+RUNS = {"a": 5, "b": 5, "c": 5}
+STRICT = voter(OURS, 10, 50, runs=RUNS)
+STRICT_NEW = replace(NEW, runs={})
+WITNESS = replace(STRICT, runs={**RUNS, "b": 6})
+LAST_COPY = {  # the states of a, b and c; whether they wait for c even after W
+    "intact majority": ((STRICT, STRICT), False),
+    "new disk": ((STRICT, STRICT_NEW), True),
+    "damaged journal": ((STRICT, replace(STRICT, intact=False)), True),
+    "first start": ((STRICT_NEW, STRICT_NEW), True),
+    "only one has the setting": ((voter(OURS, 10, 50), STRICT_NEW), True),
+    "superseded directory": ((WITNESS, STRICT), True),
+    "directory from before the setting": ((STRICT, replace(STRICT, runs={})), True),
+    "its own run is the latest": ((STRICT, WITNESS), False),
+    "rolled back to an earlier release": ((STRICT, voter(OURS, 10, 50)), False),
+    "given up": ((STRICT, replace(STRICT_NEW, given_up=("c",))), False),
+    "another one given up": ((STRICT, replace(STRICT_NEW, given_up=("a",))), True),
+    "backup": ((replace(BACKUP, runs={}), STRICT_NEW), False),
+}
+
+
+@pytest.mark.parametrize("case", LAST_COPY)
+def test_no_timer_ends_the_wait_for_the_last_copy(case: str) -> None:
+    states, waits = LAST_COPY[case]
+    assert choice(*states, None, waited=True).wait is (FoundingObstacle.LAST_COPY if waits else None)
+
+
+def test_a_foreign_volume_supersedes_no_directory() -> None:
+    assert choice(STRICT, STRICT, voter(THEIRS, 20, 9, runs=dict.fromkeys(VOTERS, 9))).is_confirmed
+
+
+ALONE = voter(Lineage(alone=True), 0, 50, runs={})
+LOSSES = {  # the states of a, b and c; whether the founder reports a possible loss
+    "one lost disk": ((STRICT, STRICT, STRICT_NEW), False),
+    "two lost disks": ((STRICT, STRICT_NEW, STRICT_NEW), True),
+    "two lost disks, without the setting": ((voter(OURS, 10, 50), NEW, NEW), False),
+    "first start": ((STRICT_NEW, STRICT_NEW, STRICT_NEW), False),
+    "a voter given up": ((STRICT_NEW, replace(STRICT_NEW, given_up=("c",)), None), True),
+    "all journals removed": ((STRICT_NEW, STRICT_NEW, replace(EMPTIED, runs={})), True),
+    "growth": ((ALONE, STRICT_NEW, STRICT_NEW), False),
+    "growth with a damaged journal": ((replace(ALONE, intact=False), STRICT_NEW, STRICT_NEW), True),
+    "backup": ((BACKUP, STRICT_NEW, STRICT_NEW), False),
+}
+
+
+@pytest.mark.parametrize("case", LOSSES)
+def test_only_a_founding_that_may_lack_events_reports_a_loss(case: str) -> None:
+    states, may_lose_data = LOSSES[case]
+    assert choice(*states).may_lose_data is may_lose_data

@@ -1,0 +1,82 @@
+"""A voter with `cluster.require_intact_majority` beside voters of an earlier release, and its `voter.json`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+from msgspec.structs import replace
+
+from tests.simulation.clock import VirtualClock
+from tests.unit.ledger.harness import make_context
+from tests.unit.ledger.storing import Voter
+from wampha.ledger.disk.lineage import Lineage
+from wampha.ledger.disk.stored_data import cluster_id
+from wampha.ledger.disk.voter_files import LossReport, VoterRecord, encode
+from wampha.ledger.founding.bootstrap import Bootstrap
+from wampha.ledger.frames import Found, State
+
+CLUSTER = cluster_id(1, 7)
+OLD_RELEASE = State(life=2, recovering=True, cluster=None, uptime=70.0, pledge=None, position=(0, 0), waited=True)
+PROPOSAL = Found(CLUSTER, 1, (0, 0), Lineage(CLUSTER))
+STORED = b'{"cluster":"blue","node":"a","generation":3,"runs":{"a":7,"b":8},"loss":[1700000000000,false]}\n'
+
+
+@pytest.fixture
+def voter(tmp_path: Path) -> Iterator[Voter]:
+    voter = Voter(tmp_path, node="b")
+    yield voter
+    voter.journal.close()
+
+
+@pytest.fixture
+def host() -> Mock:
+    return Mock(member=None, refusal_by=lambda _: None)
+
+
+@pytest.fixture
+def bootstrap(voter: Voter, host: Mock) -> Bootstrap:
+    context = make_context(VirtualClock(), "b")
+    context.live.require_intact_majority = True
+    return Bootstrap(context, host, voter.storage, life=1, now=0, leader_at=0)
+
+
+def test_a_founder_of_an_earlier_release_sees_the_wait_end_only_when_the_operator_says_so(
+    bootstrap: Bootstrap, host: Mock
+) -> None:
+    bootstrap.on_state("a", OLD_RELEASE, 70)
+    bootstrap.tick(None, 70, 70)
+    assert not host.send.call_args.args[1].waited
+    assert bootstrap.voter_states(70)["b"].waited, "its own wait of rule 63 (b) still ends"
+    bootstrap.give_up(["c"], 70)
+    bootstrap.tick(None, 70, 70)
+    assert host.send.call_args.args[1].waited
+
+
+def test_a_voter_stores_an_announced_run_with_its_pledge(bootstrap: Bootstrap, voter: Voter) -> None:
+    bootstrap.on_state("a", replace(OLD_RELEASE, runs={}, announced_run=9), 1)
+    bootstrap.tick(None, 1, 1)
+    assert voter.journal.voter.runs == {}
+    bootstrap.on_found("a", PROPOSAL, None, 1)
+    assert voter.journal.voter.runs == {"a": 9}
+
+
+def test_a_voter_of_an_earlier_release_counts_as_a_witness(bootstrap: Bootstrap) -> None:
+    voting = replace(OLD_RELEASE, recovering=False, cluster=CLUSTER)
+    bootstrap.on_state("a", voting, 9)
+    bootstrap.on_state("c", replace(voting, runs={"b": 5}), 9)
+    bootstrap.tick(None, 0, 9)
+    assert not bootstrap.wants_open(9)
+    bootstrap.on_state("c", voting, 9)
+    assert bootstrap.wants_open(9)
+
+
+def test_the_stored_form_of_the_runs_and_a_loss(tmp_path: Path) -> None:
+    (tmp_path / "voter.json").write_bytes(STORED)
+    voter = Voter(tmp_path)
+    voter.journal.close()
+    record = VoterRecord("blue", "a", 3, {"a": 7, "b": 8}, LossReport(1_700_000_000_000, is_accepted=False))
+    assert (voter.journal.voter, encode(record)) == (record, STORED)
+    assert encode(VoterRecord("blue", "a")) == b'{"cluster":"blue","node":"a","generation":0}\n'

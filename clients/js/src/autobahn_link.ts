@@ -1,4 +1,5 @@
 import { type AutobahnConnection, Stage } from "./autobahn_connection.js";
+import { cancelAtExit, runAtExit } from "./autobahn_exit.js";
 import type { Message, Payload } from "./autobahn_socket.js";
 import { type Listener, Lost } from "./connection.js";
 import { bytesOf } from "./json.js";
@@ -96,8 +97,13 @@ export class AutobahnLink
     if (!this.#isWampha) return this.connection.socket.transport.send(message);
     if (!this.#held) return this.#route(outgoing);
     this.#held.push(outgoing);
+    runAtExit(this.#warnOfHeld);
     this.#unconfirmed++;
   }
+
+  readonly #warnOfHeld = () => {
+    this.#host.warn(`The program has exited during a move, so ${this.#held!.length} message(s) are lost. Wait for an acknowledgement before you exit.`);
+  };
 
   /** Return undefined if the serializer refuses the message. */
   #prepare(message: Message): Outgoing | undefined {
@@ -296,6 +302,7 @@ export class AutobahnLink
     }
     this.#requests.clear();
     this.#held = undefined;
+    cancelAtExit(this.#warnOfHeld);
     this.#host.onEnded(this.connection, farewell);
   }
 
@@ -332,6 +339,7 @@ export class AutobahnLink
   release(): void {
     const held = this.#held;
     this.#held = undefined;
+    cancelAtExit(this.#warnOfHeld);
     if (!held?.length) return;
     for (const outgoing of held) this.#reportFailure(() => this.#route(outgoing));
     this.#ping().then((isAnswered) => {

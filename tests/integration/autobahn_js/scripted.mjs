@@ -467,6 +467,23 @@ const failedMoves = {
     }
   },
 
+  async "an exit reports only the messages that are still held"() {
+    process.emit("exit"); // for the sessions of earlier checks
+    warnings.length = 0;
+    const [moved, lost, holding] = [async (scene, next) => scene.endOld(await scene.welcome(next)), (scene) => scene.connection.transport.close(), () => {}];
+    for (const end of [moved, lost, holding]) {
+      const scene = await start();
+      const next = await scene.pause();
+      scene.session.publish("first");
+      scene.session.publish("second");
+      await end(scene, next);
+      warned(...(end === lost ? [/may be lost/] : []));
+      process.emit("exit");
+      warned(...(end === holding ? [/exited during a move, so 2 message/] : []));
+      timers.clear();
+    }
+  },
+
   async "a kill during a move ends the session"() {
     const scene = await start();
     const next = await scene.pause();

@@ -237,7 +237,9 @@ class LinkMessageDispatcher(LinkOwner):
         self._raft.peer_down(name, hung_up)
 
     def on_chunk(self, link: StreamLink) -> None:
-        self._parts.delivery.write_batcher.begin(link)
+        write_batcher = self._parts.delivery.write_batcher
+        write_batcher.write_shared()  # a link's read may be a part of a flood
+        write_batcher.begin(link)
 
     @property
     def on_data(self) -> Callable[[Incarnation, Relayed], None]:

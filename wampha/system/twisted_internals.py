@@ -145,6 +145,7 @@ def watch_select(reactor: Any, before: Callable[[float], None], after: Callable[
 # ---- new connections
 
 _READS: Final = 3  # opening handshake, HELLO, SUBSCRIBE; after these, a connection counts as established
+_BUSY_SOCKETS: Final = 4  # established connections that are ready in one poll
 _NEWCOMERS_MAX: Final = 32  # new connections read per iteration: about 4 ms; fewer would cause more log entries
 _ACCEPTED_MAX: Final = 32  # connections that a port accepts per iteration: about 2 ms
 
@@ -162,11 +163,14 @@ class NewConnections:
         self._pollers: _Pollers | None = None
 
     def watch(self, reactor: Any) -> bool:
-        """Add the second poller, for new connections, to the reactor. Return False if it does not use epoll."""
+        """Add the second poller, for new connections, to the reactor. Return False if it does not use epoll.
+
+        From then on, `reactor.is_busy` is True while an iteration has several established connections and no new one.
+        """
         poller = getattr(reactor, "_poller", None)
         if not hasattr(select, "epoll") or not isinstance(poller, select.epoll):
             return False
-        self._pollers = reactor._poller = _Pollers(poller)
+        self._pollers = reactor._poller = _Pollers(poller, reactor)
         return True
 
     def watch_port(self, port: Any) -> None:
@@ -203,7 +207,8 @@ def read_first(transport: Any) -> None:
 class _Pollers:
     """Several epoll objects behind the interface of one: for established, preferred and new connections."""
 
-    def __init__(self, established: select.epoll) -> None:
+    def __init__(self, established: select.epoll, reactor: Any) -> None:
+        self._reactor: Final = reactor
         self.accepting = False  # descriptors that are registered now are new connections
         self._established: Final = established
         self._new: Final = select.epoll()
@@ -268,6 +273,9 @@ class _Pollers:
                 if not self._reads_left[descriptor]:
                     self._established.register(descriptor, self._forget(descriptor))
             found += new
+            self._reactor.is_busy = False  # no output should wait for the handshakes and logins
+        else:
+            self._reactor.is_busy = len(found) >= _BUSY_SOCKETS
         return found
 
     def _forget(self, descriptor: int) -> int:

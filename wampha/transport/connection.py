@@ -181,6 +181,7 @@ class ClientConnection:
             self._hold(data)
             return
         write_batcher = service.write_batcher
+        shares_writes = write_batcher.shares_writes(len(data))
         write_batcher.begin(self)
         if self.phase is OPEN:
             self._age = 0
@@ -196,7 +197,11 @@ class ClientConnection:
         except Exception:
             self.failed()
         finally:
-            write_batcher.flush()
+            if shares_writes:
+                write_batcher.flush_soon()
+                write_batcher.flush_links()
+            else:
+                write_batcher.flush()
 
     def on_input(self, callback: Callable[[], None]) -> None:
         """Call `callback` at the next sign of life. A slow client shows one by reading, since pings reach it late."""

@@ -154,3 +154,14 @@ def test_a_port_accepts_few_at_a_time() -> None:
 
 def test_a_reactor_without_epoll_is_left_alone() -> None:
     assert not NewConnections().watch(object())
+
+
+@pytest.mark.parametrize(("established", "new", "is_busy"), [(3, 0, False), (4, 0, True), (4, 1, False)])
+def test_the_reactor_is_busy_with_several_established_connections_and_no_new_one(
+    scene: Scene, established: int, new: int, is_busy: bool
+) -> None:
+    scene.reactor.is_busy = not is_busy
+    scene.others(established)
+    scene.accept(new)
+    scene.turn()
+    assert scene.reactor.is_busy is is_busy

@@ -1,7 +1,8 @@
 """Write queued output once per received chunk, and spread large fan-outs over several event-loop iterations.
 
 Each client's queue keeps its order, so writing can wait. A connection whose messages reach many clients is paused until
-that output is written. Other connections are served in between.
+that output is written. Other connections are served in between. On a busy node, the small reads of one iteration share
+their writes.
 """
 
 from __future__ import annotations
@@ -23,6 +24,8 @@ _RECEIVERS_MAX: Final = 20_000  # receivers per chunk before its connection is p
 # Otherwise, postponed messages would be lost if the next record closed the connection.
 _FRAMES_MAX: Final = 2000
 PORTION: Final = tuple(range(_FRAMES_MAX, 0, -1))  # the frames left; looping over a tuple is the cheapest way to count
+_SMALL_READ_BYTES_MAX: Final = KIB  # a larger read takes too long for other output to wait
+_SHARING_READS_MAX: Final = 8  # as many as a poll returns; with TLS, each record of one socket is a read
 _FEW_CLIENTS: Final = 4  # clients with queued output; with more, no connection reads ahead
 _RESUMED_MAX: Final = 8  # paused connections resumed per iteration
 
@@ -54,6 +57,7 @@ class WriteBatcher:
         self._written = 0  # clients written since `_continue` last ran; a large write counts as several
         self._room = _CLIENTS_MAX  # limit for `_written`, above which large writes are postponed
         self._flush_due = False
+        self._sharing_reads = 0  # clients' reads whose output waits for `_scheduled_flush`
         self._continuation: Any = None  # the scheduled call of `_continue`
         self.in_chunk = False  # a chunk is being handled, and `flush` will follow
         self.had_input = False  # a chunk was handled since the node last cleared this
@@ -66,6 +70,27 @@ class WriteBatcher:
         self.in_chunk = self.had_input = True
         self._source = source
         self._reached = 0
+
+    def shares_writes(self, size: int) -> bool:
+        """Return True if a client's read of `size` bytes should end with `flush_soon`. Call this before `begin`.
+
+        That is so for a small read on a busy node. Before any other read, the output of such reads is written.
+        """
+        if not getattr(self._reactor, "is_busy", False):
+            return False
+        if size > _SMALL_READ_BYTES_MAX:
+            self.write_shared()
+            return False
+        if self._sharing_reads == _SHARING_READS_MAX:
+            self.write_shared()
+        self._sharing_reads += 1
+        return True
+
+    def write_shared(self) -> None:
+        """Write the output of the clients' small reads now, so that it does not wait for longer work."""
+        if self._sharing_reads:
+            self._sharing_reads = 0
+            self.flush()
 
     def mark(self, client: Queued) -> None:
         """Schedule a write for a client. Call this when its empty queue gets a frame."""
@@ -157,6 +182,7 @@ class WriteBatcher:
 
     def _scheduled_flush(self) -> None:
         self._flush_due = False
+        self._sharing_reads = 0
         self.flush()
 
     # ---- the next iteration

@@ -65,8 +65,9 @@ class _Directory(SimulatedDirectory):
     def time(self) -> float:
         return self._world.timeline.time
 
-    def call_later(self, delay_s: float, call: Any, *args: Any) -> None:
-        self._world.timeline.after(max(delay_s, self._world.disk_delays.get(self._name, STEP_S)), call, *args)
+    def call_later(self, _delay_s: float, call: Any, *args: Any) -> None:
+        usual_s = self._world.disk_step_s
+        self._world.timeline.after(max(usual_s, self._world.disk_delays.get(self._name, usual_s)), call, *args)
 
 
 class _VoterFile:
@@ -101,6 +102,7 @@ class Cluster(World):
         self.is_durable = profile_sets("listeners[].mqtt.durable_sessions")
         self.fresh_ids = bool(doubled)
         self.disks = {name: Disk() for name in self.names}
+        self.disk_step_s = STEP_S  # between the operations of a healthy disk
         self.disk_delays: dict[str, float] = {}  # member -> seconds between the operations of its slow disk
         self.kept_down: set[str] = set()  # members that no fault restarts
         self.recoveries: list[float] = []  # seconds until all worked, under the lasting faults and after their repair

@@ -72,6 +72,8 @@ def _is_true(world: Cluster, lasting: Lasting, answering: list[str], problem: di
     if kind in _LINK_KINDS:
         pairs = itertools.product(members, world.members_of(node_of(problem["subject"])))
         return not all(lasting.is_whole(*pair) for pair in pairs)
+    if (kind, problem["subject"]) == ("not_ready", "linked"):  # this wait outlasts the recovery time (rule 435)
+        return not all(lasting.is_whole(problem["node"], voter) for voter in world.voters if voter != problem["node"])
     if kind == "leader_late":
         return bool(lasting.hit_by(*_DELAYS))
     if kind == "journal_unused":  # it stays until an operator deletes the file

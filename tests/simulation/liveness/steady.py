@@ -6,6 +6,7 @@ import itertools
 from collections.abc import Sequence
 from typing import Any
 
+from tests.simulation.defaults import profile_sets
 from tests.simulation.liveness.clients import PLAIN, WampVisitor
 from tests.simulation.liveness.cluster import ORDERED, Cluster
 from tests.simulation.nodes.wire import ClientProtocol
@@ -13,6 +14,7 @@ from tests.simulation.nodes.wire import ClientProtocol
 BETWEEN = ("event", "call", "result")  # the kinds of message that a backend sends between its stored events
 _ROUNDS_PER_TRIP = 2.5
 _JOIN_S = 10.0
+_DISK_STEP_S = 0.005  # the usual disk runs only 60 operations a second, so its own queue would grow
 _PUBLISHED = 17
 
 
@@ -111,6 +113,8 @@ class Load:
 
 def check(world: Cluster, round_trips: int) -> None:
     """Run the load on a healthy cluster. Record a violation if any client's requests get slower, or are refused."""
+    if profile_sets("limits.acknowledge_on_disk"):
+        world.disk_step_s = _DISK_STEP_S
     load = Load(world, world.election_timeout_s / 10)
     waits = load.run(round_trips)
     longest = max([*waits, load.longest_pending()])

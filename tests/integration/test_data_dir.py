@@ -73,8 +73,8 @@ def test_a_cluster_keeps_its_retained_events_when_all_voters_are_killed(tmp_path
         shutil.rmtree(journals[0].parent)  # a has a new disk, so b may have the only current copy
         waiting = cluster["a"].launch()
         cluster["c"].launch()
-        eventually(lambda: "waiting up to 60 s for b" in str(waiting.status()), START_S, "the reason", waiting.log)
-        waiting.wait_for_log("does not serve: waiting up to 60 s for b")
+        eventually(lambda: "waiting for b, which may have" in str(waiting.status()), START_S, "the reason", waiting.log)
+        waiting.wait_for_log("does not serve: waiting for b, which may have the only copy")
         cluster["b"].launch()
         for node in cluster:
             node.wait_until_serving()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Container, Iterable
 from typing import Any, Final
 
 import pytest
@@ -17,3 +18,8 @@ def recorded(*seeds: int) -> list[Any]:
 def slow(*values: object) -> Any:
     """Return a case for the second tier."""
     return pytest.param(*values, marks=pytest.mark.slow)
+
+
+def with_timer(scenes: Iterable[object], timed: Container[object]) -> list[Any]:
+    """Return the scenes as cases. The `timed` ones get the last profile in which a timer ends the wait for a voter."""
+    return [pytest.param(scene, marks=pytest.mark.defaults("0.14")) if scene in timed else scene for scene in scenes]

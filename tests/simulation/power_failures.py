@@ -304,6 +304,10 @@ class Schedule:
                 world.cut_power(name)
         world.start_all(*back)
         world.run(2.0)  # leases from before the faults end
+        ledger = world.hosts[back[0]].ledger
+        world.run(3 * LONG_WAIT_S, lambda: ledger.serving() or bool(ledger.awaited_copies()))
+        if awaited := ledger.awaited_copies():
+            ledger.accept_loss(awaited)
         world.until_serving(back, 3 * LONG_WAIT_S)
         for name in back:
             world.check_retained(world.hosts[name])

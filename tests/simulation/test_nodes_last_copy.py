@@ -10,7 +10,7 @@ import pytest
 
 from tests.simulation.durability.cluster import TWIN
 from tests.simulation.lost_disks.cluster import FragileCluster
-from wampha.ledger.disk.voter_files import VOTER_FILE
+from wampha.ledger.disk.voter_files import INCOMPLETE, VOTER_FILE
 
 A, B, C = VOTERS = ("v0", "v1", "v2")
 AWAITED, LOST = "last_copy_awaited", "data_may_be_lost"
@@ -166,6 +166,21 @@ def test_two_lost_disks_are_reported_on_every_node(site: Site) -> None:
     site.lose_disks(B, C)
     site.assert_keeps(1)
     assert site.reporting(LOST) == [A, B, C]
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_two_full_disks_are_no_loss_but_two_damaged_ones_may_be(site: Site, is_damaged: bool) -> None:
+    for name in (B, C):
+        site.disks[name].full = not is_damaged
+    site.put(A, 1)
+    site.off(*VOTERS)
+    for name in (B, C):
+        if is_damaged:
+            site.flip_bit(name)
+        else:
+            assert INCOMPLETE in site.disks[name].files
+    site.assert_keeps(1)
+    assert site.reporting(LOST) == ([A, B, C] if is_damaged else [])
 
 
 def test_three_lost_journals_are_reported(site: Site) -> None:

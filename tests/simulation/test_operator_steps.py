@@ -34,6 +34,7 @@ def test_a_majority_serves_after_about_seven_seconds_and_a_replaced_voter_copies
     assert writes_on_disk(world.disks["v2"].synced_content("journal")) == [1]
 
 
+@pytest.mark.defaults("0.14")  # the last profile with that timer
 def test_a_majority_with_an_empty_disk_uses_its_own_data_after_the_long_wait() -> None:
     world = started()
     world.cut_power()
@@ -42,6 +43,7 @@ def test_a_majority_with_an_empty_disk_uses_its_own_data_after_the_long_wait() -
     assert world.served() == [1]
 
 
+@pytest.mark.defaults("0.14")  # the last profile with that timer
 def test_without_journals_and_voter_files_a_majority_starts_empty_after_the_long_wait() -> None:
     world = started()
     world.cut_power()

@@ -13,6 +13,7 @@ from twisted.logger import capturedLogs
 
 from tests.simulation.disk_mutants import MUTANTS
 from tests.simulation.disk_scenes import GRACE_S, lose, restart, write
+from tests.simulation.marks import with_timer
 from tests.simulation.power_failures import (
     LONG_WAIT_S,
     DiskWorld,
@@ -204,17 +205,19 @@ NOTICED: Final[dict[str, tuple[Callable[[], None], str]]] = {  # mutant -> the s
     "68-new-log": (all_voters_restart_twice, "not in log order"),
     "69-waits-for-disk": (two_disks_fail_before_a_founding, "'serving': False"),
 }
+TIMED = (the_only_witness_of_a_generation_loses_its_disk,)
 
 
 @pytest.mark.slow
 @pytest.mark.logs_errors
-@pytest.mark.parametrize("scene", {scene: None for scene, _ in NOTICED.values()})
+@pytest.mark.parametrize("scene", with_timer({scene: None for scene, _ in NOTICED.values()}, TIMED))
 def test_the_promise_holds(scene: Callable[[], None]) -> None:
     scene()
 
 
 @pytest.mark.release
 @pytest.mark.logs_errors
+@pytest.mark.defaults("0.14")  # the wait for the last copy would hide some of these faults
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_broken_rule_is_noticed(name: str) -> None:
     scene, error = NOTICED[name]

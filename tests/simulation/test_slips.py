@@ -14,6 +14,7 @@ import pytest
 from tests.simulation.disk_mutants import SLIP_MUTANTS
 from tests.simulation.disk_scenes import GRACE_S, assert_waits, expect, lose, started, unused, write
 from tests.simulation.disks import Disk
+from tests.simulation.marks import with_timer
 from tests.simulation.power_failures import LONG_WAIT_S, short_waits, writes_on_disk
 from tests.simulation.slips import Schedule, SlipWorld
 from tests.simulation.voter_changes import FIVE, configure
@@ -254,17 +255,19 @@ NOTICED: Final[dict[str, tuple[Callable[[], None], str]]] = {  # mutant -> the s
     "78-cookies": (a_journal_from_before_a_logout_is_copied_back, "the logout is undone"),
     "79-forgotten": (two_disks_were_full, "did not wait"),
 }
+TIMED = (two_voters_have_new_disks, two_journals_are_moved_away, two_disks_were_full)
 
 
 @pytest.mark.slow
 @pytest.mark.logs_errors
-@pytest.mark.parametrize("scene", {scene: None for scene, _ in NOTICED.values()})
+@pytest.mark.parametrize("scene", with_timer({scene: None for scene, _ in NOTICED.values()}, TIMED))
 def test_the_rule_holds(scene: Callable[[], None]) -> None:
     scene()
 
 
 @pytest.mark.release
 @pytest.mark.logs_errors
+@pytest.mark.defaults("0.14")  # the wait for the last copy would hide some of these faults
 @pytest.mark.parametrize("name", SLIP_MUTANTS)
 def test_a_broken_rule_is_noticed(name: str) -> None:
     scene, error = NOTICED[name]
@@ -313,6 +316,7 @@ def test_two_standalone_starts_at_the_same_moment_have_different_lineages() -> N
 
 
 @pytest.mark.slow
+@pytest.mark.defaults("0.14")  # in later profiles, two empty voters never start alone
 @pytest.mark.parametrize("order", list(permutations(["v0", "v1", "v2"], 2)))
 def test_a_restore_wins_over_empty_disks_if_any_two_start_long_before_the_third(order: tuple[str, str]) -> None:
     world, backup = with_backup()
@@ -388,7 +392,9 @@ def test_voters_without_a_data_dir_are_reported() -> None:
     with patch.object(world, "open_journal", return_value=None):
         world.start("v1")
     world.run(3.0)
-    assert [problem.message[:30] for problem in world.problems("v0")] == ["node.data_dir is not set on v1"]
+    missing, unprotected = world.problems("v0")
+    assert missing.message.startswith("node.data_dir is not set on v1")
+    assert unprotected.kind == "last_copy_unprotected"
     world.cut_power("v1")
     expect(world, [1])
     assert not world.problems("v0")

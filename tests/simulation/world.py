@@ -179,6 +179,7 @@ class Host:
             voter_store=world.voter_store(name),
             limits=_limits(),
         )
+        self.ledger.require_intact_majority(profile_sets("cluster.require_intact_majority"))
         clock = HostClock(self, world.machine_clock(name))
         self.rows = rows_on(self.ledger, self.counters, clock)
 

@@ -229,6 +229,7 @@ class State(Frame, frozen=True, tag=5):
     runs: dict[str, Run] | None = None
     announced_run: Run = 0  # its directory is not current, and this number supersedes the former ones (rule 552)
     given_up: tuple[str, ...] = ()  # the missing voters whose data the operator has declared lost (rule 553)
+    incomplete: bool = False  # it is not `intact` only because a write has failed, so it has all that it synced
 
 
 class Found(Frame, frozen=True, tag=6):

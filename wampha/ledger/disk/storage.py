@@ -90,6 +90,11 @@ class Storage:
         return self.offer.position > NO_DATA and not self.offer.damaged
 
     @property
+    def incomplete(self) -> bool:
+        """True if the offered journal is readable, but lacks the changes after a failed write (protocol rule 79)."""
+        return self.journal is not None and self.offer.damaged and self.journal.findings.damage is None
+
+    @property
     def lineage(self) -> Lineage | None:
         return None if self.position is None else self.offer.lineage
 

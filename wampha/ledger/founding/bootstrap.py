@@ -522,4 +522,5 @@ class Bootstrap:
             runs=runs,
             announced_run=self._runs.announced if self.recovering else 0,
             given_up=storage.given_up,
+            incomplete=storage.incomplete,
         )

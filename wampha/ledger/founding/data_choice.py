@@ -140,7 +140,9 @@ def choose_data(states: States, voters: Collection[str]) -> DataChoice:
     if founder is None:
         return DataChoice(states=states, missing=missing, founder=None, wait=FoundingObstacle.RIVALS)
     chosen = states[founder]
-    is_confirmed = _is_confirmed(chosen, ranked, voters)
+    copies = _current_copies(chosen, ranked)
+    is_confirmed = _is_confirmed(copies, voters)
+    has_all_synced = is_majority([voter for voter, state in copies.items() if state.intact or state.incomplete], voters)
     if not is_majority(states, voters):
         wait: FoundingObstacle | None = FoundingObstacle.MINORITY
     elif not missing or _has_backup(chosen) or is_confirmed:
@@ -154,7 +156,7 @@ def choose_data(states: States, voters: Collection[str]) -> DataChoice:
         wait=wait,
         is_confirmed=is_confirmed,
         keeps_cookies=_keeps_cookies(chosen, states, is_confirmed=is_confirmed),
-        may_lose_data=_is_strict(states) and not is_confirmed and _may_lack_events(chosen, states, missing),
+        may_lose_data=_is_strict(states) and not has_all_synced and _may_lack_events(chosen, states, missing),
     )
 
 
@@ -218,19 +220,21 @@ def _rivals(heads: States) -> States:
 # ---- how certain
 
 
-def _is_confirmed(chosen: State, ranked: States, voters: Collection[str]) -> bool:
+def _current_copies(chosen: State, ranked: States) -> States:
+    """Return the voters whose own, current directory has data from the history of the chosen data."""
     lineage_id = version_of(chosen).lineage.id
     related = {
         voter: state
         for voter, state in ranked.items()
         if version_of(state).lineage.id == lineage_id or _contains(chosen, state)
     }
-    confirming = [
-        voter
-        for voter, state in related.items()
-        if state.intact and not _has_backup(state) and not _is_superseded(voter, related)
-    ]
-    return is_majority(confirming, voters)
+    return {
+        voter: state for voter, state in related.items() if not (_has_backup(state) or _is_superseded(voter, related))
+    }
+
+
+def _is_confirmed(copies: States, voters: Collection[str]) -> bool:
+    return is_majority([voter for voter, state in copies.items() if state.intact], voters)
 
 
 def _is_superseded(voter: str, states: States) -> bool:

@@ -141,11 +141,13 @@ def test_the_choice_of_some_of_five_voters(name: str) -> None:
 RUNS = {"a": 5, "b": 5, "c": 5}
 STRICT = voter(OURS, 10, 50, runs=RUNS)
 STRICT_NEW = replace(NEW, runs={})
+DAMAGED = replace(STRICT, intact=False)
 WITNESS = replace(STRICT, runs={**RUNS, "b": 6})
 LAST_COPY = {  # the states of a, b and c; whether they wait for c even after W
     "intact majority": ((STRICT, STRICT), False),
     "new disk": ((STRICT, STRICT_NEW), True),
-    "damaged journal": ((STRICT, replace(STRICT, intact=False)), True),
+    "damaged journal": ((STRICT, DAMAGED), True),
+    "full disk": ((STRICT, replace(DAMAGED, incomplete=True)), True),
     "first start": ((STRICT_NEW, STRICT_NEW), True),
     "only one has the setting": ((voter(OURS, 10, 50), STRICT_NEW), True),
     "superseded directory": ((WITNESS, STRICT), True),
@@ -173,6 +175,8 @@ LOSSES = {  # the states of a, b and c; whether the founder reports a possible l
     "one lost disk": ((STRICT, STRICT, STRICT_NEW), False),
     "two lost disks": ((STRICT, STRICT_NEW, STRICT_NEW), True),
     "two lost disks, without the setting": ((voter(OURS, 10, 50), NEW, NEW), False),
+    "two damaged journals": ((STRICT, DAMAGED, DAMAGED), True),
+    "two full disks": ((STRICT, replace(DAMAGED, incomplete=True), replace(DAMAGED, incomplete=True)), False),
     "first start": ((STRICT_NEW, STRICT_NEW, STRICT_NEW), False),
     "a voter given up": ((STRICT_NEW, replace(STRICT_NEW, given_up=("c",)), None), True),
     "all journals removed": ((STRICT_NEW, STRICT_NEW, replace(EMPTIED, runs={})), True),

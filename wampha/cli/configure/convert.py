@@ -43,9 +43,8 @@ def convert() -> None:
 def crossbar_config(source: Path, target: Path | None) -> None:
     """Convert the Crossbar.io node configuration in the JSON or YAML file IN.
 
-    A single node needs no conversion: use `wampha start`. For a cluster, add the sections `node` and `cluster` to the
-    output, uncomment its line `defaults`, and check it with `wampha check`. The output includes your secrets, so only
-    its owner can read the new file. An existing file is never overwritten.
+    A single node needs no conversion: use `wampha start`. For a cluster, follow docs/migrate/crossbar.md. The output
+    includes your secrets, so only its owner can read the new file. An existing file is never overwritten.
 
     Standard error lists each setting that wampha handles differently. The exit status is 2 if wampha lacks a feature
     that your application may need, and 1 if IN is invalid or has nothing to convert.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from wampha.config.crossbar.comments import Added
 from wampha.config.crossbar.part import Part
 from wampha.config.crossbar.permissions import convert_permissions
 from wampha.limits import MIB
@@ -149,7 +150,7 @@ def role(part: Part, *, has_meta_api: bool = True) -> tuple[dict[str, Any] | Non
     part.ignore("id")
     permissions = _permissions(part)
     if part.take("allow-by-default", bool) and "permissions" not in part:  # `permissions` overrides it
-        permissions = [{"uri": "*", "allow": dict.fromkeys(ACTIONS, True)}]
+        permissions = [Added({"uri": "*", "allow": dict.fromkeys(ACTIONS, True)}, "the role has `allow-by-default`.")]
     part.close()
     if name is None:
         part.note("has no name, and is left out")
@@ -160,7 +161,7 @@ def role(part: Part, *, has_meta_api: bool = True) -> tuple[dict[str, Any] | Non
         return {"name": name, "authorizer": authorizer}, False
     if not has_meta_api:  # Wampha always has the meta API, so deny access to it
         permissions = [each for each in permissions if not each["uri"].startswith(_META)]
-        permissions.append({"uri": f"{_META}*", "allow": {}})
+        permissions.append(Added({"uri": f"{_META}*", "allow": {}}, "the realm has `enable_meta_api: false`."))
     converted = convert_permissions(permissions)
     if converted.differences:
         part.note("; ".join(f'role "{name}" {message}' for message in converted.differences), missing=False)

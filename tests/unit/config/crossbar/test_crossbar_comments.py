@@ -25,6 +25,8 @@ def with_role(options: Any = None, **role: Any) -> dict[str, Any]:
         (with_role(permissions=[{"uri": "a.*", "allow": PUBLISH}]), []),
         (with_role(permissions=[{"uri": "a.*", "allow": PUBLISH}, {"uri": "a.b"}]), ["uri: a.b*"]),
         (with_role(permissions=[{"uri": "*", "allow": {"call": True}}]), ["uri: wamp.*"]),
+        (with_role(**{"allow-by-default": True}), ["uri: '*'", "uri: wamp.*"]),
+        (with_role({"enable_meta_api": False}, permissions=[{"uri": "*", "allow": PUBLISH}]), ["uri: wamp.*"]),
         (node({**WEB, "paths": {"ws": FUNCTION}}), ["uri: wamp.", "uri: authenticate.*"]),
         (node(WEB, components=[TRUSTED]), ["uri: wamp.", "name: trusted", "uri: wamp.*"]),
     ],

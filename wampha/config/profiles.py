@@ -272,8 +272,13 @@ ENTRIES: Final = (
 )
 
 
+def profiles_up_to(profile: str | None) -> tuple[str, ...]:
+    """Return a profile and all earlier ones. A file without `defaults` has none."""
+    return () if profile is None else PROFILES[: PROFILES.index(profile) + 1]
+
+
 def table_of(profile: str) -> Mapping[str, object]:
     """Return the values of a profile, by setting."""
-    releases = PROFILES[: PROFILES.index(profile) + 1]
+    releases = profiles_up_to(profile)
     added = (entry for entry in ENTRIES if entry.release in releases)
     return {entry.setting: entry.value for entry in added if entry.dropped_in not in releases}

@@ -34,6 +34,7 @@ from wampha.base.status import ClusterReport, NodeStatus
 from wampha.config.cluster import ClusterSettings
 from wampha.config.load import ConfigFile
 from wampha.config.private_files import PrivateFiles
+from wampha.config.profiles import profiles_up_to
 from wampha.config.rules import rules_of
 from wampha.config.schema import Settings
 from wampha.errors import StartError
@@ -387,7 +388,7 @@ class Node:
         counters = {name: count for name, count in self.counters.snapshot().items() if count}
         ledger = self.ledger.status()
         reported = self.counters.problems.current()
-        separate = separate_kinds(has_defaults=self.settings.defaults is not None)
+        separate = separate_kinds(profiles_up_to(self.settings.defaults))
         return {
             "version": __version__,
             "uptime_s": round(self._clock.now() - self._started_at, 3),

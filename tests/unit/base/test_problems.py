@@ -8,6 +8,7 @@ from tests.support.promlint import value
 from tests.unit.observe.readings import cluster, node, reading, text
 from wampha.base.problems import MESSAGE_CHARACTERS_MAX, PROBLEMS_MAX, Problem, Problems, separate_kinds
 from wampha.cli.operate.status import problems as printed
+from wampha.config.profiles import profiles_up_to
 from wampha.observe.status.health import cluster_problems, with_problems
 
 
@@ -46,10 +47,12 @@ def test_a_reported_problem_reaches_the_status_command_and_the_metrics() -> None
     assert value(text(reading(problems=[reported], reasons=entry["reasons"])), "wampha_problems", kind="disk_full") == 1
 
 
-def test_the_kinds_that_release_0_11_lacks_raise_an_alert_only_with_the_recommended_defaults() -> None:
+def test_new_advice_raises_an_alert_only_with_the_defaults_of_its_release() -> None:
     always = {"journal_displaced", "last_copy_unprotected"}
-    assert separate_kinds(has_defaults=False) == {*always, "realms_full", "stored_data_dropped"}
-    assert separate_kinds(has_defaults=True) == always
+    since_0_15 = {"component_stays_down"}
+    assert separate_kinds(profiles_up_to(None)) == {*always, "realms_full", "stored_data_dropped", *since_0_15}
+    assert separate_kinds(profiles_up_to("0.12")) == separate_kinds(profiles_up_to("0.14")) == always | since_0_15
+    assert separate_kinds(profiles_up_to("0.15")) == always
 
 
 def test_a_dead_node_is_one_problem_that_keeps_an_unusual_dial_error() -> None:

@@ -73,6 +73,8 @@ class ComponentsExtension(Extension):
         """Start the components. One with `run: one` starts once it has its cluster-wide lock."""
         if self._components is None:
             self._components = self._create()
+            self.host.router.session_manager.close_watchers.append(self._components.on_session_closed)
+            self.host.counters.problems.watch(self._components.problems)
         self._components.on_serving()
         self._components.reconfigure(self._settings.components)
 

@@ -34,7 +34,7 @@ from wampha.routing.rules.auth_procedures import COMPONENT
 from wampha.routing.rules.client_features import ClientFeatures
 from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.runtime.work import ENDS, in_steps
-from wampha.routing.sessions.close_reasons import count_close
+from wampha.routing.sessions.close_reasons import count_close, is_closed_by_router
 from wampha.routing.sessions.details_like_crossbar import added_details, welcome_authextra
 from wampha.routing.sessions.end_reasons import (
     DRAINED,
@@ -123,6 +123,8 @@ class SessionManager(Part):
         self._ticked_at = ports.clock.now()
         self._admitted: Final[dict[Connection, Callable[[None], None]]] = {}  # logins that wait for the lease
         self.sessions: Final[dict[int, Session]] = {}  # by session id
+        # Called when the router, and not the client, ends a session. They get the `audit` value of its log line.
+        self.close_watchers: Final[list[Callable[[Session, str], None]]] = []
         self._session_drain: SessionDrain | None = None  # set when the node stops
         self._client_drain: SessionDrain | None = None  # the last drain that an operator started
         self.drained = False  # True while an operator's drain refuses ordinary clients
@@ -390,6 +392,9 @@ class SessionManager(Part):
         lasted_s = round(self._clock.now() - session.since, 1)
         self._audit.record(ending.cause.value, {**audit_fields(session), "lasted_s": lasted_s, **ending.audit_fields()})
         count_close(self.counters.problems, session, ending)
+        if is_closed_by_router(ending):
+            for watcher in self.close_watchers:
+                watcher(session, ending.cause.value)
         session.open = False
         del self.sessions[session.id]
         self.counters.values["sessions_closed"] += 1

@@ -69,6 +69,11 @@ def count_close(problems: Problems, session: Session, ending: Ending) -> None:
         problems.count(_BACKENDS_LOST, _user_of(session), _running_procedure(session), cause)
 
 
+def is_closed_by_router(ending: Ending) -> bool:
+    """Return True unless the client or its network has ended the session."""
+    return _BY_CAUSE[ending.cause] is not None
+
+
 def _cause_of(ending: Ending) -> str:
     """Omit the message of a kill or of a client's ABORT. The application wrote it, so it is only for the audit log."""
     if ending.cause in (EndReason.EXPELLED, EndReason.ABORTED):

@@ -21,6 +21,7 @@ from wampha.auth.listener_methods import ListenerAuth
 from wampha.base.metrics import Counters
 from wampha.config.components import ComponentSettings
 from wampha.extensions.components.components import Components
+from wampha.names.peer import ClientAddress
 from wampha.routing.proposals.singletons import Candidate
 from wampha.supervisor.child_process import Guard
 from wampha.supervisor.guard import Guard as GuardProcess
@@ -347,3 +348,52 @@ def test_a_component_restarts_when_its_files_change(host: Host, tmp_path: Path, 
     yield until(lambda: host.pid() not in (None, first))
     assert host.components.status()["it"]["restarts"] == 0, "only restarts after failures count"
     yield host.components.stop()
+
+
+LOCAL = ClientAddress("tcp4:127.0.0.1:50000", "127.0.0.1")
+WITHOUT_ROLE = {"realm": None, "role": None}
+
+
+@pytest.mark.parametrize(
+    ("settings", "peer", "age_s", "is_advised"),
+    [
+        (WITHOUT_ROLE, LOCAL, 0, True),
+        (WITHOUT_ROLE, ClientAddress("unix"), 0, True),
+        (WITHOUT_ROLE, ClientAddress("tcp4:192.0.2.1:50000", "192.0.2.1"), 0, False),
+        (WITHOUT_ROLE, LOCAL, 60, False),
+        ({}, LOCAL, 0, False),
+    ],
+)
+@inlineCallbacks
+def test_only_a_session_that_a_finished_component_may_have_opened_causes_advice(
+    host: Host, settings: dict[str, Any], peer: ClientAddress, age_s: float, is_advised: bool
+):
+    components = host.components
+    components.reconfigure([component(command=("true",), restart="on_failure", **settings)])
+    components.on_serving()
+    session = Mock(since=components.children.clock.now() - age_s, client=Mock(peer=peer))
+    components.on_session_closed(session, "cut")
+    assert not list(components.problems()), "it still runs"
+    yield until(lambda: components.status()["it"]["state"] == "finished")
+    assert [each.subject for each in components.problems()] == ["it"] * is_advised
+
+    components.on_fenced()
+    components.on_serving()
+    yield until(lambda: components.status()["it"]["state"] == "finished")
+    components.on_session_closed(Mock(since=components.children.clock.now(), client=Mock(peer=peer)), "cut")
+    assert not list(components.problems()), "neither close was during the second run"
+    yield components.stop()
+
+
+@inlineCallbacks
+def test_a_session_on_a_socket_counts_only_for_its_component(host: Host):
+    components = host.components
+    once = {"command": ("true",), "restart": "on_failure"}
+    components.reconfigure([component("a", **once), component("b", **once), component("c", **once, **WITHOUT_ROLE)])
+    with patch.object(host, "private", wraps=host.private) as private:
+        components.on_serving()
+    login = private.call_args_list[1].args[1]
+    components.on_session_closed(Mock(listener_auth=login), "cut")
+    yield until(lambda: {each["state"] for each in components.status().values()} == {"finished"})
+    assert [each.subject for each in components.problems()] == ["b"]
+    yield components.stop()

@@ -108,3 +108,13 @@ def test_the_audit_log_names_the_drain_as_the_reason_for_detaching(cluster: Clus
     run(cluster, 0.2)
     peer.client_handler.lost()
     assert [fields["message"] for event, fields in node.audit if event == "detached"] == [DRAINED.message]
+
+
+def test_a_watcher_learns_of_the_sessions_that_the_drain_closes(cluster: Cluster) -> None:
+    node = cluster["a"]
+    closed: list[str] = []
+    node.router.session_manager.close_watchers.append(lambda _, audit: closed.append(audit))
+    node.join()
+    drain_clients(node)
+    node.run(2)
+    assert closed == ["sent_away"]

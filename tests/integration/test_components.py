@@ -15,6 +15,7 @@ from typing import Any, Final
 import pytest
 
 from tests.integration.programs import WITHIN_S, answer
+from tests.support.manual import blocks
 from tests.support.nodes import ALL_RIGHTS, NodeProcess, client_settings, eventually, free_ports
 from tests.support.wampclient import AnsweredError, Session
 
@@ -47,26 +48,21 @@ class Failing(ApplicationSession):
         raise RuntimeError("there is no database")
 """
 # The example from the documentation.
-PYTHON: Final = """
+PAGE: Final = "docs/build/hosting.md"
+PYTHON: Final = f"""
 import os
 from autobahn.asyncio.component import Component, run
 
-component = Component(
-    transports={"type": "rawsocket", "url": os.environ["WAMPHA_URL"]}, realm=os.environ["WAMPHA_REALM"]
-)
-
+{"".join(blocks(PAGE, "python"))}
 @component.register("python.environment")
 def environment(name):
     return os.environ[name]
 
 run([component])
 """
-JAVASCRIPT: Final = """
+JAVASCRIPT: Final = f"""
 const autobahn = require("autobahn");
-const connection = new autobahn.Connection({
-  transports: [{ type: "rawsocket", path: process.env.WAMPHA_SOCKET }],
-  realm: process.env.WAMPHA_REALM,
-});
+{"".join(blocks(PAGE, "javascript"))}
 connection.onopen = (session) => session.register("javascript.double", ([number]) => 2 * number);
 connection.open();
 """

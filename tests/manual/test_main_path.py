@@ -41,6 +41,7 @@ RUN_BY: Final = {
     "build/fleet": "integration/mqtt/test_fleet_page.py",
     "build/python": "integration/frameworks/test_kills.py",
     "build/backends": "integration/test_main_path_examples.py",
+    "build/hosting": "integration/test_components.py",
     "build/state": "integration/test_main_path_examples.py",
     "build/jobs": "integration/test_jobs_and_rooms_pages.py",
     "build/rooms": "integration/test_jobs_and_rooms_pages.py",

@@ -205,3 +205,40 @@ def test_the_journal_syncs_after_a_voters_return_if_publishers_wait_for_it(on_di
     running = Running(on_disk=on_disk)
     running.bootstrap.on_link_up("c", 1)
     assert running.storage.sync_next_changes.called == on_disk
+
+
+# ---- the end of the cluster (rule 554)
+
+
+@pytest.mark.parametrize(
+    ("now", "leads", "applied", "saw_end"),
+    [(1, False, 50, True), (1, True, 49, True), (1, False, 49, False), (LEASE_END, True, 50, False)],
+    ids=["up to date", "leader", "an entry is not applied", "without a lease"],
+)
+def test_a_survivor_has_everything_only_if_it_was_current_when_the_majority_ended(
+    now: float, leads: bool, applied: int, saw_end: bool
+) -> None:
+    voter = Voter()
+    voter.member.engine.is_leader = leads
+    voter.member.engine.applied = applied
+    assert not voter.survivor.saw_end
+    voter.survivor.on_hung_up("b", voter.member, now)
+    assert voter.survivor.saw_end is saw_end
+
+
+def test_a_voter_that_hung_up_and_still_has_its_vote_has_not_ended() -> None:
+    running = Running()
+    running.host.member.engine.is_leader = True
+    running.bootstrap.on_hung_up("b", 1)
+    assert running.bootstrap.saw_end
+    running.bootstrap.on_state("b", VOTING, 2)
+    assert not running.bootstrap.saw_end
+
+
+def test_a_survivor_that_hears_of_another_cluster_may_lack_its_data() -> None:
+    storage = Storage(None)
+    storage.saw_end = True
+    review_stops(storage, "b", EMPTY)
+    assert storage.saw_end
+    review_stops(storage, "b", VOTING)
+    assert not storage.saw_end

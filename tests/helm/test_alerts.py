@@ -339,6 +339,7 @@ def test_alerts_fire_for_their_cause_and_not_below_the_threshold(rules: dict[str
 
 # For each problem that WamphaProblem leaves to another alert: that alert, and the gauges that show the problem too.
 LASTING: Final[dict[str, tuple[str, dict[str, int]]]] = {
+    "last_copy_awaited": ("WamphaLastCopyAwaited", {"wampha_last_copy_awaited": 1}),
     "not_ready": ("WamphaNodeSuspended", {"wampha_ready": 0}),
     "config_refused": ("WamphaConfigRefused", {}),
     "full": ("WamphaClientsRefused", {}),

@@ -37,8 +37,9 @@ def run(*arguments: str, **environment: str) -> Result:
 def test_a_good_file_gives_one_line_and_exit_status_0(file: str, words: str) -> None:
     result = run("check", "-c", str(CONFIG / file))
     assert result.exit_code == 0
-    assert result.output.count("\n") == 1
-    assert words in result.output
+    assert result.stdout.count("\n") == 1
+    assert words in result.stdout
+    assert all("require_intact_majority" in note for note in result.stderr.splitlines())
 
 
 def test_the_file_may_be_named_without_an_option(tmp_path: Path) -> None:

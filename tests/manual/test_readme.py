@@ -42,7 +42,7 @@ LINES = [
 ]
 FOREIGN = (
     *(".", "cat", "cd", "cp", "sed", "curl", "kill", "ln", "mkdir", "pip", "python", "python3", "pytest", "twistd"),
-    *("cargo", "node", "npm", "npx", "opa", "rustup", "tar"),
+    *("cargo", "haproxy", "node", "npm", "npx", "opa", "rustup", "tar"),
     *("docker", "helm", "curl", "export", "kubectl", "mosquitto_pub", "openssl", "systemctl", "umask"),
 )
 SECRETS = {"WAMPHA_SECRET": "0123456789abcdef", "BACKEND_TICKET": "0123456789abcdef"}

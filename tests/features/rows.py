@@ -102,7 +102,8 @@ FEATURES: Final = (
     Feature(
         "x_resumable_sessions",
         "session",
-        remark="an extension, announced in WELCOME's details; see [resumable sessions](wamp-extensions.md#resumable-sessions)",
+        remark="an extension, announced in WELCOME's details; "
+        "see [resumable sessions](wamp-extensions.md#resumable-sessions)",
     ),
     Feature("sharded_subscription", "broker", announced=False),
 )

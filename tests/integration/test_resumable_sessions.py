@@ -1,4 +1,4 @@
-"""Sessions that outlive their connection, with real nodes and raw messages (docs/reference/wamp-extensions.md#resumable-sessions)."""
+"""Sessions that outlive their connection, with real nodes and raw messages (docs/reference/wamp-extensions.md)."""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 
 A resumable session becomes *detached* when its connection ends without GOODBYE or ABORT. It keeps its subscriptions,
 registrations and calls, and its messages are queued (`session_outbox.py`). A client resumes it with its id and token
-within the grace period. This is not part of the specification; see docs/reference/wamp-extensions.md#resumable-sessions.
+within the grace period. This is not part of the specification; see docs/reference/wamp-extensions.md.
 
 Each WELCOME has a new token, and the client's next message invalidates the old one. The router keeps only their hashes.
 """

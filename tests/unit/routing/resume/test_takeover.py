@@ -1,4 +1,4 @@
-"""Sessions migrate to the node to which their client reconnects (docs/reference/wamp-extensions.md#resumable-sessions)."""
+"""Sessions migrate to the node to which their client reconnects (docs/reference/wamp-extensions.md)."""
 
 from __future__ import annotations
 

@@ -28,7 +28,7 @@ pytest.register_assert_rewrite(
 from hypothesis import HealthCheck, is_hypothesis_test, settings  # noqa: E402 - txaio comes first
 from twisted.logger import LogEvent, LogLevel, globalLogPublisher  # noqa: E402
 
-from tests.support import huge_pages, profile_marker, schedule, seed_search, skips, tiers, tls_errors  # noqa: E402
+from tests.support import huge_pages, profile_marker, schedule, seed_search, skips, tiers, tiny_blocks, tls_errors  # noqa: E402
 from tests.support.cpu_time import CpuTime  # noqa: E402
 from tests.support.early_failures import EarlyFailures  # noqa: E402
 from tests.support.interrupts import Interrupts  # noqa: E402
@@ -73,6 +73,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--three-nodes", action="store_true", help="run only the tests that use `deploy`, on three nodes with workers"
     )
+    parser.addoption("--tiny-blocks", action="store_true", help="let simulated nodes pack after a few stored events")
     parser.addoption("--skipped", type=Path, metavar="FILE", help="append the skipped tests and the reasons to FILE")
 
 
@@ -84,6 +85,8 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(profile_marker)
     if not hasattr(config, "workerinput"):
         config.pluginmanager.register(EarlyFailures(config))
+    if config.option.tiny_blocks:
+        tiny_blocks.use_tiny_blocks(pytest.MonkeyPatch())
     config.pluginmanager.register(seed_search.OutdatedSeeds())
     if huge_pages.MAPS.exists():
         config.pluginmanager.register(huge_pages.HugePages())

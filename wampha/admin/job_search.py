@@ -6,6 +6,8 @@ from collections.abc import Callable, Iterator
 from http import HTTPStatus
 from typing import NamedTuple
 
+import msgspec
+
 from wampha.admin.http.server import HttpResponse, text
 from wampha.routing.ports import Ledger
 from wampha.routing.queries.job_reports import QueueKey
@@ -36,9 +38,10 @@ def find_job(ledger: Ledger, work: Work, queue: QueueKey, given: str, done: Call
 
 
 def _searching(ledger: Ledger, queue: QueueKey, wanted: int, done: Callable[[FoundJob | None], None]) -> Iterator[None]:
+    mark = msgspec.msgpack.encode(wanted)
     for kind in (JOBS, FAILED_JOBS):  # in this order, because a job can fail during the search
-        for part in list(jobs_in(ledger, queue, kind).events.parts):
-            for stored in [each for each in part if each.event.publication == wanted]:
+        for portion in jobs_in(ledger, queue, kind).events.portions():
+            for stored in [each for _, each in portion.search(mark) if each.event.publication == wanted]:
                 if job_at(jobs_in(ledger, queue, kind), *stored.order) == stored:  # it may have left meanwhile
                     done(FoundJob(kind, stored))
                     return

@@ -39,7 +39,7 @@ from wampha.state.event_table import EventTable, Handled
 from wampha.state.history import History
 from wampha.state.inbox_requests import InboxRequest
 from wampha.state.inbox_table import InboxChanges
-from wampha.state.stored_event import StoredEvent
+from wampha.state.stored_event import Order, StoredEvent, order_of
 
 
 class EventRules:
@@ -101,7 +101,7 @@ class EventRules:
         run = _Run(kept)
         inbox_changes = InboxChanges() if type(batch) is InboxStoreBatch else None
         events, refused, repeated = self._apply_requests(index, batch, run, inbox_changes)
-        run.finish()
+        run.flush()
         for realm in run.shrunk:
             kept.drop_empty(realm)
         handled = kept.handled[batch.owner] = Handled(batch.number, index, tuple(refused), tuple(repeated))
@@ -130,11 +130,11 @@ class EventRules:
         for index, batch in batches:
             self._apply_requests(index, batch, run, InboxChanges() if type(batch) is InboxStoreBatch else None)
             kept.last_index = index
-        run.finish()
+        run.flush()
         for realm in run.shrunk:
             kept.drop_empty(realm)
 
-    def _apply_requests(
+    def _apply_requests(  # noqa: PLR0912 - helper calls would slow every stored event
         self, index: int, batch: StoreBatch, run: _Run, inbox_changes: InboxChanges | None
     ) -> tuple[list[tuple[str, StoredEvent]], list[int], list[tuple[int, int]]]:
         """Return the `events`, `refused` and `repeated` of `EventsStored`. The last events are still in `run`."""
@@ -156,7 +156,7 @@ class EventRules:
             elif isinstance(item, ExtendedEventToStore):
                 is_job = apply_histories.is_job(item)
                 if item.key or is_job or item.specs != run.specs:
-                    run.finish()
+                    run.flush()
                 if item.key and (first := apply_histories.first_with_key(kept.of(item.realm), item)):
                     repeated.append((place, first))
                     continue
@@ -164,11 +164,15 @@ class EventRules:
                 if is_job and full_queue(kept.in_realm(item.realm), item.specs, event.event):
                     refused.append(place)
                     continue
-            if item.retain and not kept.in_realm(item.realm).retain(event, batch.topics_max, batch.bytes_max):
-                refused.append(place)
-                continue
-            if inbox_changes is not None and type(item) is Posted and (table := kept.inboxes.get(item.realm)):
-                table.post(event, inbox_changes, item)
+            if item.retain:
+                if not kept.in_realm(item.realm).retain(event, batch.topics_max, batch.bytes_max):
+                    refused.append(place)
+                    continue
+                run.shared.add((index, place))
+            if inbox_changes is not None and type(item) is Posted:
+                table = kept.inboxes.get(item.realm)
+                if table and table.post(event, inbox_changes, item):
+                    run.shared.add((index, place))
             if item.specs != run.specs or item.realm != run.realm:
                 run.begin(item)
             run.events.append(event)
@@ -193,10 +197,11 @@ class EventRules:
 class _Run:
     """Consecutive events for the same histories. Adding them together is several times faster."""
 
-    __slots__ = ("_histories", "_kept", "events", "realm", "shrunk", "specs")
+    __slots__ = ("_histories", "_kept", "events", "realm", "shared", "shrunk", "specs")
 
     def __init__(self, kept: EventTable) -> None:
         self.shrunk: Final[dict[str, None]] = {}  # the realms in which the entry may have left something empty
+        self.shared: Final[set[Order]] = set()  # the places of the events that several stores have
         self._kept: Final = kept
         self._histories: list[tuple[History, HistorySpec]] = []
         self.realm: str | None = None  # None between two runs
@@ -204,7 +209,7 @@ class _Run:
         self.events: list[StoredEvent] = []
 
     def begin(self, request: EventToStore) -> None:
-        self.finish()
+        self.flush()
         self._histories = []
         for spec in request.specs:
             self._histories.append((self._kept.in_realm(request.realm).history(spec.match, spec.topic), spec))
@@ -212,27 +217,33 @@ class _Run:
         self.specs = request.specs
 
     def finish(self) -> None:
+        """End the run, so that its histories may leave the tables."""
+        self.flush()
+        self.realm = None
+
+    def flush(self) -> None:
         """Add the collected events to their histories."""
         if self.events:
+            if len(self._histories) > 1:
+                self.shared.update(map(order_of, self.events))
             for history, spec in self._histories:
                 if history.events.size > spec.events_max:
                     self._add_and_cut(history, spec, "limit")
                 elif history.bytes > spec.bytes_max + history.slack_bytes:
                     self._add_and_cut(history, spec, "bytes_max")
                 else:
-                    history.add_all(self.events, spec)
+                    history.add_all(self.events, spec, self.shared)
                 if history.topic_cuts:
                     self._note_cut(spec, "topic_limit", history.topic_cuts)
                     history.topic_cuts = 0
                 if not history.bytes and self.realm is not None:  # the last event exceeded the history's limit
                     self.shrunk[self.realm] = None
-            self.realm = None
             self.events = []
 
     def _add_and_cut(self, history: History, spec: HistorySpec, setting: str) -> None:
         """Add the events to a history that already exceeds a limit, which therefore was lowered."""
         former_size = history.events.size
-        history.add_all(self.events, spec)
+        history.add_all(self.events, spec, self.shared)
         shrunk = former_size - history.events.size - history.topic_cuts
         if shrunk > 0 or not history.topic_cuts:
             self._note_cut(spec, setting, max(1, shrunk))  # many small events may have replaced one larger event

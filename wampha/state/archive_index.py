@@ -24,6 +24,7 @@ class Summary(msgspec.Struct, frozen=True, gc=False):
     has_data: bool = False  # events or jobs; losses and the keys of finished jobs are only bookkeeping
     kinds: tuple[str, ...] = ()  # the match policies of the histories that have events
     empty: tuple[EmptyHistory, ...] = ()
+    saved_bytes: int = 0  # by packing
 
 
 _NOTHING: Final = Summary()
@@ -73,6 +74,7 @@ class ArchiveIndex:
         self.with_kind: Final = defaultdict[str, set[str]](set)  # match policy of a history with events -> realms
         self.empty_histories: Final[dict[EmptyHistory, None]] = {}
         self.bytes = 0
+        self.saved_bytes = 0
 
     def agenda(self, task: type, version: int = 0) -> DueRealms:
         """Return a task's agenda. All realms are due in new tables, and with a new `version` of the task's settings."""
@@ -96,6 +98,7 @@ class ArchiveIndex:
 
     def _replace(self, realm: str, former: Summary, summary: Summary) -> None:
         self.bytes += summary.size - former.size
+        self.saved_bytes += summary.saved_bytes - former.saved_bytes
         if summary.has_data:
             self.with_data[realm] = None
         else:

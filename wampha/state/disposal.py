@@ -7,10 +7,11 @@ installation of a snapshot or the end of an abandoned transfer. It never changes
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 _STEP_ITEMS: Final = 1000  # freed per step, in about 0.5 ms
+_TRIMMED_BYTES: Final = 8 << 20  # of freed blocks, after which the heap is trimmed
 
 Container = dict[Any, Any] | deque[Any] | list[Any]
 
@@ -22,6 +23,8 @@ class DeferredCleanup:
         self._containers: Final[deque[Container]] = deque()
         self._sweeps: Final[deque[Iterator[None]]] = deque()
         self.is_enabled = False  # only a running node frees in steps; other programs free at once
+        self.trim_heap: Callable[[], object] = int  # returns free pages to the operating system, if a node can
+        self._freed_bytes = 0
 
     def __bool__(self) -> bool:
         return bool(self._containers or self._sweeps)
@@ -30,6 +33,13 @@ class DeferredCleanup:
         """Free a container's items later. Nothing else may use the container any more."""
         if self.is_enabled and container:
             self._containers.append(container)
+
+    def count_freed(self, size: int) -> None:
+        """Note that objects have replaced `size` bytes of packed events. Small objects cannot reuse that memory."""
+        self._freed_bytes += size
+        if self._freed_bytes > _TRIMMED_BYTES:
+            self._freed_bytes = 0
+            self.trim_heap()
 
     def run(self, sweep: Iterator[None]) -> None:
         """Run steps that free rows which no reader can see any more."""

@@ -84,16 +84,18 @@ class Archive:
     def summary(self, realm: str) -> Summary:
         size = self.retained.bytes
         has_data = size > 0
+        saved_bytes = 0
         kinds = []
         empty = []
         for pattern, history in self.histories.items():
             if history.events.size:
                 size += history.bytes
+                saved_bytes += history.events.saved_bytes
                 kinds.append(pattern[0])
                 has_data = has_data or pattern[0] != JOB_KEYS
             elif history.losses is not None:
                 empty.append(EmptyHistory(history.losses.newest, realm, pattern))
-        return Summary(size, has_data, tuple(kinds), tuple(empty))
+        return Summary(size, has_data, tuple(kinds), tuple(empty), saved_bytes)
 
     def retain(self, stored: StoredEvent, topics_max: int, bytes_max: int) -> bool:
         """Retain an event for its topic. Return False, and change nothing, if that would exceed a limit of the realm.
@@ -247,6 +249,10 @@ class EventTable:
     def total_bytes(self) -> int:
         """Return the size of all realms' stored events and queues, as their limits count it."""
         return self.index.bytes + sum(table.queue_bytes + table.record_bytes for table in self.inboxes.values())
+
+    def saved_bytes(self) -> int:
+        """Estimate the part of `total_bytes` that takes no memory, because the events are packed."""
+        return self.index.saved_bytes + sum(table.events.saved_bytes for table in self.inboxes.values())
 
     def inbox_version(self) -> int:
         """Return the command version that a node must read to keep all events of these inboxes."""

@@ -8,9 +8,10 @@ from typing import Any
 import msgspec
 import pytest
 
+from tests.support.tiny_blocks import use_tiny_blocks
 from wampha.base.metrics import Counters
 from wampha.names.patterns import matcher
-from wampha.state import apply_histories, history, losses, sorted_events
+from wampha.state import apply_histories, history, losses
 from wampha.state.commands import (
     VERSION,
     Command,
@@ -81,7 +82,7 @@ def test_a_key_counts_while_its_event_is_stored_and_survives_a_snapshot() -> Non
     assert bench.machine.tables.kept.handled_of(A).repeated == ((1, first),)
     bench.keep(request(spec=spec), request(spec=spec, key=b"k"), request(spec=spec), request(spec=spec, key=b"k"))
     assert bench.machine.tables.kept.handled_of(A).repeated == ((1, first),)
-    assert bench.history.keys == {b"k": position_at(4, 3)}
+    assert (bench.history.keys.size, bench.history.keys.get(b"k")) == (1, position_at(4, 3))
 
 
 def test_a_history_is_complete_only_while_all_members_declare_it() -> None:
@@ -152,8 +153,7 @@ def test_each_loss_gives_a_new_version(lookups_max: int, monkeypatch: pytest.Mon
 @pytest.mark.limit("_LOOKUPS_MAX", "_MERGED_TOPICS_MAX")
 @pytest.mark.parametrize("seed", range(4))
 def test_the_indexes_agree_with_a_plain_list(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sorted_events, "_PART_MAX", 6)
-    monkeypatch.setattr(history, "_TUPLE_EVENTS", 2 + seed % 2)
+    use_tiny_blocks(monkeypatch, 6)
     monkeypatch.setattr(history, "_FEW_EVENTS", 3)
     monkeypatch.setattr(history, "_MERGED_TOPICS_MAX", 4)
     monkeypatch.setattr(losses, "_LOOKUPS_MAX", 4)

@@ -6,23 +6,27 @@ import random
 from itertools import chain, pairwise
 from typing import Any
 
+import msgspec
 import pytest
 
-from wampha.state import sorted_events
+from tests.support.tiny_blocks import use_tiny_blocks
+from wampha.state import snapshot
 from wampha.state.commands import ExtendedHistorySpec, HistorySpec, KeptEvent
 from wampha.state.history import History
 from wampha.state.losses import Losses
-from wampha.state.sections.events import HistorySection
+from wampha.state.sections.events import HistoriesPiece
 from wampha.state.stored_event import LARGE_BYTES, StoredEvent, weight
+from wampha.state.tables import Tables
 
 
 def contents(history: History) -> list[Any]:
     losses = history.losses and (list(history.losses.by_topic.values()), history.losses.floor, history.losses.newest)
-    topics = {topic: (list(events), len(events)) for topic, events in history.topics.items()}
-    assert all(all(getattr(events, "parts", [events])) for events in (history.events, *history.topics.values()))
+    topics = {topic: (list(history.of_topic(topic)), len(ids)) for topic, ids in history.topics.items()}
+    assert all(history.events.portions())
+    keys = [history.keys.get(b"%d" % index) for index in range(30)]
     names = history.matching_topics("prefix", "", 100)
     counts = history.events.size, history.bytes, history.large_bytes
-    return [list(history.events), counts, topics, names, history.keys, list(history.large), losses]
+    return [list(history.events), counts, topics, names, keys, list(history.large), losses]
 
 
 def an_entry(chance: random.Random, index: int) -> list[StoredEvent]:
@@ -37,8 +41,7 @@ def an_entry(chance: random.Random, index: int) -> list[StoredEvent]:
 
 @pytest.mark.parametrize("seed", range(30))
 def test_adding_events_together_equals_adding_each(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sorted_events, "_PART_MAX", 10)
-    monkeypatch.setattr("wampha.state.history._TUPLE_EVENTS", 2 + seed)
+    use_tiny_blocks(monkeypatch, 2 + seed)
     chance, together, each = random.Random(seed), History(), History()
     if seed % 2:
         together.losses, each.losses = Losses(700), Losses(700)
@@ -53,41 +56,34 @@ def test_adding_events_together_equals_adding_each(seed: int, monkeypatch: pytes
         assert contents(together) == contents(each)
 
 
-def test_snapshots_share_a_copy_of_the_events_only_while_the_history_is_unchanged() -> None:
-    chance, history, spec = random.Random(1), History(), HistorySpec("prefix", "", 20, 10**9)
-    for index in range(40):  # once the history is full, its size stays the same
-        history.add_all(an_entry(chance, index), spec)
-        copy = history.copy_events()
-        assert copy == list(history.events)
-        assert history.copy_events() is copy
-        if index % 3 == 0:
-            history.drop(chance.choice(copy))
-            assert history.copy_events() == list(history.events)
-
-
 @pytest.mark.parametrize("seed", range(10))
 def test_restoring_events_together_equals_restoring_each(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sorted_events, "_PART_MAX", 10)
-    monkeypatch.setattr("wampha.state.history._TUPLE_EVENTS", 2 + 5 * seed)
+    use_tiny_blocks(monkeypatch, 2 + seed)
     chance = random.Random(seed)
     together = History()
     each = History()
     for index in range(20):
         events = an_entry(chance, index)
-        together.restore_all(events)
+        together.load(events, (), None)
         for stored in events:
             each.restore(stored)
         assert contents(together) == contents(each)
 
 
 @pytest.mark.parametrize("limit", [1, 7, 20, 400])
-def test_each_piece_of_a_snapshot_takes_as_many_events_as_fit(limit: int) -> None:
+def test_each_piece_of_a_snapshot_takes_as_many_events_as_fit(limit: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    use_tiny_blocks(monkeypatch)
+    monkeypatch.setattr(snapshot, "_ROWS_MAX", limit)
     chance = random.Random(limit)
-    histories = [(("r", "exact", str(index)), an_entry(chance, index)) for index in range(60)]
-    histories.insert(3, (("r", "exact", "empty"), []))
-    parts = HistorySection().parts(histories, limit)
-    pieces = [[(name, stored) for name, events in part for stored in events] for part in parts]
-    assert list(chain(*pieces)) == [(name, stored) for name, events in histories for stored in events]
+    histories = {f"{index:02}": an_entry(chance, index) for index in range(60)}
+    tables = Tables()
+    archive = tables.kept.in_realm("r")
+    archive.history("exact", "03 is empty")
+    for name, events in histories.items():
+        archive.history("exact", name).load(events, (), None)
+    decoded = [msgspec.msgpack.decode(piece[1:], type=HistoriesPiece) for piece in snapshot.encode(tables)[1:]]
+    pieces = [[(row.topic, row.kept) for row in piece.rows] for piece in decoded]
+    assert list(chain(*pieces)) == [(name, stored) for name, events in histories.items() for stored in events]
     rows = [[1 + weight(stored.event) // 4096 for _, stored in piece] for piece in pieces]
     assert all(sum(piece) <= limit or len(piece) == 1 for piece in rows)
     assert all(sum(piece) + following[0] > limit for piece, following in pairwise(rows))

@@ -70,8 +70,8 @@ def any_request(chance: random.Random, table: InboxTable | None) -> Any:
 def check_accounts(table: InboxTable) -> None:
     queues = {name: inbox.queue[inbox.head :] for name, inbox in table.inboxes.items()}
     copies = Counter(serial for queue in queues.values() for serial in queue)
-    sizes = {serial: weight(stored.event) for serial, stored in table.events.items()}
-    assert copies == table._copies and copies.keys() == sizes.keys()
+    sizes = {serial: weight(table.events[serial].event) for serial in table.events}
+    assert copies == {serial: table.events.copies_of(serial) for serial in table.events}
     assert table.queue_bytes == sum(sizes.values()) + REFERENCE_BYTES * copies.total()
     assert table.record_bytes == sum(each.record_bytes for each in table.inboxes.values()) == table._accounts.total()
     assert 0 < table.sessions == sum(SEPARATOR not in name for name in queues) <= 3

@@ -50,6 +50,7 @@ def test_a_replay_gives_the_tables_that_its_commands_gave_one_by_one(seed: int) 
     assert ours == expected
 
 
+@pytest.mark.limit("_PENDING_BYTES_MAX")
 def test_a_replay_keeps_only_a_few_replaced_events_in_memory() -> None:
     request = EventToStore(REALM, KeptEvent(1, "a", 0, 1, False, b"", b"", 0, 1, bytes(50_000)), True, ())
     journal = journal_of((number, StoreBatch(A, number, 9, 1 << 20, (request,))) for number in range(1, 200))

@@ -119,13 +119,20 @@ class _Change:
         """Search the jobs of one publisher in small steps, and move a portion of them."""
         deletes_all = self._which == "all" and self._target == _DELETED
         kinds = (JOBS, FAILED_JOBS) if deletes_all else (FAILED_JOBS,)
-        found = yield from self._search(dict.fromkeys(kinds, FIRST), partial(self._is_from, publisher))
+        ids = set[int]()  # a moved job may be found twice
+
+        def is_in_portion(event: KeptEvent) -> bool:  # keeping all found jobs would undo their packing
+            if not self._is_from(publisher, event):
+                return False
+            ids.add(event.publication)
+            return len(ids) <= DROPS_MAX
+
+        found = yield from self._search(dict.fromkeys(kinds, FIRST), is_in_portion)
         source = next((kind for kind, jobs in found.items() if jobs), None)
         if source is None:
             self._respond_no_jobs()
             return
         portion = found[source][:DROPS_MAX]
-        ids = {each.event.publication for jobs in found.values() for each in jobs}  # a moved job may be found twice
         left = len(ids) - len(portion)
         self._apply_to(source, portion, lambda: self._respond(json({"jobs": len(portion), "left": left})))
 

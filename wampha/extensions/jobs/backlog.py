@@ -10,11 +10,11 @@ The replicated table has the jobs, and this module keeps only their schedule. So
 from __future__ import annotations
 
 import heapq
-from collections import deque
 from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
+from wampha.extensions.jobs.due_jobs import DueJob, DueJobs
 from wampha.extensions.jobs.endings import error_line
 from wampha.extensions.jobs.job import Job
 from wampha.extensions.jobs.paused_jobs import PausedJob, PausedJobs
@@ -41,8 +41,6 @@ _INVALID_DELAY: Final = error_line(
     "wampha.job.invalid_delay", f"The option {DELAY} is above the limit of {JOB_DELAY_MAX_S} seconds."
 )
 
-_Due = tuple[int, Order]  # a job's due time in the cluster's milliseconds, and its place; the collector skips tuples
-
 
 class Backlog:
     """The waiting, delayed and paused jobs of a queue. The backlog reads the replicated table in slices.
@@ -54,8 +52,8 @@ class Backlog:
         # The jobs that have an object, until the log has their outcome. A paused job needs one only for a late result.
         self.started: Final[dict[Order, Job]] = {}
         self.paused: Final = PausedJobs()
-        self.delayed: list[_Due] = []  # a heap
-        self._due: deque[_Due] = deque()
+        self.delayed: list[DueJob] = []  # a heap
+        self._due = DueJobs()
         self._returned: Final[list[Order]] = []  # a heap of new jobs that no worker has taken
         self._unchecked: PausedJob | None = None  # the search for deleted jobs continues here
         self._queue: Final = queue
@@ -69,7 +67,6 @@ class Backlog:
         self.is_read = False  # the last `scan` has reached the newest job
 
     def __del__(self, disposal: DeferredCleanup = DISPOSAL) -> None:  # at exit, the default outlives the module's names
-        disposal.add(self._due)
         disposal.add(self.delayed)
 
     # ---- reading the table
@@ -95,7 +92,7 @@ class Backlog:
             if self._has_started(order):
                 continue
             if not self._delay_s and not _has_schedule(stored):
-                self._due.append((stored.event.time_ms, order))
+                self._due.append(stored.event.time_ms, order)
             elif (job := self._schedule(stored)) is not None:
                 unusual.append(job)
         self.is_read = self._scanned >= jobs.events[-1].order
@@ -110,7 +107,7 @@ class Backlog:
         now_ms = self._now_ms()
         note, due_ms = self.plan_of(stored, now_ms)
         if note == _NO_NOTE and due_ms <= now_ms:
-            self._due.append((due_ms, stored.order))
+            self._due.append(due_ms, stored.order)
         elif note == _NO_NOTE:
             heapq.heappush(self.delayed, (due_ms, stored.order))
         else:
@@ -141,7 +138,7 @@ class Backlog:
         for _ in range(_SCANNED_MAX):
             if not self.delayed or self.delayed[0][0] > now_ms:
                 return
-            self._due.append(heapq.heappop(self.delayed))
+            self._due.append(*heapq.heappop(self.delayed))
         self._queue.wake()
 
     def _notice_deletions(self, jobs: History, running: int) -> None:
@@ -168,11 +165,10 @@ class Backlog:
             self._unchecked = self.paused.after(entry)
 
     def _rescan(self) -> None:
-        DISPOSAL.add(self._due)
         DISPOSAL.add(self.delayed)
         self._scanned = FIRST
         self._delay_s = self._queue.settings.delay_s
-        self._due = deque()
+        self._due = DueJobs()
         self.delayed = []
         self._unchecked = self.paused.oldest()
         self._rescan_at = self._clock.now() + _RESCAN_S
@@ -206,7 +202,7 @@ class Backlog:
         for _ in range(_SCANNED_MAX):
             if not self._due:
                 return None
-            due_ms, order = self._due.popleft()
+            due_ms, order = self._due.take_first()
             if not self._has_started(order) and (stored := job_at(jobs, *order)) is not None:
                 job = self.started[order] = Job(order, stored.event, due_ms)
                 return job
@@ -323,7 +319,7 @@ class Backlog:
     def returned(self) -> Iterator[Job]:
         return (self.started[order] for order in self._returned if order in self.started)
 
-    def waiting(self) -> Iterator[_Due]:
+    def waiting(self) -> Iterator[DueJob]:
         yield from ((job.due_ms, job.order) for job in self.returned())
         yield from (each for each in self._due if not self._has_started(each[1]))
 

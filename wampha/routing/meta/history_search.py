@@ -25,7 +25,7 @@ from wampha.state.stored_event import FIRST, LAST, PLACES, Order, StoredEvent, o
 from wampha.state.tables import Route
 
 _FIRST_PART: Final = 32  # events that the first step takes from the tables
-_FULL_PART: Final = 2000  # later steps take more, up to this number, which needs up to 5 ms
+_FULL_PART: Final = 1000  # later steps take more, up to this number, which needs up to 5 ms
 _SHORT_STEPS: Final = 2100  # enough for a result of 1,000 events
 
 

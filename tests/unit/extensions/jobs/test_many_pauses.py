@@ -226,19 +226,19 @@ def test_a_stop_ends_if_an_operator_deletes_the_paused_jobs_meanwhile():
     assert finished.called
 
 
-def test_a_note_leaves_the_index_of_keys_untouched():
+def test_a_job_keeps_its_key_when_it_gets_a_note():
     world = World("a")
     for key in ("first", "second"):
         world.publish(world.client("a"), key, _key=key)
     ledger = world["a"].ledger
     jobs = QueueId("app", "mail").jobs(ledger.tables)
-    keys = list(jobs.keys)
+    keys = {each.key: each.event.publication for each in jobs.events}
     first = jobs.events[0]
     row = (*first.order, first.event.publication, " {}")
     ledger.propose(MoveJobs(ledger.incarnation, "app", "mail", JOBS, JOBS, (row,)), lambda _: None)
     world.cluster.settle()
-    assert [each.key for each in jobs.events] == keys[::-1]
-    assert list(jobs.keys) == keys
+    assert [each.key for each in jobs.events] == list(keys)[::-1]
+    assert {key: jobs.keys.get(key) for key in keys} == keys
 
 
 def test_a_node_without_a_successor_starts_no_job_while_it_writes_notes():

@@ -227,7 +227,8 @@ def test_a_deletion_removes_queued_messages_or_reports_them(is_extended):
         publish(node, topic, topic=topic)
     node.core.router.erasures.erase(target, outcomes.append)
     assert causes(node) == ({"erased": 4} if is_extended else {}) and outcomes == [None]
-    left = [each.event.topic for each in node.core.router.inboxes.table("realm1").events.values()]
+    events = node.core.router.inboxes.table("realm1").events
+    left = [events[serial].event.topic for serial in events]
     assert ("u.2" in left) == node.core.router.erasures.spares_queues(target) != is_extended
     node.core.router.erasures.erase(Target("realm1"), outcomes.append)
     assert causes(node) == {"erased": 8}

@@ -125,7 +125,7 @@ def test_overdue_events_behind_an_uncovered_one_are_hidden_and_noted() -> None:
     place.run(7, 10)
     assert place.predicted(narrow) == 1
     assert AgeLimits([[narrow]], place.leader.ledger.time).deletion_cutoff_ms(place.history) <= (
-        place.history.topics["doc.us.1"][0].event.time_ms
+        next(place.history.of_topic("doc.us.1")).event.time_ms
     )
     place.change(narrow)
     place.publish("young", "doc.eu.1")

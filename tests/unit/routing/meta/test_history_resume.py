@@ -29,10 +29,12 @@ from wampha.state.commands import (
     ExtendedHistorySpec,
     HistorySpec,
     Incarnation,
+    KeptEvent,
     Lead,
     Leave,
     Up,
 )
+from wampha.state.stored_event import StoredEvent
 from wampha.state.tables import Tables
 
 
@@ -550,8 +552,9 @@ def test_an_unverified_name_cannot_suppress_the_events_of_the_verified_one() -> 
 def test_an_unverified_name_can_repeat_an_event_across_an_upgrade() -> None:
     publish = Publish(1, {"_key": "k"}, "doc.1", NOTHING)
     upgraded = Tables()
+    event = KeptEvent(1, "doc.1", 0, 1, False, b"", b"", 0, 0, b"")
     released = bytes.fromhex("32c4795275d0ef11da9315420b4f24bb")  # from 0.8.0
-    upgraded.kept.in_realm("realm1").history("prefix", "doc.").keys[released] = 1
+    upgraded.kept.in_realm("realm1").history("prefix", "doc.").restore(StoredEvent(1, 0, event, released))
     assert key_of(publisher_named(verified=False), publish, upgraded) == released
     assert key_of(publisher_named(verified=True), publish, Tables()) == released
 

@@ -1,0 +1,325 @@
+"""Stores that pack their events behave like stores that don't, and take less memory."""
+
+from __future__ import annotations
+
+import random
+import tracemalloc
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from itertools import islice
+from typing import Any
+
+import pytest
+
+from tests.support.tiny_blocks import use_tiny_blocks
+from tests.unit.state.commands import ANN, LIMITS, A, Log
+from tests.unit.state.random_commands import FIRST_COMMANDS, KEYS, REALM, RandomCommands
+from wampha.base.metrics import Counters
+from wampha.state import block_list, event_block, history, key_index, snapshot
+from wampha.state.block_list import BlockList
+from wampha.state.commands import (
+    JOBS,
+    Delete,
+    EventToStore,
+    ExtendedEventToStore,
+    ExtendedHistorySpec,
+    HistorySpec,
+    InboxStoreBatch,
+    KeptEvent,
+    MoveJobs,
+    Outcome,
+    Posted,
+)
+from wampha.state.disposal import DISPOSAL
+from wampha.state.history import History
+from wampha.state.inbox_requests import Filter, Listen, Open, Trim
+from wampha.state.machine import Machine
+from wampha.state.stored_event import FIRST, LAST, StoredEvent
+from wampha.state.tables import Tables
+
+ALL = HistorySpec("prefix", "", 10**6, 1 << 30)
+OTHER = HistorySpec("prefix", "t", 10**6, 1 << 30)
+QUEUE = ExtendedHistorySpec(JOBS, "queue", 1 << 40, 1 << 30)
+
+
+def stores_of(tables: Tables) -> list[BlockList]:
+    histories = [each.events for archive in tables.kept.archives.values() for each in archive.histories.values()]
+    return [*histories, *(table.events for table in tables.kept.inboxes.values())]
+
+
+def packed_bytes(tables: Tables) -> bytes:
+    return b"".join(block.data for store in stores_of(tables) for block in store.portions())
+
+
+# ---- the model
+
+
+@contextmanager
+def unpacked() -> Iterator[None]:
+    """Keep all events of a store as objects in one block, and all its keys in one bucket."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(block_list, "BLOCK_EVENTS", 10**9)
+        patch.setattr(key_index, "BUCKET_KEYS", 10**9)
+        yield
+
+
+def readings(tables: Tables, chance: random.Random) -> Iterator[Any]:
+    """Yield what the readers of the stores can see."""
+    archive = tables.kept.of(REALM)
+    for pattern, own in sorted(archive.histories.items()) if archive else ():
+        events = list(own.events)
+        assert list(own.events.copied(backwards=True)) == events[::-1]
+        yield pattern, events, own.bytes, own.large_bytes, list(own.large), list(map(own.keys.get, KEYS))
+        yield {topic: (len(ids), list(own.of_topic(topic))) for topic, ids in own.topics.items()}
+        for chosen in chance.sample(events, min(2, len(events))):
+            after, before = sorted((chosen.order, chance.choice((FIRST, LAST, chance.choice(events).order))))
+            yield own.events.at(chosen.order), own.events.at((chosen.index, chosen.place + 1))
+            yield list(own.select(chosen.event.topic, chosen.event.publication, is_prefix=False))
+            for query in (("exact", chosen.event.topic), ("prefix", chosen.event.topic), ("wildcard", ".t1")):
+                yield list(own.candidates(*query, after, before, backwards=chance.random() < 0.5))
+    if table := tables.kept.inboxes.get(REALM):
+        yield [(serial, table.events[serial], table.events.copies_of(serial)) for serial in table.events]
+        yield table.queue_bytes, list(islice(table.events.newest_first(), 20))
+
+
+def observe(seed: int) -> tuple[list[Any], int]:
+    """Apply random commands and snapshots. Return all that they show, and the most bytes that were packed."""
+    chance = random.Random(seed)
+    source = RandomCommands(seed)
+    log = Log()
+    for command in FIRST_COMMANDS:
+        log(command)
+    seen: list[Any] = []
+    most_packed = 0
+    for _ in range(15):
+        encoder = snapshot.Encoder(log.machine.tables)
+        pieces = log.machine.snapshot()
+        for _ in range(20):
+            outcome = log(source.next(log.machine.tables))
+            seen.append((outcome, repr(log.machine.take_changes())))
+        assert list(iter(encoder.piece, None)) == pieces  # although the tables have changed
+        abandoned = log.machine.begin_restore()  # it takes over bytes of the present tables
+        for piece in pieces:
+            abandoned.add(piece)
+        seen += (pieces, list(readings(log.machine.tables, chance)))
+        most_packed = max(most_packed, len(packed_bytes(log.machine.tables)))
+        if chance.random() < 0.4:
+            pieces = log.machine.snapshot()
+            log.machine = chance.choice((log.machine, Machine(Counters())))
+            log.machine.restore(pieces)
+            assert log.machine.snapshot() == pieces
+    return seen, most_packed
+
+
+@pytest.mark.limit("ARRAY_IDS_MAX", "PACKED_BYTES_MAX")
+@pytest.mark.parametrize(
+    "seed", [*range(6), *(pytest.param(each, marks=pytest.mark.release) for each in range(6, 100))]
+)
+def test_packed_stores_equal_unpacked_ones(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(snapshot, "_ROWS_MAX", 23)
+    with unpacked():
+        expected, most_packed = observe(seed)
+    assert not most_packed
+    use_tiny_blocks(monkeypatch, (4, 7, 12)[seed % 3])
+    monkeypatch.setattr(event_block, "_REMAINS_BYTES", 100)
+    seen, most_packed = observe(seed)
+    assert most_packed
+    for step, wanted in zip(seen, expected, strict=True):
+        assert step == wanted
+
+
+# ---- single stores
+
+
+def event(number: int, topic: str = "t", size: int = 100) -> KeptEvent:
+    return KeptEvent(2**51 + number, topic, 0, 1, False, b"", b"", 0, 1, (b"<%d>" % number).ljust(size))
+
+
+def write(log: Log, *requests: Any) -> None:
+    number = log.machine.tables.kept.handled_of(A).number + 1
+    assert log(InboxStoreBatch(A, number, 10**6, 1 << 30, requests)) is Outcome.OK
+    log.machine.take_changes()
+
+
+def filled(request: Callable[[int], Any], count: int) -> Log:
+    """Return a machine with an inbox for all topics, after `count` requests."""
+    log = Log()
+    for command in FIRST_COMMANDS:
+        log(command)
+    limits = type(LIMITS)(10, 1 << 28, 1 << 30, True)
+    write(log, Open(REALM, "device", 0, 7, ANN, 99, False, limits), Listen(REALM, "device", 7, (Filter("#"),)))
+    for first in range(0, count, 100):
+        write(log, *map(request, range(first, first + 100)))
+    return log
+
+
+def allocated(build: Callable[[], object]) -> tuple[int, int]:
+    """Return the bytes that the result of `build` takes, and the peak."""
+    tracemalloc.start()
+    try:
+        _ = build()
+        return tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+
+
+def restored(pieces: list[bytes]) -> Machine:
+    machine = Machine(Counters())
+    machine.restore(pieces)
+    return machine
+
+
+def plain(number: int) -> EventToStore:
+    return EventToStore(REALM, event(number), False, (ALL,))
+
+
+def job(number: int) -> EventToStore:
+    return ExtendedEventToStore(REALM, event(number), False, (QUEUE,), b"%16d" % number)
+
+
+def posted(number: int) -> EventToStore:
+    return Posted(REALM, event(number), False, ())
+
+
+@pytest.mark.parametrize("request_of", [plain, job, posted])
+def test_small_events_take_little_memory_also_during_a_copy(request_of: Callable[[int], Any]) -> None:
+    count = 5000
+    pieces = filled(request_of, count).machine.snapshot()
+    assert allocated(lambda: filled(request_of, count))[0] < 250 * count
+    assert allocated(lambda: restored(pieces))[0] < 250 * count
+    lagging = filled(request_of, count - 100).machine
+    tracemalloc.start()
+    try:
+        lagging.restore(pieces)  # the next copy can free only memory that was traced
+        before, _ = tracemalloc.get_traced_memory()
+        restoring = lagging.begin_restore()
+        for piece in pieces:
+            restoring.add(piece)
+        assert tracemalloc.get_traced_memory()[0] - before < 70 * count
+    finally:
+        tracemalloc.stop()
+
+
+SHARING: dict[str, Callable[[int], Any]] = {
+    "two histories": lambda number: EventToStore(REALM, event(number), False, (ALL, OTHER)),
+    "retained and history": lambda number: EventToStore(REALM, event(number, f"t{number}"), True, (ALL,)),
+    "retained and inbox": lambda number: Posted(REALM, event(number, f"t{number}"), True, ()),
+    "history and inbox": lambda number: Posted(REALM, event(number), False, (ALL,)),
+}
+
+
+@pytest.mark.parametrize("stores", SHARING)
+def test_an_event_of_several_stores_stays_one_object_beside_packed_ones(
+    stores: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def check(tables: Tables) -> None:
+        objects = [each for store in stores_of(tables) for block in store.portions() for each in block.objects]
+        objects += tables.kept.archives[REALM].retained.stored_after(0)
+        shared = [id(each) for each in objects if each and each.event.publication % 3 == 0]
+        assert len(shared) == 2 * len(set(shared)) == 2 * len(numbers)
+        data = packed_bytes(tables)
+        assert b"<0>" in data
+        assert not any(b"<%d>" % number in data for number in numbers)
+
+    use_tiny_blocks(monkeypatch, 16)
+    numbers = [number for number in range(200) if (2**51 + number) % 3 == 0]
+    alone = posted if "inbox" in stores else plain
+    machine = filled(lambda number: SHARING[stores](number) if number in numbers else alone(number), 200).machine
+    check(machine.tables)
+    check(restored(machine.snapshot()).tables)
+    machine.restore(machine.snapshot())
+    check(machine.tables)
+
+
+def test_a_node_trims_its_heap_while_shared_events_replace_packed_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+    trims = []
+    monkeypatch.setattr(DISPOSAL, "trim_heap", lambda: trims.append(1))
+    monkeypatch.setattr("wampha.state.disposal._TRIMMED_BYTES", 50_000)
+    monkeypatch.setattr(DISPOSAL, "_freed_bytes", 0)
+    restored(filled(plain, 1000).machine.snapshot())
+    assert not trims
+    restored(filled(SHARING["two histories"], 1000).machine.snapshot())
+    assert trims
+
+
+@pytest.mark.parametrize("request_of", [plain, job, posted])
+def test_an_erased_event_leaves_its_block(request_of: Callable[[int], Any]) -> None:
+    log = filled(request_of, 500)
+    assert b"<7>" in packed_bytes(log.machine.tables)
+    if request_of is plain:
+        log(Delete(A, REALM, "exact", "t", 1, event(7).publication))
+    elif request_of is job:
+        first = log.machine.tables.kept.archives[REALM].histories[JOBS, "queue"].events[0]
+        log(MoveJobs(A, REALM, "queue", JOBS, "", ((first.index, 7, event(7).publication, ""),)))
+    else:
+        write(log, Trim(REALM, "device", 0, 1 << 62, (8,), "erased"))
+    data = packed_bytes(log.machine.tables)
+    assert (b"<6>" in data, b"<7>" in data, b"<8>" in data) == (True, False, True)
+
+
+@pytest.mark.parametrize("kept_every", [2, 100])
+@pytest.mark.parametrize("direction", [1, -1])
+def test_deletions_in_the_middle_free_their_memory(kept_every: int, direction: int) -> None:
+    events = [StoredEvent(number, 0, event(number)) for number in range(6400)]
+    own = History()
+    own.load(events, (), None)
+    for stored in events[::direction]:
+        if stored.index % kept_every:
+            own.drop(stored)
+    assert list(own.events) == events[::kept_every]
+    blocks = own.events.portions()
+    assert len(blocks) <= 3 + len(own.events) // 32
+    assert sum(len(block.data) for block in blocks) < 200 * len(own.events) + 2000
+
+
+@pytest.mark.parametrize("collides", [False, True])
+def test_keys_are_found_like_in_a_dictionary(collides: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    use_tiny_blocks(monkeypatch)
+    if collides:  # each entry then has the hash's bytes also within its id
+        monkeypatch.setattr(key_index, "hash", lambda _: 0, raising=False)
+    chance = random.Random(1)
+    own = History()
+    expected: dict[bytes, int] = {}
+    for index in range(150):
+        keys = chance.choices(KEYS[:60], k=3)
+        events = [StoredEvent(index, place, event(chance.randrange(4)), key) for place, key in enumerate(keys)]
+        own.load(events[:2], (), None)
+        own.restore(events[2])
+        expected.update((each.key, each.event.publication) for each in events)
+        for stored in chance.sample(list(own.events), 2):
+            own.drop(stored)
+            if expected.get(stored.key) == stored.event.publication:
+                del expected[stored.key]
+        assert own.keys.size == len(expected)
+        assert [own.keys.get(key) for key in keys] == [expected.get(key) for key in keys]
+    assert {key: own.keys.get(key) for key in KEYS if key in own.keys} == expected
+
+
+def test_searches_decode_only_the_events_that_may_match(monkeypatch: pytest.MonkeyPatch) -> None:
+    decoded = []
+    decode = event_block._decode
+    monkeypatch.setattr(event_block, "_decode", lambda row: decoded.append(row) or decode(row))
+    monkeypatch.setattr(history, "DROPS_MAX", 10)
+    kept = filled(lambda number: plain(number) if number % 2 else posted(number), 2000).machine.tables.kept
+    found = kept.archives[REALM].histories["prefix", ""].select("t", event(7).publication, is_prefix=False)
+    assert [each.event for each in found] == [event(7)]
+    portions = kept.inboxes[REALM].events.search(b"<8>", 2)
+    assert next(portions) == [(5, kept.inboxes[REALM].events[5])]
+    assert min(serial for portion in portions for serial, _ in portion) > 700  # these are objects
+    assert len(decoded) == 3
+
+
+@pytest.mark.limit("_ID_MAX")
+def test_events_out_of_order_are_found_and_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
+    use_tiny_blocks(monkeypatch)
+    indexes = [5, 9, 2, 9, 7, 1 << 60, *range(10, 30)]
+    events = [StoredEvent(index, 0, event(number), b"%d" % number) for number, index in enumerate(indexes)]
+    own = History()
+    own.load(events, (), None)
+    assert [own.events.at((index, 0)) for index in (2, 7, 1 << 60, 8)] == [events[2], events[4], events[5], None]
+    random.Random(1).shuffle(leaving := events[:])
+    for stored in leaving:
+        assert own.keys.get(stored.key) == stored.event.publication
+        own.drop(stored)
+        events.remove(stored)
+        assert list(own.events) == list(own.of_topic("t")) == events

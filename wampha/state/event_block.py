@@ -1,0 +1,210 @@
+"""Holds consecutive stored events, as objects or packed into the bytes that a snapshot has for them."""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
+from itertools import accumulate
+from operator import add
+from typing import Final, cast
+
+import msgspec
+
+from wampha.state.disposal import DISPOSAL
+from wampha.state.stored_event import OVERHEAD_BYTES, StoredEvent, weights
+
+PACKED_BYTES_MAX = OVERHEAD_BYTES + 1024  # the weight of an event; packing a heavier one would save little
+_REMAINS_BYTES: Final = 2000  # a block copies its rows if removed ones take this much, plus an eighth of the others
+
+_encode: Final = msgspec.msgpack.Encoder().encode
+_decode: Final = msgspec.msgpack.Decoder(StoredEvent).decode
+
+
+class Block(msgspec.Struct, eq=False, gc=False):
+    """A short sequence of events with rising ids. Reading a packed event builds a new, equal object.
+
+    A block is *open* until `pack`, and only an open one can grow. A *row* is a packed event's bytes.
+    """
+
+    # Each of these six sequences has one item for each event, or is empty in the case that its comment names.
+    ids: array[int] = msgspec.field(default_factory=partial(array, "q"))
+    objects: list[StoredEvent | None] = []  # None for a packed event; empty if packing has left no object
+    shared: bytearray = bytearray()  # 1 if another store has the same object, so that packing would add a copy
+    notes: array[int] = msgspec.field(default_factory=partial(array, "q"))  # the owner's numbers; empty without any
+    starts: array[int] = msgspec.field(default_factory=partial(array, "I"))  # of the rows; may be empty without rows
+    lengths: array[int] = msgspec.field(default_factory=partial(array, "I"))  # 0 for an object; empty like `starts`
+
+    data: bytes = b""  # the rows, and remains of removed ones; copies of the block share it
+    used: int = 0  # the sum of `lengths`
+    is_open: bool = True
+
+    # ---- reading
+
+    def __len__(self) -> int:
+        return len(self.ids)
+
+    def __getitem__(self, place: int) -> StoredEvent:
+        if self.objects and (stored := self.objects[place]) is not None:
+            return stored
+        start = self.starts[place]
+        return _decode(self.data[start : start + self.lengths[place]])
+
+    def __iter__(self) -> Iterator[StoredEvent]:
+        if not self.used:
+            return iter(cast("list[StoredEvent]", self.objects))
+        if not self.objects:
+            return map(_decode, self._rows())
+        return map(self.__getitem__, range(len(self.ids)))
+
+    def place_of(self, event_id: int) -> int | None:
+        place = bisect_left(self.ids, event_id)
+        return place if place < len(self.ids) and self.ids[place] == event_id else None
+
+    def search(self, mark: bytes) -> list[tuple[int, StoredEvent]]:
+        """Return the ids and events of all objects, and of the rows that contain `mark`. Decode no other row."""
+        if not self.used:
+            return list(zip(self.ids, self, strict=True))
+        if not self.objects and mark not in self.data:
+            return []
+        places = [place for place, row in enumerate(self._rows()) if not row or mark in row]
+        return [(self.ids[place], self[place]) for place in places]
+
+    def heaviest_object(self) -> int:
+        """Return the highest weight among the events that are not packed, or 0."""
+        return max(weights(filter(None, self.objects)), default=0)
+
+    def encodable(self) -> Iterable[object]:
+        """Return the events for a MessagePack encoder, which gives the same bytes for packed ones as for objects."""
+        if not self.used:
+            return self.objects
+        rows = map(msgspec.Raw, self._rows())
+        if not self.objects:
+            return rows
+        return (stored or row for stored, row in zip(self.objects, rows, strict=True))
+
+    def copy(self, start: int = 0, end: int | None = None) -> Block:
+        """Return some or all events for reading, without their marks and notes. No later change affects the copy."""
+        places = slice(start, end)
+        lengths = self.lengths[places]
+        used = self.used if len(lengths) == len(self.lengths) else sum(lengths)
+        starts = self.starts[places]
+        return Block(self.ids[places], self.objects[places], starts=starts, lengths=lengths, data=self.data, used=used)
+
+    def _rows(self) -> Iterator[bytes]:
+        """Iterate over the rows, with b"" for an object. The result is empty if `starts` is."""
+        return map(self.data.__getitem__, map(slice, self.starts, map(add, self.starts, self.lengths)))
+
+    # ---- packing
+
+    def pack(self) -> None:
+        """Close an open block, and pack its small events that no other store has."""
+        self.is_open = False
+        sizes = weights(self)
+        if max(sizes) <= PACKED_BYTES_MAX and 1 not in self.shared:
+            self._set_rows(list(map(_encode, self.objects)))
+            self.objects = []
+            return
+        rows = [b""] * len(sizes)
+        for place, size in enumerate(sizes):
+            if size <= PACKED_BYTES_MAX and not self.shared[place]:
+                rows[place] = _encode(self.objects[place])
+                self.objects[place] = None
+        if any(rows):
+            self._set_rows(rows)
+
+    def _set_rows(self, rows: list[bytes]) -> None:
+        lengths = list(map(len, rows))
+        self.lengths = array("I", lengths)
+        self.starts = array("I", list(accumulate(lengths, initial=0))[:-1])
+        self.data = b"".join(rows)
+        self.used = len(self.data)
+
+    def joined(self, later: Block) -> Block:
+        """Return one block with the events of two closed ones, which stay as they are."""
+        block = Block(self.ids + later.ids, [], self.shared + later.shared, self.notes + later.notes, is_open=False)
+        rows: list[bytes] = []
+        for part in (self, later):
+            rows += part._rows() if part.used else [b""] * len(part)
+            if self.objects or later.objects:
+                block.objects += part.objects or [None] * len(part)
+        if any(rows):
+            block._set_rows(rows)
+        return block
+
+    # ---- removing
+
+    def remove(self, places: Sequence[int]) -> None:
+        """Remove the events at these places, which must rise. Some events must stay."""
+        if places[-1] - places[0] < len(places):
+            self._remove_range(slice(places[0], places[-1] + 1))
+        else:
+            for place in reversed(places):
+                self._remove_range(slice(place, place + 1))
+        if len(self.data) - self.used > _REMAINS_BYTES + self.used // 8:
+            self._set_rows(list(self._rows()))
+
+    def _remove_range(self, places: slice) -> None:
+        del self.ids[places], self.objects[places], self.shared[places], self.notes[places]
+        if self.lengths:
+            self.used -= sum(self.lengths[places])
+            del self.starts[places], self.lengths[places]
+
+    def overwrite(self, places: Iterable[int]) -> None:
+        """Replace the rows at these places with zeros, so that nothing of them remains. Call `remove` next."""
+        if self.data:
+            data = bytearray(self.data)
+            for place in places:
+                start = self.starts[place]
+                data[start : start + self.lengths[place]] = bytes(self.lengths[place])
+            self.data = bytes(data)
+
+    # ---- sharing (protocol rule 250)
+
+    def share(self, events: Iterable[tuple[int, StoredEvent]]) -> list[StoredEvent]:
+        """Keep some events as objects from now on, and return those objects.
+
+        `events` are another store's, with their ids. Each replaces an equal packed event, if there is one.
+        """
+        objects = []
+        used = self.used
+        for event_id, stored in events:
+            place = self.place_of(event_id)
+            if place is not None and self[place] == stored:
+                self.shared[place] = 1
+                if self.lengths and self.lengths[place]:
+                    self._unpack(place, stored)
+                objects.append(self[place])
+        if self.used < used:
+            self._set_rows(list(self._rows()) if self.used else [])
+            DISPOSAL.count_freed(used - self.used)
+        return objects
+
+    def _unpack(self, place: int, stored: StoredEvent) -> None:
+        self.objects = self.objects or [None] * len(self.ids)
+        self.objects[place] = stored
+        self.used -= self.lengths[place]
+        self.lengths[place] = 0
+
+    def reuse_objects(self, former: Block, start: int) -> None:
+        """Replace an open block's events from the place `start` on with the equal objects of a `former` block."""
+        for place in range(start, len(self.ids)):
+            twin = former.place_of(self.ids[place])
+            if twin is not None and former.objects[twin] == self.objects[place]:
+                self.objects[place] = former.objects[twin]
+                self.shared[place] |= former.shared[twin]
+
+    def borrow_rows(self, new: Block) -> None:
+        """Free this block's bytes if a `new` block has most of its rows. The other events become objects."""
+        if self.data == new.data:
+            self.data = new.data
+            return
+        starts = dict(zip(new._rows(), new.starts, strict=True))
+        rows = list(self._rows())
+        outdated = [place for place, row in enumerate(rows) if row and row not in starts]
+        if self.used and 2 * len(outdated) < len(rows):
+            for place in outdated:
+                self._unpack(place, self[place])
+            self.starts = array("I", [starts.get(row, 0) for row in rows])
+            self.data = new.data

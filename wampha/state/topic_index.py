@@ -1,0 +1,108 @@
+"""Lists the ids of a history's events by topic. It has no object for each event, and snapshots omit it."""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Iterator
+from operator import itemgetter
+from typing import Final
+
+from wampha.names.sorted_uris import SortedUris
+from wampha.state.block_list import places_between
+
+ARRAY_IDS_MAX = 2000  # per array, which limits how many ids a removal moves
+_first: Final = itemgetter(0)
+
+
+class _ManyIds:
+    """The rising ids of a large topic, in several non-empty arrays."""
+
+    __slots__ = ("parts", "size")
+
+    def __init__(self, ids: array[int]) -> None:
+        self.parts: Final = [ids[start : start + ARRAY_IDS_MAX] for start in range(0, len(ids), ARRAY_IDS_MAX)]
+        self.size = len(ids)
+
+    def __len__(self) -> int:
+        return self.size
+
+    def append(self, event_id: int) -> None:
+        self.size += 1
+        if len(self.parts[-1]) >= ARRAY_IDS_MAX:
+            self.parts.append(array("q"))
+        self.parts[-1].append(event_id)
+
+    def remove(self, event_id: int, count: int) -> None:
+        self.size -= count
+        number = _part_with(self.parts, event_id)
+        while count:
+            part = self.parts[number]
+            place = bisect_left(part, event_id)
+            taken = min(count, len(part) - place)
+            del part[place : place + taken]
+            count -= taken
+            if part:
+                number += 1
+            else:
+                del self.parts[number]
+
+
+class TopicIndex:
+    """The topics that have events."""
+
+    __slots__ = ("ids", "names")
+
+    def __init__(self) -> None:
+        # Topic -> the rising ids of its events, at least one. A long array is divided when it first loses an id.
+        self.ids: Final[dict[str, array[int] | _ManyIds]] = {}
+        self.names: Final = SortedUris()  # the keys of `ids`
+
+    def add(self, topic: str, event_id: int) -> None:
+        if (own := self.ids.get(topic)) is None:
+            self.ids[topic] = array("q", (event_id,))
+            self.names.add(topic)
+        else:
+            own.append(event_id)
+
+    def add_all(self, topics: Iterable[str], ids: Iterable[int]) -> None:
+        known = self.ids.get
+        for topic, event_id in zip(topics, ids, strict=True):
+            if (own := known(topic)) is None:
+                self.add(topic, event_id)
+            else:
+                own.append(event_id)
+
+    def remove(self, topic: str, event_id: int, count: int = 1) -> None:
+        """Remove `count` consecutive ids of a topic, beginning with this one."""
+        own = self.ids[topic]
+        if len(own) == count:
+            del self.ids[topic]
+            self.names.remove(topic)
+        elif isinstance(own, _ManyIds):
+            own.remove(event_id, count)
+        elif len(own) > ARRAY_IDS_MAX:
+            divided = self.ids[topic] = _ManyIds(own)
+            divided.remove(event_id, count)
+        else:
+            place = 0 if own[0] == event_id else bisect_left(own, event_id)
+            del own[place : place + count]
+
+    def oldest(self, topic: str) -> int:
+        own = self.ids[topic]
+        return own.parts[0][0] if isinstance(own, _ManyIds) else own[0]
+
+    def between(self, topic: str, low: int, high: int, *, backwards: bool = False) -> Iterator[int]:
+        """Iterate over a topic's ids that are above `low` and below `high`."""
+        own = self.ids.get(topic)
+        if own is None:
+            return
+        parts = own.parts if isinstance(own, _ManyIds) else [own]
+        parts = parts[_part_with(parts, low) : _part_with(parts, high) + 1]
+        for part in reversed(parts) if backwards else parts:
+            yield from map(part.__getitem__, places_between(part, low, high, backwards=backwards))
+
+
+def _part_with(parts: list[array[int]], event_id: int) -> int:
+    """Return the number of the array that has an id, or would have it."""
+    return bisect_right(parts, event_id, 1, key=_first) - 1

@@ -11,7 +11,7 @@ from wampha.base.key_marks import Added, Divided, Live, PerNode
 KIB = 1024
 MIB = 1024 * KIB
 JOB_DELAY_MAX_S = 366 * 86_400
-MEMORY_PER_STORED_BYTE = 1.5  # for small events; large ones take little more than the limits count
+MEMORY_PER_STORED_BYTE = 1.5  # for small events that are not packed; large ones take about what the limits count
 CALL_WAIT_LIMIT_S: Final = 300  # for a failover
 WHOLE_EVENT_BYTES: Final = 128 * KIB  # a larger stored event enters the log in parts, since heartbeats wait behind it
 EVENT_EXTRAS_BYTES: Final = 16 * KIB  # added to a higher limit, so that such a payload fits with its topic and options

@@ -11,7 +11,8 @@ from wampha.messages.payload import Payload
 from wampha.node import store_size
 from wampha.node.cores import cores
 from wampha.routing.rules.permissions import Permissions
-from wampha.state.commands import HistorySpec
+from wampha.state.commands import HistorySpec, KeptEvent
+from wampha.state.stored_event import StoredEvent
 from wampha.system.cgroups import Memory
 
 LARGE = Payload.of(["x" * 60_000])
@@ -74,6 +75,30 @@ def test_the_refusal_ends_with_its_cause(remedy):
         site.run(60)
     site.run(1)
     assert isinstance(site.publish("log"), Published) and not site.problems()
+
+
+def test_deleted_packed_events_leave_only_their_real_memory_to_other_events():
+    def set_history(count):
+        event = KeptEvent(1, "log", 0, 1, False, b"", b"", 0, 1, bytes(100))
+        for node in site.cluster.nodes.values():
+            archive = node.ledger.tables.kept.in_realm("realm1")
+            archive.histories.clear()
+            archive.history("exact", "log").load([StoredEvent(0, place, event) for place in range(count)], (), None)
+        site.run(2)
+        return site.problems()
+
+    site = Site()
+    site.used = 4 * MIB  # for 20,000 packed events, which count as 8 MB
+    site.other = 13 * MIB
+    site.limit *= 2
+    assert not set_history(20_000)
+    site.limit //= 2
+    site.run(2)
+    assert not set_history(1)
+    assert [set_history(count) for count in (10_000, 15_000, 20_000)] == [[], [], []]  # the same events fit again
+    set_history(1)
+    site.cluster["c"].router.store_room.read_memory = lambda: [(site.limit, 3 * MIB)]
+    assert 4 * MIB < site.fill().count(Published) * 60_000 < 6 * MIB
 
 
 @pytest.mark.slow

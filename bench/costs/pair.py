@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from bench.costs import jobs, starts, stored
+from bench.costs import jobs, packed, starts, stored
 from bench.peers.cases import FRESH, SHARED, TRANSPORTS, Case, chosen
 from bench.rig import load
 from bench.rig.command import Report, new_parser, run_benchmark
@@ -52,10 +52,16 @@ def run(argv: Sequence[str], report: Report) -> int:
     add("--cases", default="p16,rpc64", help="comma-separated single-node cases")
     add("--transports", default=",".join(TRANSPORTS), help="comma-separated")
     add("--pairs", type=int, default=30, help="of measurements")
-    add("--seconds", type=float, default=1.0, help="of each measurement; for `--stored restart`, million events")
+    add(
+        "--seconds",
+        type=float,
+        default=1.0,
+        help="of each measurement; for `--stored restart` and `--packed`, million events",
+    )
     add("--starts", action="store_true", help=f"time commands and a node's start, by default beside {starts.RELEASE}")
     add("--jobs", action="store_true", help=f"measure a job on three nodes, by default beside {starts.RELEASE}")
     add("--stored", choices=stored.CASES, help=f"measure stored events, by default beside {starts.RELEASE}")
+    add("--packed", action="store_true", help=f"measure large stores, by default beside {packed.RELEASE}")
     add("--stored-speed", type=Path, nargs="+", metavar="CHECKOUT", help="time stored events beside these checkouts")
     options = parser.parse_args(argv)
     if options.stored_speed:
@@ -66,6 +72,8 @@ def run(argv: Sequence[str], report: Report) -> int:
     with report.beside(other):
         if options.stored:
             stored.CASES[options.stored](other, options.pairs, options.seconds, report)
+        elif options.packed:
+            packed.compare(other, options.pairs, options.seconds, report)
         elif options.jobs:
             jobs.compare_versions(other, options.pairs, options.seconds, report)
         elif options.starts:
@@ -78,6 +86,8 @@ def run(argv: Sequence[str], report: Report) -> int:
 def _other_checkout(options: argparse.Namespace) -> Path:
     if options.other:
         return Path(options.other)
+    if options.packed:
+        return starts.release_checkout(packed.RELEASE)
     if options.stored or options.jobs or options.starts:
         return starts.release_checkout()
     return REPOSITORY

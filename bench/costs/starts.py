@@ -19,12 +19,12 @@ RELEASE: Final = "0.10.0"
 _GOALS: Final = {"`wampha status`": 0.4, "`wampha status -c`": 0.4, "`wampha pub`": 0.7, "a node's start": 0.8}
 
 
-def release_checkout() -> Path:
-    """Unpack `RELEASE` from the Git history."""
-    commit = releases.COMMITS[RELEASE]
+def release_checkout(release: str = RELEASE) -> Path:
+    """Unpack a release from the Git history."""
+    commit = releases.COMMITS[release]
     if releases.short_id(commit) is None:
-        raise BenchError(f"This clone lacks release {RELEASE}. Run `git fetch --unshallow`, or name another checkout.")
-    return releases.unpacked(commit, new_directory() / RELEASE)
+        raise BenchError(f"This clone lacks release {release}. Run `git fetch --unshallow`, or name another checkout.")
+    return releases.unpacked(commit, new_directory() / release)
 
 
 def _children_cpu_s() -> float:

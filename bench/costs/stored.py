@@ -61,7 +61,7 @@ def _distant_cluster(checkout: Path | None) -> Iterator[list[Server]]:
 # ---- nodes without a distance
 
 
-def _take_turns(groups: Sequence[Group], load: Load, rounds: int) -> list[list[Figures]]:
+def take_turns(groups: Sequence[Group], load: Load, rounds: int) -> list[list[Figures]]:
     """Return the figures of each group in each round. The order alternates."""
     figures: list[list[Figures]] = [[] for _ in groups]
     turns = list(zip(groups, figures, strict=True))
@@ -81,7 +81,7 @@ def compare_speed(checkouts: Sequence[Path], rounds: int, seconds: float, report
             group.measure(Load("filling", STORED, STORED_MAX, None))
         for load in _LOADS_OF_A_SECOND:
             sized = load._replace(events=max(1, int(load.events * seconds)))
-            sides = _take_turns(groups, sized, rounds)
+            sides = take_turns(groups, sized, rounds)
             for field, label in FIGURES.items():
                 ours, *others = ([getattr(each, field) for each in side] for side in sides)
                 for checkout, theirs in zip(checkouts, others, strict=True):
@@ -195,15 +195,20 @@ def _start_with_data(stack: ExitStack, checkout: Path | None, data: Path, histor
 
 
 def _restart_cpu_s(node: Server) -> float:
-    """Restart a voter. Return its CPU time until it is ready, including that of threads that have ended."""
+    """Restart a voter. Return its CPU time until it is ready."""
     node.stop()
     node.launch()
     _wait_until_ready(node)
+    return whole_cpu_s(node)
+
+
+def whole_cpu_s(node: Server) -> float:
+    """Return a node's CPU time, including that of threads that have ended."""
     fields = Path(f"/proc/{node.pid}/stat").read_text().rpartition(")")[2].split()
     return sum(map(int, fields[11:13])) / os.sysconf("SC_CLK_TCK")
 
 
-def compare_restarts(checkout: Path, pairs: int, scale: float, report: Report) -> None:
+def compare_restarts(checkout: Path, pairs: int, scale: float, report: Report, goal: float = 0.7) -> None:
     """Measure a follower's restart with `scale` million events of 100 bytes. The versions take turns."""
     data = new_directory() / "data"
     histories = write_histories(data, REALM, max(1, round(_MEGABYTES_PER_MILLION * scale)), 100)
@@ -216,7 +221,7 @@ def compare_restarts(checkout: Path, pairs: int, scale: float, report: Report) -
         for _ in range(pairs):
             ours.append(_restart_cpu_s(our_follower))
             theirs.append(_restart_cpu_s(their_follower))
-    report.add(f"a voter restarts with {events:,} events: CPU, s", ours, checkout.resolve().name, theirs, goal=0.7)
+    report.add(f"a voter restarts with {events:,} events: CPU, s", ours, checkout.resolve().name, theirs, goal=goal)
 
 
 CASES: Final[dict[str, Callable[[Path, int, float, Report], None]]] = {

@@ -17,7 +17,7 @@ Incident = Callable[[Cluster], list[str]]  # it returns the voters that must the
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [0, 3])
+@pytest.mark.parametrize("seed", [1, 3])
 def test_a_minority_of_lost_disks_costs_no_acknowledged_message(seed: int) -> None:
     counts = run(seed, LOST_DISKS).counts
     assert counts["events"] and counts["jobs"] and counts["MQTT messages"]
@@ -26,7 +26,7 @@ def test_a_minority_of_lost_disks_costs_no_acknowledged_message(seed: int) -> No
 @pytest.mark.release
 @pytest.mark.defaults("0.14")
 def test_the_seeds_notice_the_timer_of_the_released_profiles() -> None:
-    found = first_found(LOST_DISKS, 0, range(100))
+    found = first_found(LOST_DISKS, 1, range(100))
     assert {violation.rule for violation in found.world.violations} <= {"G7", "state"}
 
 

@@ -15,7 +15,7 @@ from bench.scenarios.recorder import Recorder
 from bench.scenarios.setup import FAILOVER_CASES, Setup
 from tests.chaos.namespaces import end_on_signals
 
-NAMES: Final = ("availability", "container_size", "failover", "high_load", "ram", "scaling_out")
+NAMES: Final = ("availability", "container_size", "failover", "high_load", "ram", "scaling_calls", "scaling_out")
 FILES_MIN: Final = 12_500  # 10,000 sessions with one socket here and one in the router, plus a reserve
 
 
@@ -57,6 +57,8 @@ def run(argv: Sequence[str], report: Report) -> int:
     record = Recorder(report)
     if options.name == "scaling_out":  # the others form no cluster
         peers = _brokers(record, [Nats()])
+    elif options.name == "scaling_calls":
+        peers = []
     elif options.name == "failover" and set(options.cases) <= {"short-timeouts", "bystanders"}:
         peers = []  # these cases run only Wampha, so they need not install Crossbar.io
     elif options.name == "failover":

@@ -8,18 +8,17 @@ import random
 import re
 import select
 import socket
-import struct
 import time
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import Final
 
 from bench.rig.errors import BenchError
 from bench.rig.process import Server
-from tests.support.wampclient import CALL, PUBLISH, SUBSCRIBE, YIELD
+from tests.support.wampclient import CALL, PUBLISH, SUBSCRIBE, YIELD, Session
 
 BURST: Final = 4  # messages that a client sends in one write
 ROOM: Final = 10  # subscribers
@@ -50,6 +49,7 @@ class Client:
     socket: socket.socket
     node: int
     requests: int = 0  # the last WAMP request id
+    frame: Callable[[bytes], bytes] = bytes  # wraps a WAMP message for the transport
     rest: bytes = b""  # received after the last complete payload
 
     def read(self) -> bytes:
@@ -101,29 +101,29 @@ class Load(ABC):
         """Return the next event or call of the client with this number."""
 
     @abstractmethod
-    def _answers(self, calls: bytes) -> bytes:
+    def _answers(self, backend: Client, calls: bytes) -> bytes:
         """Return a backend's answers to the calls that it has read."""
 
-    def capacity(self, kind: Kind, seconds: float) -> float:
+    def capacity(self, kind: Kind, seconds: float, burst: int = BURST) -> float:
         """Send rounds for at least `seconds`, and return the messages per CPU second of the busiest server."""
         before_s = [server.cpu_s() for server in self.servers]
         until = time.monotonic() + seconds
-        messages = self._send_round(kind)
+        messages = self._send_round(kind, burst)
         while time.monotonic() < until:
-            messages += self._send_round(kind)
+            messages += self._send_round(kind, burst)
         return messages / max(server.cpu_s() - then_s for server, then_s in zip(self.servers, before_s, strict=True))
 
-    def _send_round(self, kind: Kind) -> int:
+    def _send_round(self, kind: Kind, burst: int) -> int:
         """Let each client send a burst, and wait for all events or results. Return the number of sent messages."""
         missing: Counter[Client] = Counter()
         bursts = []
         for number, client in enumerate(self._clients):
-            bursts.append(b"".join(self._message(kind, number, client) for _ in range(BURST)))
-            missing[client] = BURST * (self._heard[kind][number] if kind in SUBSCRIBERS else 1)
-        for client, burst in zip(self._clients, bursts, strict=True):
-            client.socket.sendall(burst)
+            bursts.append(b"".join(self._message(kind, number, client) for _ in range(burst)))
+            missing[client] = burst * (self._heard[kind][number] if kind in SUBSCRIBERS else 1)
+        for client, data in zip(self._clients, bursts, strict=True):
+            client.socket.sendall(data)
         self._receive(missing)
-        return BURST * len(self._clients)
+        return burst * len(self._clients)
 
     def _receive(self, missing: Counter[Client]) -> None:
         total = missing.total()
@@ -135,7 +135,7 @@ class Load(ABC):
                 client = self._by_descriptor[descriptor]
                 data = client.read()
                 if client not in missing:
-                    client.socket.sendall(self._answers(data))
+                    client.socket.sendall(self._answers(client, data))
                     continue
                 count = data.count(_END)
                 missing[client] -= count
@@ -148,17 +148,33 @@ def _procedure(kind: Kind, node: int) -> str:
     return f"{kind.value}.{node}" if kind is Kind.CONTROL else f"{kind.value}.work"
 
 
-def _rawsocket_frame(message: bytes) -> bytes:
-    return struct.pack(">I", len(message)) + message
+def _wamp_client(session: Session, node: int) -> Client:
+    return Client(session.connection.socket, node, session.requests, session.connection.frame)
 
 
 class WampLoad(Load):
-    """Clients that use RawSocket and JSON."""
+    """Clients that use WAMP with JSON."""
 
     _INVOCATION: Final = re.compile(rb"\[68,(\d+),")
 
+    def __init__(
+        self,
+        stack: ExitStack,
+        servers: Sequence[Server],
+        clients_per_node: int,
+        *,
+        transport: str = "rawsocket",
+        backends_per_node: int = 1,
+    ) -> None:
+        self._transport: Final = transport
+        self._backends_per_node: Final = backends_per_node
+        super().__init__(stack, servers, clients_per_node)
+
+    def _session(self, node: int) -> Session:
+        return self._stack.enter_context(self.servers[node].session(self._transport))
+
     def _connect_clients(self, nodes: Sequence[int], topics: Sequence[Sequence[str]]) -> list[Client]:
-        sessions = [self._stack.enter_context(self.servers[node].session("rawsocket")) for node in nodes]
+        sessions = [self._session(node) for node in nodes]
         requests = [
             session.pipeline(*([SUBSCRIBE, {}, topic] for topic in own))
             for session, own in zip(sessions, topics, strict=True)
@@ -166,26 +182,26 @@ class WampLoad(Load):
         for session, own_requests in zip(sessions, requests, strict=True):
             for request in own_requests:
                 session.answer(request, PATIENCE_S)
-        return [Client(each.connection.socket, node, each.requests) for each, node in zip(sessions, nodes, strict=True)]
+        return [_wamp_client(each, node) for each, node in zip(sessions, nodes, strict=True)]
 
     def _connect_backends(self) -> list[Client]:
         backends = []
-        for node, server in enumerate(self.servers):
-            session = self._stack.enter_context(server.session("rawsocket"))
+        for node in [*range(len(self.servers))] * self._backends_per_node:
+            session = self._session(node)
             for kind in (Kind.ROUND_ROBIN, Kind.LOCAL, Kind.CONTROL):
                 session.register(_procedure(kind, node), invoke="roundrobin")
-            backends.append(Client(session.connection.socket, node))
+            backends.append(_wamp_client(session, node))
         return backends
 
     def _message(self, kind: Kind, number: int, client: Client) -> bytes:
         client.requests += 1
         code = PUBLISH if kind in SUBSCRIBERS else CALL
         uri = f"{kind.value}.{number}" if kind in SUBSCRIBERS else _procedure(kind, client.node)
-        return _rawsocket_frame(b'[%d,%d,{},"%b",["%b"]]' % (code, client.requests, uri.encode(), _PAYLOAD))
+        return client.frame(b'[%d,%d,{},"%b",["%b"]]' % (code, client.requests, uri.encode(), _PAYLOAD))
 
-    def _answers(self, calls: bytes) -> bytes:
+    def _answers(self, backend: Client, calls: bytes) -> bytes:
         requests = self._INVOCATION.findall(calls)
-        return b"".join(_rawsocket_frame(b'[%d,%b,{},["%b"]]' % (YIELD, each, _PAYLOAD)) for each in requests)
+        return b"".join(backend.frame(b'[%d,%b,{},["%b"]]' % (YIELD, each, _PAYLOAD)) for each in requests)
 
 
 class NatsLoad(Load):
@@ -271,7 +287,7 @@ class NatsLoad(Load):
             subjects = f"{_procedure(kind, client.node)} reply.{number}"
         return self._publication(subjects.encode())
 
-    def _answers(self, calls: bytes) -> bytes:
+    def _answers(self, backend: Client, calls: bytes) -> bytes:
         return b"".join(map(self._publication, self._REPLY_SUBJECT.findall(calls)))
 
     @staticmethod

@@ -10,7 +10,7 @@ The release has no `defaults`, and NATS stores only in memory. So a cluster with
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from typing import Any, Final, NamedTuple
 
@@ -18,7 +18,7 @@ from bench.costs.starts import RELEASE, release_checkout
 from bench.figures.results import Peer
 from bench.rig.brokers import Nats
 from bench.rig.errors import BenchError
-from bench.rig.process import on_cpu, pinning, start
+from bench.rig.process import Server, on_cpu, pinning, start
 from bench.rig.routers import Wampha
 from bench.scenarios.recorder import Recorder
 from bench.scenarios.scaling_load import Kind, Load, NatsLoad, WampLoad
@@ -76,7 +76,7 @@ def measure(setup: Setup, record: Recorder) -> None:
             if nats and has_peers:
                 loads[_NATS] = _nats_load(stack, nats, size, plan)
             setup.settle()
-            _report(record, size, _take_turns(loads, plan))
+            _report(record, size, take_turns(loads, plan, NAMES))
 
 
 def _release(record: Recorder) -> Wampha | None:
@@ -92,13 +92,18 @@ def _wampha_load(stack: ExitStack, version: Wampha, size: int, plan: Plan, *, ha
     realm: dict[str, Any] = {"history": [{"uri": f"{Kind.STORED.value}.*"}]}
     if has_local:
         realm["procedures"] = [{"uri": f"{Kind.LOCAL.value}.*", "balance": "local"}]
-    if size == 1:
-        nodes = [version.node(**realm)]
-    else:
-        nodes = version.cluster(size, voters_max=_VOTERS, **realm)
-        for node in nodes:  # they wait for each other's turn on the core
-            node.configure(cluster={"election_timeout_s": 2}, limits={"order_wait_s": 4})
+    nodes = wampha_nodes(version, size, **realm)
     return WampLoad(stack, start(stack, nodes, pinned=True), plan.clients_per_node)
+
+
+def wampha_nodes(version: Wampha, size: int, **realm: Any) -> list[Server]:
+    """Return a standalone node, or a cluster whose nodes can share one core."""
+    if size == 1:
+        return [version.node(**realm)]
+    nodes = version.cluster(size, voters_max=_VOTERS, **realm)
+    for node in nodes:  # they wait for each other's turn on the core
+        node.configure(cluster={"election_timeout_s": 2}, limits={"order_wait_s": 4})
+    return nodes
 
 
 def _nats_load(stack: ExitStack, nats: Nats, size: int, plan: Plan) -> Load:
@@ -106,10 +111,11 @@ def _nats_load(stack: ExitStack, nats: Nats, size: int, plan: Plan) -> Load:
     return NatsLoad(stack, start(stack, servers, pinned=True), plan.clients_per_node)
 
 
-def _take_turns(loads: dict[str, Load], plan: Plan) -> Samples:
+def take_turns(loads: Mapping[str, Load], plan: Plan, kinds: Iterable[Kind]) -> Samples:
+    """Measure the capacities for each kind of traffic, in alternating order."""
     samples: Samples = defaultdict(list)
     with on_cpu(pinning()[1]):
-        for kind in NAMES:
+        for kind in kinds:
             names = [name for name in loads if kind is not Kind.LOCAL or name not in (RELEASE, _NATS)]
             for turn in range(1 + plan.turns):
                 for name in names:
@@ -138,13 +144,13 @@ def _report(record: Recorder, size: int, samples: Samples) -> None:
     if size == 1:
         return
     for kind, name in NAMES.items():
-        multiples = _ratios(samples[_OURS, kind], samples[_STANDALONE, kind])
+        multiples = ratios(samples[_OURS, kind], samples[_STANDALONE, kind])
         goal = _GOALS_IN_SINGLE_NODES.get((kind, size))
         record.report.add(f"{name}: calculated capacity, single nodes", multiples, case=case, goal=goal, least=True)
-    shares = _ratios(samples[_OURS, Kind.LOCAL], samples[_OURS, Kind.CONTROL])
+    shares = ratios(samples[_OURS, Kind.LOCAL], samples[_OURS, Kind.CONTROL])
     title = f"{NAMES[Kind.LOCAL]}: share of the control's capacity"
     record.report.add(title, shares, case=case, goal=_GOAL_BESIDE_CONTROL, least=True)
 
 
-def _ratios(ours: Sequence[float], theirs: Sequence[float]) -> list[float]:
+def ratios(ours: Sequence[float], theirs: Sequence[float]) -> list[float]:
     return [one / other for one, other in zip(ours, theirs, strict=True)]

@@ -40,6 +40,7 @@ NODES: Final = 3
 HISTORY: Final = {"uri": STORED, "limit": STORED_MAX, "bytes_max": 1 << 26}
 QUEUE: Final = {"name": "bench", "uri": STORED, "call": "work"}
 FIGURES: Final = {"cpu_us": "CPU, µs", "latency_ms": "latency, ms", "per_second": "events/s"}
+LONE: Final = Load("100 a second", STORED, 200, 100)  # too few events to share a log entry or a sync
 LOADS: Final = (
     Load("burst", PLAIN, 30_000, None),
     Load("burst", STORED, 30_000, None),
@@ -144,7 +145,9 @@ def _add_figures(
 
 
 def _loads(options: argparse.Namespace) -> list[Load]:
-    wanted = (load for load in LOADS if load.topic == STORED or not (options.stored or options.profile or options.jobs))
+    wanted = [load for load in LOADS if load.topic == STORED or not (options.stored or options.profile or options.jobs)]
+    if not options.jobs:
+        wanted.append(LONE)
     return [load._replace(events=max(1, int(load.events * options.scale))) for load in wanted]
 
 

@@ -9,11 +9,15 @@ from bench.rig.brokers import program
 from bench.rig.command import Report
 
 pytestmark = [pytest.mark.benchmark, pytest.mark.long("make test-bench")]
+STORED_CASES = ("stored on disk", "stored in memory")
 
 
 @pytest.mark.parametrize(
     ("options", "cases"),
-    [([], ["plain", "stored on disk", "stored in memory"] * 2), (["--jobs"], ["jobs on disk", "jobs in memory"] * 2)],
+    [
+        ([], ["plain", *STORED_CASES, "plain", *STORED_CASES, *STORED_CASES]),
+        (["--jobs"], ["jobs on disk", "jobs in memory"] * 2),
+    ],
 )
 def test_a_short_run_measures_both_clusters_under_each_load(options: list[str], cases: list[str]) -> None:
     if program("nats-server") is None:

@@ -1,4 +1,4 @@
-"""Short runs of the five benchmark scenarios, including interrupts and crashes."""
+"""Short runs of the benchmark scenarios, including interrupts and crashes."""
 
 from __future__ import annotations
 

@@ -73,7 +73,6 @@ def test_users_get_two_digits_the_range_of_a_ratio_and_no_goal() -> None:
     figure.case = "ws/json"
     other_case = Figure(name=figure.name, benchmark="crossbar", case="rawsocket/msgpack", value=77.7)
     text = page.files([other_case, figure], [])[page.USERS_PAGE].partition("## CPU time")[2]
-    text, _, _ = text.partition("## Programs that were tried")  # its table is fixed text
     assert [line for line in text.splitlines() if line.startswith("| ")] == [
         "| µs | Wampha | Crossbar.io | Ratio |",
         "| small events in bursts | 6.2 | 2,500 | 0.026 (0.023-0.034) |",

@@ -39,7 +39,7 @@ class Section(msgspec.Struct, forbid_unknown_fields=True):
     text: str = ""
     benchmarks: list[str] = []
     plot: Plot | None = None
-    has_tables: bool = True  # False if the users' page shows all of these figures
+    prefix: str = ""  # of the names of the figures in its tables; the users' page shows all others
 
 
 class Layout(msgspec.Struct, forbid_unknown_fields=True):
@@ -65,8 +65,7 @@ def files(figures: Sequence[Figure], fault_runs: Sequence[faults.Run]) -> dict[P
         if plot := section.plot:
             made[IMAGES / f"{plot.file}.svg"] = plots.draw(plot.kind, plot.figures, own)
             parts.append(f"![{section.heading.lstrip('# ')}](../docs/images/{plot.file}.svg)")
-        tables = Tables(own)
-        parts.append(str(tables) if section.has_tables else f"{tables.origin}.")
+        parts.append(str(Tables([each for each in own if each.name.startswith(section.prefix)])))
     parts += _faults(fault_runs)
     made[PAGE] = _joined(parts)
     made[USERS_PAGE] = _joined(summary.paragraphs(figures))

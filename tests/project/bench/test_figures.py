@@ -44,6 +44,14 @@ def test_no_figure_hides_another_and_every_plot_finds_its_figures() -> None:
         assert set(section.plot.figures if section.plot else ()) <= {name for name, _ in cells}
 
 
+def test_a_figure_that_its_section_leaves_out_is_on_the_users_page() -> None:
+    for_users = summary.sources(FIGURES)
+    for section in page.LAYOUT.section:
+        own = [each for each in FIGURES if each.benchmark in section.benchmarks]
+        left_out = [each for each in own if not each.name.startswith(section.prefix)]
+        assert [each.name for each in left_out if each not in for_users] == []
+
+
 # ---- the users' page
 
 

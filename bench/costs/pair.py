@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from bench.costs import jobs, packed, starts, stored
+from bench.costs import busy, jobs, packed, starts, stored
 from bench.peers.cases import FRESH, SHARED, TRANSPORTS, Case, chosen
 from bench.rig import load
 from bench.rig.command import Report, new_parser, run_benchmark
@@ -62,6 +62,7 @@ def run(argv: Sequence[str], report: Report) -> int:
     add("--jobs", action="store_true", help=f"measure a job on three nodes, by default beside {starts.RELEASE}")
     add("--stored", choices=stored.CASES, help=f"measure stored events, by default beside {starts.RELEASE}")
     add("--packed", action="store_true", help=f"measure large stores, by default beside {packed.RELEASE}")
+    add("--busy", action="store_true", help=f"measure single messages, by default beside {busy.RELEASE}")
     add("--stored-speed", type=Path, nargs="+", metavar="CHECKOUT", help="time stored events beside these checkouts")
     options = parser.parse_args(argv)
     if options.stored_speed:
@@ -74,6 +75,8 @@ def run(argv: Sequence[str], report: Report) -> int:
             stored.CASES[options.stored](other, options.pairs, options.seconds, report)
         elif options.packed:
             packed.compare(other, options.pairs, options.seconds, report)
+        elif options.busy:
+            busy.compare(other, options.pairs, options.seconds, report)
         elif options.jobs:
             jobs.compare_versions(other, options.pairs, options.seconds, report)
         elif options.starts:
@@ -88,6 +91,8 @@ def _other_checkout(options: argparse.Namespace) -> Path:
         return Path(options.other)
     if options.packed:
         return starts.release_checkout(packed.RELEASE)
+    if options.busy:
+        return starts.release_checkout(busy.RELEASE)
     if options.stored or options.jobs or options.starts:
         return starts.release_checkout()
     return REPOSITORY

@@ -26,6 +26,11 @@ function warned(...patterns) {
   patterns.forEach((pattern, index) => assert.match(given[index], pattern));
 }
 
+function pretendExit() {
+  process.emit("exit");
+  process.exitCode = undefined; // Node.js has set 13, because this module still awaits its checks
+}
+
 /** Check that the session continues on its first connection, which has got the held event once. */
 async function hasStayed(scene) {
   await scene.node.answer(STAY);
@@ -468,7 +473,7 @@ const failedMoves = {
   },
 
   async "an exit reports only the messages that are still held"() {
-    process.emit("exit"); // for the sessions of earlier checks
+    pretendExit(); // for the sessions of earlier checks
     warnings.length = 0;
     const [moved, lost, holding] = [async (scene, next) => scene.endOld(await scene.welcome(next)), (scene) => scene.connection.transport.close(), () => {}];
     for (const end of [moved, lost, holding]) {
@@ -478,10 +483,27 @@ const failedMoves = {
       scene.session.publish("second");
       await end(scene, next);
       warned(...(end === lost ? [/may be lost/] : []));
-      process.emit("exit");
+      pretendExit();
       warned(...(end === holding ? [/exited during a move, so 2 message/] : []));
       timers.clear();
     }
+  },
+
+  async "sessions share one listener for the exit, while any of them holds a message"() {
+    pretendExit(); // for the sessions of earlier checks
+    warnings.length = 0;
+    const others = process.listenerCount("exit");
+    const scenes = [await start(), await start()];
+    for (const scene of scenes) {
+      await scene.pause();
+      scene.session.publish("held");
+    }
+    for (const scene of scenes) {
+      same(process.listenerCount("exit"), others + 1);
+      scene.connection.transport.close();
+      warned(/may be lost/);
+    }
+    same(process.listenerCount("exit"), others);
   },
 
   async "a kill during a move ends the session"() {

@@ -43,6 +43,11 @@ def test_crowd_that_suffers_equally_gives_a_note_only_if_its_cases_repeat() -> N
         assert (note["count"], note["largest_user"]["count"]) == (600, 3)
 
 
+def test_note_belongs_to_no_node_if_several_have_cases() -> None:
+    (note,) = disruption_notes([process("ann", "ann"), {**process("ann"), "name": "b"}], with_users=False)
+    assert note["node"] is None
+
+
 def test_age_is_that_of_the_latest_case_on_any_worker() -> None:
     workers = [process("ann", "ann"), process("ann")]
     workers[0]["disruptions"][0]["age_s"] = 200.0

@@ -8,7 +8,7 @@ With `node.protect_data_dir`, the node repairs that:
   that volume returns (protocol rule 446).
 * It continues in a moved directory. With a second copy, the operator could restart from the outdated one (rule 447).
 * It does not do so if another directory has replaced the parent, because a deployment soon deletes the former one.
-  But it stays if it may not write to the configured path.
+  But it stays while the configured path cannot take the data.
 """
 
 from __future__ import annotations
@@ -35,6 +35,7 @@ from wampha.system.supported import sync_data
 
 _SLOW_START_S: Final = 15.0  # loading takes about a second for 50 MB
 _RENEWAL_S: Final = 10.0  # the shortest time before the node writes a lost forwarding file again
+_ROOM_FACTOR: Final = 2  # free space for a journal's copy, which must grow and be rewritten too
 _UNSUPPORTED: Final = (errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP)
 _GONE: Final = (errno.ENOENT, errno.ENOTDIR, errno.ESTALE)
 
@@ -201,9 +202,9 @@ class DataDirectory:
         # A restart would use any journal at the configured path, so that one must not become outdated.
         if (self.path / FILE).exists() or _leads_to(self.path / "lock", lock):
             return None
-        if self._has_new_parent() and _may_write(self.path):  # a deployment, which will soon delete the former one
-            return None
         place = directory_of(lock)
+        if self._has_new_parent() and _can_take(self.path, place / FILE):  # a deployment soon deletes the former one
+            return None
         if _leads_to(place / "lock", lock) and mount_of(self.path) == self._mount:
             return place
         return None
@@ -416,11 +417,16 @@ def _identity_of(directory: Path) -> tuple[int, int] | None:
     return found.st_dev, found.st_ino
 
 
-def _may_write(directory: Path) -> bool:
-    """Return True if this process may create files in the directory, or may create the missing directory."""
+def _can_take(directory: Path, journal: Path) -> bool:
+    """Return True if this process may write to the directory or create it, and a copy of the journal fits there."""
     real = Path(os.path.realpath(directory))
     nearest = next(filter(os.path.exists, (real, *real.parents)))
-    return os.access(nearest, os.W_OK | os.X_OK, effective_ids=True)
+    if not os.access(nearest, os.W_OK | os.X_OK, effective_ids=True):
+        return False
+    try:
+        return shutil.disk_usage(nearest).free >= _ROOM_FACTOR * journal.stat().st_size
+    except FileNotFoundError:  # the deployment is already deleting the journal, or swaps the parent again
+        return True
 
 
 def _is_link_to_outside(path: Path) -> bool:

@@ -21,6 +21,7 @@ from tests.unit.ledger.storing import Process, publications, retained, soon
 from wampha.ledger.disk import data_directory, forwarding_file, journal_writer
 from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.displacement import DELETED, TAKEN, UNMOUNTED
+from wampha.ledger.disk.journal_file import FILE
 from wampha.ledger.disk.rewrite_schedule import RETRY_S
 from wampha.ledger.disk.seal import LogEnd, Seal, take_seal
 from wampha.system.directories import Mount, make_directory, why_temporary
@@ -364,6 +365,40 @@ def test_a_node_leaves_for_a_new_parent_only_if_it_may_write_there(
         shutil.rmtree(old)
     node.acknowledge(2)
     assert stored_after_crash(node, data) == [1, 2]
+
+
+@pytest.mark.parametrize(("lacking_bytes", "stays"), [(1, True), (0, False)])
+def test_a_node_leaves_for_a_new_parent_only_with_room_for_twice_its_journal(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lacking_bytes: int, stays: bool
+) -> None:
+    journal_writer._SURVEY_S = 1000
+    data = tmp_path / "app/data"
+    node = IdleNode(data)
+    check_place(node)
+    free_bytes = 2 * (data / FILE).stat().st_size - lacking_bytes
+    usage = shutil.disk_usage(data)._replace(free=free_bytes)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)
+    old = deploy(data.parent, "old")
+    check_place(node)
+    if stays:
+        assert f"was moved to {old / 'data'}," in notes_of(node)
+    else:
+        node.retry()
+        shutil.rmtree(old)
+    node.acknowledge(2)
+    assert stored_after_crash(node, data) == [1, 2]
+
+
+def test_a_node_leaves_a_former_parent_that_has_lost_its_journal(tmp_path: Path) -> None:
+    journal_writer._SURVEY_S = 1000
+    data = tmp_path / "app/data"
+    node = IdleNode(data)
+    check_place(node)
+    (deploy(data.parent, "old") / "data" / FILE).unlink()
+    check_place(node)
+    node.retry()
+    assert (data / FILE).exists()
+    assert stored_after_crash(node, data) == [1]
 
 
 def rescue_without_pause(node: IdleNode) -> None:

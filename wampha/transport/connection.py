@@ -249,6 +249,7 @@ class ClientConnection:
         self.transport.resumeProducing()
         for data in buffered:
             self.dataReceived(data, was_buffered=True)
+        self.service.write_batcher.write_shared()  # the next poll may find the end of this client's stream
         return sum(map(len, buffered))
 
     def has_input(self) -> bool:
@@ -331,8 +332,10 @@ class ClientConnection:
         If the router cannot accept it yet, keep it and pause input. An invalid message gets ABORT.
         """
         assert self._client_handler is not None and self._serializer is not None
-        if len(body) > OPENING_BYTES and (self._refuses(body) or self._routes_costly(body)):
-            return
+        if len(body) > OPENING_BYTES:
+            self.service.write_batcher.write_shared()  # a small read can complete a long message, or inflate to one
+            if self._refuses(body) or self._routes_costly(body):
+                return
         try:
             message = self._serializer.parse(body)
         except ProtocolViolation as violation:

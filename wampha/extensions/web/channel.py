@@ -82,6 +82,7 @@ class Channel(HttpChannel):
     def dataReceived(self, data: bytes) -> None:  # noqa: N802 - Twisted's name
         if self._ignores_input:
             return
+        self._service.write_batcher.write_shared()  # a request may take long, even if its last read is small
         if self._stage is Stage.IDLE and not self.between_requests:
             self._enter(Stage.HEAD)
         elif self._stage is Stage.BODY:

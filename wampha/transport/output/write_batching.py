@@ -87,10 +87,17 @@ class WriteBatcher:
         return True
 
     def write_shared(self) -> None:
-        """Write the output of the clients' small reads now, so that it does not wait for longer work."""
+        """Write the output of the clients' small reads now, so that it does not wait for longer work.
+
+        A read may call this between two of its messages.
+        """
         if self._sharing_reads:
             self._sharing_reads = 0
+            in_chunk = self.in_chunk
+            source = self._source
             self.flush()
+            self.in_chunk = in_chunk
+            self._source = source
 
     def mark(self, client: Queued) -> None:
         """Schedule a write for a client. Call this when its empty queue gets a frame."""

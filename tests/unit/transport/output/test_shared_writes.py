@@ -7,18 +7,22 @@ from typing import Any, cast
 
 import pytest
 
+from tests.support.compressed import packed
 from tests.support.fakerouter import FakeConversation, FakeRouter
-from tests.support.rawclients import raw_frame
+from tests.support.rawclients import TEXT, raw_frame, ws_frame
 from tests.support.transports import Bench
 from tests.unit.transport.subscribers import messages
+from wampha.extensions.web.channel import Channel
+from wampha.messages.fallback_reader import OPENING_BYTES
 from wampha.node.cluster import LinkMessageDispatcher
+from wampha.transport.websocket.deflate import COMPRESSED
 
 
 class Room:
     """Each message of the sender goes to one receiver."""
 
     def __init__(self, *, is_busy: bool) -> None:
-        self.bench = Bench(FakeRouter(self._pass_on))
+        self.bench = Bench(FakeRouter(self._pass_on), compression=True)
         self.receiver = self.bench.open_rawsocket()
         self.sender = self.bench.open_rawsocket()
         self.bench.turn()
@@ -56,6 +60,46 @@ def test_no_output_waits_for_a_large_read() -> None:
     room.read(2, size=1025)
     assert room.writes_before == [0, 1]
     assert messages(room.receiver) == [[1], [2]]
+
+
+@pytest.mark.parametrize(("size", "writes"), [(OPENING_BYTES, 0), (OPENING_BYTES + 1, 1)])
+def test_no_output_waits_for_a_small_read_that_inflates_to_a_long_message(size: int, writes: int) -> None:
+    room = Room(is_busy=True)
+    browser = room.bench.open_websocket("wamp.2.json", "Sec-WebSocket-Extensions: permessage-deflate")
+    room.bench.turn()
+    room.read(1)
+    browser.protocol.dataReceived(ws_frame(packed(b"[2]".ljust(size)), TEXT | COMPRESSED))
+    assert room.writes_before == [0, writes]
+    room.bench.turn()
+    assert messages(room.receiver) == [[1], [2]]
+
+
+def test_a_read_continues_after_the_shared_output_is_written() -> None:
+    room = Room(is_busy=True)
+    room.read(1)
+    write_batcher = room.bench.delivery.write_batcher
+    write_batcher.begin(room.sender.protocol)
+    write_batcher.write_shared()
+    assert write_batcher.in_chunk
+    write_batcher.pause_source()
+    assert not room.sender.protocol.flowing
+
+
+def test_no_output_waits_for_an_http_request() -> None:
+    room = Room(is_busy=True)
+    room.read(1)
+    Channel(SimpleNamespace(requestFactory=None), room.bench.service).dataReceived(b"POST /")
+    assert messages(room.receiver) == [[1]]
+
+
+def test_the_output_of_paused_input_does_not_wait_for_the_next_poll() -> None:
+    """That poll may find the end of the client's stream, and its answer would then be lost."""
+    room = Room(is_busy=True)
+    room.bench.serving = False
+    room.read(1)
+    room.bench.serving = True
+    room.bench.lease_gate.poll()
+    assert messages(room.receiver) == [[1]]
 
 
 def test_no_output_waits_for_a_read_from_a_link() -> None:

@@ -348,10 +348,11 @@ def _note_difference(options: Part, key: str, matching: Any, behavior: str) -> N
 def _fragment_size(options: Part) -> int | None:
     """Convert `auto_fragment_size` to `sent_frame_bytes_max`. In Crossbar, 0 means no limit."""
     key = "auto_fragment_size"
-    size: int = options.take(key, int, 0)
-    if size < 0:
-        options.skip(key, "is negative, and is left out; write a size in bytes, or 0 for no limit")
-    if size <= 0:
+    size = options.take(key, (object, bool), 0)  # most applications work without the limit, so no value is "missing"
+    if type(size) is not int or size < 0:
+        options.skip(key, "is not a valid size, and is left out; write a number of bytes, or 0 for no limit")
+        return None
+    if size == 0:
         return None
     if size < FRAME_BYTES_MIN:
         options.skip(key, f"is below the minimum, so frames have up to {FRAME_BYTES_MIN} bytes")

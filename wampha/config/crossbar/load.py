@@ -80,7 +80,7 @@ def _added_limits(settings: Settings) -> Iterator[str]:
             f"unlike Crossbar.io, a realm retains at most {limits.retained_bytes_max // MIB} MiB of events on "
             f"{limits.retained_topics_max} topics, and stores no event above "
             f"{limits.standalone_event_bytes_max // MIB} MiB; messages, queues, pending calls, registrations, "
-            'testaments, cookies and HTTP requests have limits too, listed under "Added limits" in the migration guide'
+            'testaments, cookies and HTTP requests have limits too. See docs/reference/crossbar.md, "Added limits"'
         )
     auths = (auth for _, auth in settings.auth_sections())
     if any(auth.ticket or auth.wampcra or auth.scram or auth.cryptosign for auth in auths):

@@ -8,11 +8,12 @@ from typing import Any, Final
 import pytest
 from pydantic import ValidationError
 
-from tests.unit.config.conversion import REALM, TCP, WEB, converted, node
+from tests.unit.config.conversion import REALM, TCP, WEB, converted, node, run
 from wampha.config.listeners import ListenerSettings
 
 KEY: Final = "sent_frame_bytes_max"
 OPTIONS: Final = "workers[0].transports[0].options"
+NO_SIZE: Final = "is not a valid size, and is left out; write a number of bytes, or 0 for no limit"
 
 
 def with_options(tmp_path: Path, **options: Any) -> tuple[dict[str, Any], list[str]]:
@@ -30,14 +31,16 @@ def with_options(tmp_path: Path, **options: Any) -> tuple[dict[str, Any], list[s
         (0, None, None),
         (None, None, None),
         (1, 1024, "is below the minimum, so frames have up to 1024 bytes"),
-        (-1, None, "is negative, and is left out; write a size in bytes, or 0 for no limit"),
-        ("large", None, "has the wrong type: str"),
+        (-1, None, NO_SIZE),
+        ("large", None, NO_SIZE),
+        (True, None, NO_SIZE),
     ],
 )
 def test_the_fragment_size_limits_the_frames(tmp_path: Path, given: Any, size: int | None, note: str | None) -> None:
     listener, left = with_options(tmp_path, auto_fragment_size=given)
     assert listener.get(KEY) == size
     assert left == ([f"{OPTIONS}.auto_fragment_size: {note}"] if note else [])
+    assert run(tmp_path / "config.json").exit_code == 0
 
 
 @pytest.mark.parametrize(

@@ -17,8 +17,11 @@ import json, sys
 from websockets.sync.client import connect
 
 with connect(sys.argv[1], subprotocols=["wamp.2.json"], proxy=None) as socket:
-    socket.send(json.dumps([1, "realm1", {"roles": {"caller": {}}}]))
-    print("has session", json.loads(socket.recv())[1])
+    socket.send(json.dumps([1, "realm1", {"roles": {"callee": {}}}]))
+    session = json.loads(socket.recv())[1]
+    socket.send(json.dumps([64, 1, {}, f"com.example.{sys.argv[2]}"]))
+    socket.recv()
+    print("has session", session)
     if sys.argv[2] == "stays":
         socket.recv()
 """

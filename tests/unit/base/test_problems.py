@@ -48,7 +48,7 @@ def test_a_reported_problem_reaches_the_status_command_and_the_metrics() -> None
 
 
 def test_new_advice_raises_an_alert_only_with_the_defaults_of_its_release() -> None:
-    always = {"journal_displaced", "last_copy_unprotected"}
+    always = {"component_finished", "journal_displaced", "last_copy_unprotected"}
     since_0_15 = {"component_stays_down"}
     assert separate_kinds(profiles_up_to(None)) == {*always, "realms_full", "stored_data_dropped", *since_0_15}
     assert separate_kinds(profiles_up_to("0.12")) == separate_kinds(profiles_up_to("0.14")) == always | since_0_15

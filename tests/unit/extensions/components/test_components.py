@@ -397,3 +397,35 @@ def test_a_session_on_a_socket_counts_only_for_its_component(host: Host):
     yield until(lambda: {each["state"] for each in components.status().values()} == {"finished"})
     assert [each.subject for each in components.problems()] == ["b"]
     yield components.stop()
+
+
+@pytest.mark.parametrize(
+    ("settings", "procedures", "kind"),
+    [
+        (WITHOUT_ROLE, [{}], "component_finished"),
+        (WITHOUT_ROLE, [{1: "com.example.add"}], "component_stays_down"),
+        (WITHOUT_ROLE, [{1: "com.example.add"}, {}], "component_stays_down"),
+        ({}, [{}], "component_stays_down"),
+    ],
+)
+@inlineCallbacks
+def test_a_local_session_without_procedures_causes_only_a_note(
+    host: Host, settings: dict[str, Any], procedures: list[dict[int, str]], kind: str
+):
+    components = host.components
+    components.reconfigure([component(command=("true",), restart="on_failure", **settings)])
+    with patch.object(host, "private", wraps=host.private) as private:
+        components.on_serving()
+    login = private.call_args.args[1] if private.called else None
+    now = components.children.clock.now()
+    for each in procedures:
+        session = Mock(listener_auth=login, since=now, client=Mock(peer=LOCAL), registrations=each)
+        components.on_session_closed(session, "cut")
+    yield until(lambda: components.status()["it"]["state"] == "finished")
+    assert [each.kind for each in components.problems()] == [kind]
+
+    components.on_fenced()
+    components.on_serving()
+    yield until(lambda: components.status()["it"]["state"] == "finished")
+    assert not list(components.problems()), "the close was during an earlier run"
+    yield components.stop()

@@ -9,16 +9,17 @@ var Scorer = {
   term: 5,
   partialTerm: 2,
 
-  // Pages about the searched subject come first, and the guide before the reference. Sphinx ranks only by single headings.
+  // Pages about the searched subject come first, and then sections about it. A guide precedes the reference.
   score([page, title, _anchor, _description, score]) {
     const query = new URLSearchParams(location.search).get("q") ?? "";
     const stems = query.toLowerCase().split(/\s+/).filter(Boolean).map((word) => word.slice(0, 6).replace(/s$/, ""));
-    const [pageTitle] = title.split(" > ");
+    const [pageTitle, heading = ""] = title.split(" > ");
     const subject = `${page.split("/").pop()} ${pageTitle}`.toLowerCase();
     const isSubject = stems.every((stem) => subject.includes(stem));
     const isGuide = /^docs\/(start|build|operate|migrate)\//.test(page);
     if (isSubject) return score + (isGuide ? 200 : 100);
     if (page === "docs/reference/figures") return score / 4;
+    if (stems.every((stem) => heading.toLowerCase().includes(stem))) return score + (isGuide ? 54 : 50);
     return isGuide ? score + 4 : score;
   },
 };

@@ -376,6 +376,7 @@ def test_each_scenario_has_a_name_in_the_table_and_only_known_faults(size: scena
 def test_each_excuse_is_an_exception_of_a_guarantee() -> None:
     modules = [module for name, module in sys.modules.items() if name.startswith("tests.endurance.")]
     excuses = {value for module in modules for value in vars(module).values() if isinstance(value, Excuse)}
-    page = (Path(__file__).parents[2] / "docs/reference/guarantees.md").read_text()
+    reference = Path(__file__).parents[2] / "docs/reference"
+    page = (reference / "guarantees.md").read_text() + (reference / "exceptions.md").read_text()
     assert excuses
     assert [each for each in excuses if f"* **{each.number}.** " not in page] == []

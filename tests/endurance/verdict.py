@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 
 class Excuse(NamedTuple):
-    """An exception in docs/reference/guarantees.md. A check may use it only if the fault that it names has happened."""
+    """An exception to a guarantee of the manual. A check may use it only if the fault that it names has happened."""
 
     number: str  # such as "G8b"
 

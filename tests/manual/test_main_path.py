@@ -173,5 +173,6 @@ def test_the_page_that_released_alerts_name_leads_to_their_sections() -> None:
 
 
 def test_the_guarantees_and_their_exceptions_have_unique_numbers() -> None:
-    numbers = re.findall(r"(?m)^(?:## |\* \*\*)(G\d+[a-z]?)\.", (DOCS / "reference/guarantees.md").read_text())
+    pages = (DOCS / "reference/guarantees.md").read_text() + (DOCS / "reference/exceptions.md").read_text()
+    numbers = re.findall(r"(?m)^(?:## |\* \*\*)(G\d+[a-z]?)\.", pages)
     assert sorted(numbers) == sorted(set(numbers)) != []

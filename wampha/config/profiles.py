@@ -237,7 +237,7 @@ ENTRIES: Final = (
         former="A [restart while another voter is down](storage.md#one-voter-is-down-and-another-restarts) always "
         "stops the cluster for a minute. [Without a data directory](storage.md#without-a-data-directory), the stored "
         "data is lost if a majority of the voters is down for over five seconds, even after clean stops.",
-        price="You cannot accept the rare losses of [G7h](#exceptions-to-g7), or [undone "
+        price="You cannot accept the rare losses of [G7h](exceptions.md#exceptions-to-g7), or [undone "
         "deletions](storage.md#without-a-data-directory) without a data directory.",
     ),
     Entry(
@@ -265,7 +265,7 @@ ENTRIES: Final = (
         value=Computed(_with_data_dir, "`true`, unless `node.data_dir` is null"),
         release="0.15",
         former="Voters with new or damaged disks wait only a minute for a missing voter. Acknowledged events that "
-        "only that voter has are [then lost](#exceptions-to-g7).",
+        "only that voter has are [then lost](exceptions.md#exceptions-to-g7).",
         price="A new cluster must start with a voter missing. Or the data directories are temporary, and service "
         "matters more than stored data: with one dead voter and one empty or full disk, the cluster waits for you.",
     ),

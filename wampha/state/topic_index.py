@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from operator import itemgetter
 from typing import Final
 
@@ -55,20 +55,25 @@ class TopicIndex:
 
     def __init__(self) -> None:
         # Topic -> the rising ids of its events, at least one. A long array is divided when it first loses an id.
-        self.ids: Final[dict[str, array[int] | _ManyIds]] = {}
+        # A first id is in a tuple, because the garbage collector would need 0.1 s to visit a million arrays.
+        self.ids: Final[dict[str, tuple[int, ...] | array[int] | _ManyIds]] = {}
         self.names: Final = SortedUris()  # the keys of `ids`
 
     def add(self, topic: str, event_id: int) -> None:
-        if (own := self.ids.get(topic)) is None:
-            self.ids[topic] = array("q", (event_id,))
-            self.names.add(topic)
-        else:
+        own = self.ids.get(topic, ())
+        if not isinstance(own, tuple):
             own.append(event_id)
+        elif own:
+            self.ids[topic] = array("q", (*own, event_id))
+        else:
+            self.ids[topic] = (event_id,)
+            self.names.add(topic)
 
     def add_all(self, topics: Iterable[str], ids: Iterable[int]) -> None:
         known = self.ids.get
         for topic, event_id in zip(topics, ids, strict=True):
-            if (own := known(topic)) is None:
+            own = known(topic, ())
+            if isinstance(own, tuple):
                 self.add(topic, event_id)
             else:
                 own.append(event_id)
@@ -76,7 +81,7 @@ class TopicIndex:
     def remove(self, topic: str, event_id: int, count: int = 1) -> None:
         """Remove `count` consecutive ids of a topic, beginning with this one."""
         own = self.ids[topic]
-        if len(own) == count:
+        if isinstance(own, tuple) or len(own) == count:
             del self.ids[topic]
             self.names.remove(topic)
         elif isinstance(own, _ManyIds):
@@ -97,12 +102,12 @@ class TopicIndex:
         own = self.ids.get(topic)
         if own is None:
             return
-        parts = own.parts if isinstance(own, _ManyIds) else [own]
+        parts: Sequence[Sequence[int]] = own.parts if isinstance(own, _ManyIds) else [own]
         parts = parts[_part_with(parts, low) : _part_with(parts, high) + 1]
         for part in reversed(parts) if backwards else parts:
             yield from map(part.__getitem__, places_between(part, low, high, backwards=backwards))
 
 
-def _part_with(parts: list[array[int]], event_id: int) -> int:
+def _part_with(parts: Sequence[Sequence[int]], event_id: int) -> int:
     """Return the number of the array that has an id, or would have it."""
     return bisect_right(parts, event_id, 1, key=_first) - 1

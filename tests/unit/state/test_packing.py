@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import random
 import tracemalloc
 from collections.abc import Callable, Iterator
@@ -270,6 +271,13 @@ def test_deletions_in_the_middle_free_their_memory(kept_every: int, direction: i
     blocks = own.events.portions()
     assert len(blocks) <= 3 + len(own.events) // 32
     assert sum(len(block.data) for block in blocks) < 200 * len(own.events) + 2000
+
+
+def test_topics_with_one_event_give_the_garbage_collector_no_work() -> None:
+    own = History()
+    own.load([StoredEvent(number, 0, event(number, f"t{number}")) for number in range(50)], (), None)
+    gc.collect(1)
+    assert not any(map(gc.is_tracked, own.topics.values()))
 
 
 @pytest.mark.parametrize("collides", [False, True])

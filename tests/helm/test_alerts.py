@@ -19,7 +19,7 @@ from wampha.base.problems import NOTES
 from wampha.extensions.mqtt.extension import MqttExtension
 from wampha.observe.prometheus import COUNTERS, GAUGES, HISTOGRAMS, LINK_HISTOGRAM, counter_families
 
-PAGE: Final = Path(__file__).parents[2] / "docs" / "reference" / "alerts.md"
+PAGE: Final = Path(__file__).parents[2] / "docs" / "reference" / "problem-kinds.md"
 JOB: Final = "infra/router-wampha"
 NODE: Final = {"job": JOB, "instance": "router-wampha-1"}
 OTHERS: Final = ({"job": JOB, "instance": "router-wampha-0"}, {"job": JOB, "instance": "router-wampha-2"})
@@ -102,9 +102,9 @@ def test_panels_of_the_dashboard_do_not_overlap() -> None:
 # ---- rule contents
 
 
-def test_every_alert_has_a_section_that_says_what_to_do(rules: dict[str, Any]) -> None:
-    sections = re.findall(r"^## (Wampha\w+)$", PAGE.read_text(), re.MULTILINE)
-    assert sections == list(alerts(rules))
+def test_every_alert_has_a_row_that_says_what_to_do(rules: dict[str, Any]) -> None:
+    described = re.findall(r"\| `(Wampha\w+)`", PAGE.read_text())
+    assert set(described) == set(alerts(rules))
     for rule in alerts(rules).values():
         assert rule["annotations"]["action"].endswith(".")
         assert rule["labels"]["severity"] in ("warning", "critical")

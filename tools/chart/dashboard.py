@@ -221,7 +221,7 @@ def dashboard() -> dict[str, Any]:
     return {
         "uid": "wampha",
         "title": "wampha",
-        "description": "A cluster of WAMP routers. The alerts are explained in docs/reference/alerts.md.",
+        "description": "A cluster of WAMP routers. docs/reference/problem-kinds.md explains the alerts.",
         "tags": ["wamp"],
         "schemaVersion": 39,
         "editable": True,

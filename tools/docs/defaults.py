@@ -1,4 +1,4 @@
-"""Generate the tables of docs/reference/defaults.md from `wampha/config/profiles.py`: `make reference`."""
+"""Generate the table of docs/reference/defaults.md from `wampha/config/profiles.py`: `make reference`."""
 
 from __future__ import annotations
 
@@ -16,9 +16,8 @@ PAGE: Final = Path(__file__).parents[2] / "docs" / "reference" / "defaults.md"
 
 
 def written(page: str) -> str:
-    """Return the page with its generated tables updated."""
-    page = _with_part(page, "values", "\n\n".join(_values()))
-    return _with_part(page, "costs", _costs())
+    """Return the page with its generated table updated."""
+    return _with_part(page, "values", "\n".join(_table()))
 
 
 def schema_default(setting: str) -> object:
@@ -43,19 +42,20 @@ def _with_part(page: str, name: str, text: str) -> str:
     return f"{page[: page.index(begin)]}{begin}\n{text}\n\n{page[page.index(end) :]}"
 
 
-def _values() -> Iterator[str]:
-    for profile in PROFILES:
-        rows = [f"| {_recommendation(each)} | {each.former} |" for each in ENTRIES if each.release == profile]
-        if rows:
-            yield f'From `"{profile}"` on, `defaults` sets these:'
-            yield "\n".join(["| Setting | Without it |", "| --- | --- |", *rows])
-        else:
-            yield f'`"{profile}"` adds no setting.'
-        for entry in ENTRIES:
-            if entry.dropped_in == profile:
-                yield f'From `"{profile}"` on, `{entry.setting}` is off again, because of [its price](#the-costs).'
+def _table() -> Iterator[str]:
+    yield "| Setting | Since | Without it | When to decline it |"
+    yield "| --- | --- | --- | --- |"
+    for entry in ENTRIES:
+        decline = f"{entry.price} Then write `{_shown(schema_default(entry.setting))}`."
+        yield f"| {_recommendation(entry)} | {_profiles(entry)} | {entry.former} | {decline} |"
     if PROFILES[-1] != RECOMMENDED:
-        yield f'**`"{PROFILES[-1]}"` can still change until its release.** Use it only for trials.'
+        yield f'\n**`"{PROFILES[-1]}"` can still change until its release.** Use it only for trials.'
+
+
+def _profiles(entry: Entry) -> str:
+    if entry.dropped_in is None:
+        return f'`"{entry.release}"`'
+    return f'`"{entry.release}"`, but **off since `"{entry.dropped_in}"`**'
 
 
 def _recommendation(entry: Entry) -> str:
@@ -63,17 +63,11 @@ def _recommendation(entry: Entry) -> str:
         return f"`{entry.setting}`: {entry.value.description}"
     if entry.value is True:
         return f"`{entry.setting}`"
-    return _stated(entry.setting, entry.value)
+    return f"`{entry.setting}: {_shown(entry.value)}`"
 
 
-def _costs() -> str:
-    rows = [f"| {_stated(each.setting, schema_default(each.setting))} | {each.price} |" for each in ENTRIES]
-    return "\n".join(["| Write | If |", "| --- | --- |", *rows])
-
-
-def _stated(setting: str, value: object) -> str:
-    shown = value if isinstance(value, str) else json.dumps(value)
-    return f"`{setting}: {shown}`"
+def _shown(value: object) -> str:
+    return value if isinstance(value, str) else json.dumps(value)
 
 
 if __name__ == "__main__":

@@ -126,8 +126,8 @@ ENTRIES: Final = (
         "and forbidden messages, which the client gets if you grant the permission later. If a node [withholds over "
         "1,000 messages](mqtt.md#while-the-nodes-configurations-differ) from a client, a later one disconnects that "
         "client even with QoS 1, not only with QoS 2.",
-        price="A device must get the messages that were published before it had the permission. Set it on all MQTT "
-        "listeners.",
+        price="A device must get the messages that were published before it had the permission. All MQTT listeners "
+        "need the same value.",
     ),
     Entry(
         setting="monitoring.auth.confine_operators",

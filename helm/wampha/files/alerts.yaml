@@ -1,5 +1,5 @@
 # Prometheus alert rules. The chart replaces JOB with its job name and NODES with the number of nodes. Without the chart, do that yourself.
-# docs/reference/alerts.md has a section for each alert.
+# docs/reference/problem-kinds.md has a row for each alert.
 groups:
   - name: wampha
     rules:

@@ -98,7 +98,7 @@ def test_each_setting_is_declared_once_and_differs_from_the_schemas_default():
         assert entry.former and entry.price
 
 
-def test_the_page_has_the_declared_tables():
+def test_the_page_has_the_declared_table():
     text = page.PAGE.read_text()
     assert page.written(text) == text, "run make reference"
     for entry in ENTRIES:

@@ -266,6 +266,31 @@ def test_a_new_disk_gets_no_vote_until_its_witnesses_have_stored_that(site: Site
     site.until_ready([B], 3)
 
 
+def test_a_founding_gives_a_new_disk_no_vote_without_witnesses_either(site: Site) -> None:
+    site.off(*VOTERS)
+    site.wipe(B)
+    site.on(C)
+    site.run(1)
+    site.disks[C].hanging = True
+    site.on(A, B)
+    site.run(30)
+    assert [name for name in VOTERS if site.hosts[name].node.ledger.recovering] == [B]
+    assert site.problems(B)["disks_awaited"].endswith(f"disks of {C}")
+    site.mend_disk(C)
+    site.assert_keeps(1)
+
+
+def test_two_disks_that_were_replaced_one_by_one_confirm_nothing_together(site: Site) -> None:
+    for name in (B, C):
+        site.lose_disks(name)
+        site.assert_keeps(1)
+    site.off(*VOTERS)
+    for name in (B, C):
+        site.return_to_former_run(name)
+    site.on(B, C)
+    site.assert_waits_for(A)
+
+
 def test_a_voter_that_crashes_just_after_it_got_its_vote_stays_intact(site: Site) -> None:
     site.off(B)
     site.on(B)

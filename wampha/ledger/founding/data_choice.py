@@ -60,6 +60,7 @@ class DataChoice:
     founder: str | None  # None if the operator must choose
     wait: FoundingObstacle | None
     is_confirmed: bool = False  # a majority has intact journals from the history of the chosen data
+    confirming: Collection[str] = ()  # the voters with such journals, even if they are too few
     keeps_cookies: bool = False  # the chosen data has every logout, so its login cookies stay valid (rule 78)
     may_lose_data: bool = False  # the chosen data may lack acknowledged events, and a voter has the setting (rule 554)
 
@@ -155,6 +156,7 @@ def choose_data(states: States, voters: Collection[str]) -> DataChoice:
         founder=founder,
         wait=wait,
         is_confirmed=is_confirmed,
+        confirming=_intact(copies),
         keeps_cookies=_keeps_cookies(chosen, states, is_confirmed=is_confirmed),
         may_lose_data=_is_strict(states) and not has_all_synced and _may_lack_events(chosen, states, missing),
     )
@@ -234,7 +236,11 @@ def _current_copies(chosen: State, ranked: States) -> States:
 
 
 def _is_confirmed(copies: States, voters: Collection[str]) -> bool:
-    return is_majority([voter for voter, state in copies.items() if state.intact], voters)
+    return is_majority(_intact(copies), voters)
+
+
+def _intact(states: States) -> list[str]:
+    return [voter for voter, state in states.items() if state.intact]
 
 
 def _is_superseded(voter: str, states: States) -> bool:

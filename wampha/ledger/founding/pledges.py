@@ -203,7 +203,7 @@ class Proposing(Pledge):
     def _ask_for_pledges(self, states: States) -> None:
         proposal = self.proposal
         for voter, state in states.items():
-            if is_free(state) and self._may_ask(voter, state):
+            if is_free(state) and self._may_ask(voter, state) and not self._leaves_out(voter, state):
                 self._life.host.send(voter, Found(proposal.cluster, state.life, proposal.position, proposal.lineage))
 
     def _may_ask(self, voter: str, state: State) -> bool:
@@ -211,6 +211,13 @@ class Proposing(Pledge):
         decider = self._choice.states.get(voter)
         took_part = decider is not None and decider.life == state.life
         return took_part or not self._choice.missing or state.uptime >= self._life.context.timing.grace_s
+
+    def _leaves_out(self, voter: str, state: State) -> bool:
+        """Return True if the founding can do without a voter that may need witnesses for its vote (rule 552)."""
+        choice = self._choice
+        if state.runs is None or not choice.is_confirmed or voter in choice.confirming:
+            return False
+        return self._may_decide({name: choice.states[name] for name in (self.proposal.founder, *choice.confirming)})
 
     def _may_decide(self, pledged: States) -> bool:
         """Return True if these voters alone would choose this voter's data, without waiting for others (rule 65)."""

@@ -10,12 +10,14 @@ import pytest
 from msgspec.structs import replace
 
 from tests.simulation.clock import VirtualClock
-from tests.unit.ledger.harness import make_context
+from tests.unit.ledger.harness import VOTERS, make_context
 from tests.unit.ledger.storing import Voter
-from wampha.ledger.disk.lineage import Lineage
-from wampha.ledger.disk.stored_data import cluster_id
+from wampha.ledger.disk.lineage import Lineage, Version
+from wampha.ledger.disk.stored_data import Position, cluster_id
 from wampha.ledger.disk.voter_files import LossReport, VoterRecord, encode
 from wampha.ledger.founding.bootstrap import Bootstrap
+from wampha.ledger.founding.data_choice import choose_data
+from wampha.ledger.founding.pledges import Proposal, Proposing, VoterContext
 from wampha.ledger.frames import Found, State
 
 CLUSTER = cluster_id(1, 7)
@@ -80,3 +82,31 @@ def test_the_stored_form_of_the_runs_and_a_loss(tmp_path: Path) -> None:
     record = VoterRecord("blue", "a", 3, {"a": 7, "b": 8}, LossReport(1_700_000_000_000, is_accepted=False))
     assert (voter.journal.voter, encode(record)) == (record, STORED)
     assert encode(VoterRecord("blue", "a")) == b'{"cluster":"blue","node":"a","generation":0}\n'
+
+
+# ---- whom a founder asks
+
+NEW = replace(OLD_RELEASE, runs={})
+INTACT = replace(NEW, position=(3, 50), intact=True, lineage=Lineage(1), has_events=True)
+BRANCH = replace(INTACT, position=(4, 60), lineage=Version(Lineage(1), 3, 10).successor(9, alone=False))
+ASKED = {  # the states of a, b and c; the voters that the founder a asks for a pledge
+    "all are intact": ((INTACT, INTACT, INTACT), "bc"),
+    "a new disk": ((INTACT, INTACT, NEW), "b"),
+    "a superseded directory": ((INTACT, replace(INTACT, runs={"c": 5}), INTACT), "b"),
+    "a new disk without the setting": ((INTACT, INTACT, OLD_RELEASE), "bc"),
+    "two new disks": ((INTACT, NEW, NEW), "bc"),
+    "a new disk, and a voter that is given up": ((replace(INTACT, given_up=("b", "c")), NEW), "b"),
+    "the intact voters alone would choose other data": ((INTACT, BRANCH, replace(INTACT, intact=False)), "bc"),
+}
+
+
+@pytest.mark.parametrize("case", ASKED)
+def test_a_founder_leaves_out_a_voter_that_needs_witnesses_if_it_can(case: str, host: Mock) -> None:
+    given, asked = ASKED[case]
+    states = dict(zip(VOTERS, given, strict=False))
+    choice = choose_data(states, VOTERS)
+    assert choice.founder == "a"
+    life = VoterContext(1, 0, make_context(VirtualClock()), host, Mock())
+    proposing = Proposing(life, Proposal(CLUSTER, "a", Position(3, 50), Lineage(1)), choice, 0)
+    proposing.advance(states | {"a": replace(states["a"], pledge=CLUSTER)}, 0)
+    assert [call.args[0] for call in host.send.call_args_list] == list(asked)

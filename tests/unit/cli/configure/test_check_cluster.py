@@ -105,6 +105,19 @@ def test_an_authorizer_gets_the_advice_but_a_function_or_a_worker_does_not(tmp_p
     assert re.findall(r" serves (\S+),", checked(tmp_path, settings | CLUSTER).stderr) == ["auth.check"]
 
 
+def test_a_function_needs_no_edit_although_its_source_names_its_procedure(tmp_path: Path) -> None:
+    data = crossbar_file(tmp_path)
+    data["workers"][0]["transports"][0]["paths"]["ws"]["auth"] = {
+        "ticket": {"type": "function", "create": "login.make"}
+    }
+    source = tmp_path / "login.py"
+    source.write_text("def make(): pass\n")
+    settings, _ = converted(tmp_path, data)
+    (function,) = settings["components"]
+    source.write_text(f"def make(): pass  # serves {function['procedure']}\n")
+    assert "runs on every node" not in checked(tmp_path, settings | CLUSTER).stderr
+
+
 @pytest.mark.parametrize(
     ("proxies", "endpoint", "sections", "expected"),
     [

@@ -429,3 +429,15 @@ def test_a_local_session_without_procedures_causes_only_a_note(
     yield until(lambda: components.status()["it"]["state"] == "finished")
     assert not list(components.problems()), "the close was during an earlier run"
     yield components.stop()
+
+
+@inlineCallbacks
+def test_a_silent_session_on_its_socket_restarts_a_component(host: Host):
+    host.components.reconfigure([component()])
+    with patch.object(host, "private", wraps=host.private) as private:
+        host.components.on_serving()
+    first = host.pid()
+    private.call_args.args[1].on_silent()
+    yield until(lambda: host.pid() not in (None, first))
+    assert not alive(first)
+    yield host.components.stop()

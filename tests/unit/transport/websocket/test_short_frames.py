@@ -132,6 +132,24 @@ def test_pings_in_both_directions_leave_split_messages_intact() -> None:
     assert received(bench) == [[1, 2]]
 
 
+@pytest.mark.parametrize(
+    ("limit", "size", "frames"),
+    [
+        (KIB, KIB // 2, [KIB, KIB // 2]),
+        (MIB, 32 * KIB, [64 * KIB, 32 * KIB]),
+        (None, 32 * KIB, [64 * KIB, 32 * KIB]),
+    ],
+)
+def test_a_batch_grows_up_to_the_limit_or_64_kib(limit: int | None, size: int, frames: list[int]) -> None:
+    bench = Bench(sent_frame_bytes_max=limit)
+    transport = bench.open_websocket(*WAYS["batched"])
+    (receiver,) = subscribers(bench)
+    for _ in range(3):
+        receiver.client.send(["x" * (size - len('[""]') - len(message_batching.SEPARATOR))])
+    receiver.client.flush(at_once=True)
+    assert payload_sizes(transport.taken()) == frames
+
+
 def test_a_postponed_write_of_several_batches_is_not_merged_again() -> None:
     batching = message_batching.TEXT
     messages = [[text(40 * KIB)], [text(41 * KIB)], [1]]

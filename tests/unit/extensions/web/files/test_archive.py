@@ -143,6 +143,7 @@ def test_a_large_file_is_unpacked_once_for_range_requests(tmp_path: Path, monkey
         answer = website.ask("/a.txt", range=f"bytes={start}-{start + 1}")
         assert (answer.status, answer.body) == (206, TEXT[start : start + 2])
     assert website.ask("/small.txt", range="bytes=1-1").body == b"m"
+    assert website.ask("/missing", range="bytes=1-1").status == 404
     assert website.ask("/a.txt").body == TEXT
     assert made == ["a.txt"]
 

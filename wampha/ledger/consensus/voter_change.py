@@ -148,8 +148,6 @@ class VoterChange:
         """Describe the wait for a voter's copy, or for disks that could found a cluster without an event (rule 555)."""
         if unready := [name for name in target if not reports[name].ready]:
             return f"waiting until the cluster's data has reached {_joined(unready)}"
-        if target.keys() == set(self._roster.names):
-            return None
         for voters in (target, self._next_voters(target)):
             unsynced = [name for name in voters if name not in reports or self._is_unsynced(reports[name])]
             if is_majority(unsynced, voters):

@@ -22,13 +22,15 @@ class Changing:
 
     def __init__(self) -> None:
         context = make_context(VirtualClock())
-        context.live.require_intact_majority = True
+        self.live = context.live
+        self.live.require_intact_majority = True
         self.roster = Roster(WANTED, Mock(), None)
         self.roster.use(FIVE)
         self.member = Mock(book=None, engine=Mock(log_end=(1, 50), applied=50))
         self.journal = Mock(tables=self.member.tables, failure=None, sync=Mock(return_value=True))
-        identity = Mock(roster=self.roster, member=self.member, storage=Mock(journal=self.journal), is_prepared=True)
-        self.change = VoterChange(context, identity)
+        storage = Mock(journal=self.journal)
+        self.identity = Mock(roster=self.roster, member=self.member, storage=storage, is_prepared=True)
+        self.change = VoterChange(context, self.identity)
 
     def reports_sync(self) -> bool | None:
         self.change.tick()
@@ -61,3 +63,44 @@ def test_the_leader_waits_for_reports_on_the_list_in_effect(
         voter.roster.on_listed(name, Listed(listed, tuple(WANTED.items()), ready=True, synced=synced))
     voter.member.book = Mock()
     assert ("until the disks of b, c have synced" in voter.change.problem()) is waits
+
+
+def test_an_absent_voter_of_the_next_list_counts_as_unsynced() -> None:
+    voter = Changing()
+    before = VoterList(7, 1, 2, tuple(dict.fromkeys("abcde", "host:1").items()))
+    wanted = dict.fromkeys("abcfg", "host:1")
+    voter.roster.use(before)
+    voter.roster.want(wanted)
+    voter.reports_sync()
+    for name in "bcfg":
+        voter.roster.on_listed(name, Listed(before, tuple(wanted.items()), ready=True, synced=name in "fg"))
+    voter.member.book = Mock()
+    assert "until the disks of b, c, d, e have synced" in voter.change.problem()
+
+
+@pytest.mark.parametrize("cause", ["no change", "no setting", "no journal", "no cluster"])
+def test_a_voter_syncs_only_during_a_change_and_with_the_setting(cause: str) -> None:
+    voter = Changing()
+    if cause == "no change":
+        voter.roster.want(dict(FIVE.voters))
+    voter.live.require_intact_majority = cause != "no setting"
+    if cause == "no journal":
+        voter.identity.storage.journal = None
+    if cause == "no cluster":
+        voter.identity.member = None
+    assert voter.reports_sync() is None
+    assert not voter.journal.sync.called
+
+
+def test_a_journal_with_other_tables_is_not_synced() -> None:
+    voter = Changing()
+    voter.journal.tables = Mock()
+    assert voter.reports_sync() is False
+
+
+def test_a_voter_does_not_wait_for_entries_that_a_new_leader_has_cut() -> None:
+    voter = Changing()
+    voter.member.engine.applied = 40
+    assert voter.reports_sync() is False
+    voter.member.engine.log_end = (2, 40)
+    assert voter.reports_sync() is True

@@ -90,3 +90,11 @@ def test_a_refused_link_stops_only_a_majority_without_confirmed_data() -> None:
 def test_a_founder_knows_the_highest_generation_of_all_free_voters() -> None:
     states = [replace(READY, highest_generation=each) for each in (5, 9, 7)]
     assert free_voters(*states).highest_generation == 9
+
+
+def test_the_operator_can_give_up_only_a_voter_that_is_silent() -> None:
+    new = replace(EMPTY, runs={})
+    assert free_voters(new, new).awaited_copies() == ["c"]
+    assert free_voters(new, new, VOTING).awaited_copies() == []
+    assert free_voters(new, new, refusal="has another secret").awaited_copies() == []
+    assert free_voters(EMPTY, replace(READY, intact=False)).awaited_copies() == [], "a timer ends this wait"

@@ -16,9 +16,12 @@ from wampha.ledger.disk.lineage import Lineage, Version
 from wampha.ledger.disk.stored_data import Position, cluster_id
 from wampha.ledger.disk.voter_files import LossReport, VoterRecord, encode
 from wampha.ledger.founding.bootstrap import Bootstrap
+from wampha.ledger.founding.cluster_identity import ClusterIdentity
 from wampha.ledger.founding.data_choice import choose_data
 from wampha.ledger.founding.pledges import Proposal, Proposing, VoterContext
+from wampha.ledger.founding.voter_states import Replaced
 from wampha.ledger.frames import Found, State
+from wampha.ledger.roster import Roster
 
 CLUSTER = cluster_id(1, 7)
 OLD_RELEASE = State(life=2, recovering=True, cluster=None, uptime=70.0, pledge=None, position=(0, 0), waited=True)
@@ -73,6 +76,78 @@ def test_a_voter_of_an_earlier_release_counts_as_a_witness(bootstrap: Bootstrap)
     assert not bootstrap.wants_open(9)
     bootstrap.on_state("c", voting, 9)
     assert bootstrap.wants_open(9)
+
+
+def test_only_a_report_of_the_missing_voter_revokes_the_operators_decision(bootstrap: Bootstrap, voter: Voter) -> None:
+    bootstrap.on_state("a", OLD_RELEASE, 1)
+    bootstrap.give_up(["c"], 1)
+    bootstrap.on_state("a", OLD_RELEASE, 1)
+    assert voter.storage.given_up == ("c",)
+    bootstrap.on_state("c", OLD_RELEASE, 1)
+    assert voter.storage.given_up == ()
+
+
+def test_a_vote_ends_the_operators_decision_and_the_survivors_evidence(bootstrap: Bootstrap, voter: Voter) -> None:
+    voter.storage.given_up = ("c",)
+    voter.storage.saw_end = True
+    bootstrap.on_vote_restored(CLUSTER, (1, 0.0), 1)
+    assert (voter.storage.given_up, voter.storage.saw_end) == ((), False)
+
+
+def test_a_voter_reports_missing_witnesses_only_late_and_under_a_leader(bootstrap: Bootstrap) -> None:
+    def kinds(now: float) -> list[str]:
+        return [problem.kind for problem in bootstrap.problems(now)]
+
+    bootstrap.tick(None, 0, 1)
+    assert kinds(1) == []
+    assert kinds(30) == []
+    bootstrap.tick(None, 0, 30)
+    assert kinds(30) == ["disks_awaited"]
+    for name in "ac":
+        bootstrap.on_state(name, replace(OLD_RELEASE, recovering=False, cluster=CLUSTER), 30)
+    assert kinds(30) == []
+
+
+def test_a_replaced_process_asks_for_its_vote_without_witnesses(bootstrap: Bootstrap) -> None:
+    bootstrap.tick(None, 0, 9)
+    assert not bootstrap.wants_open(9)
+    bootstrap.state = Replaced()
+    assert bootstrap.wants_open(9)
+
+
+def test_a_voter_with_a_vote_reports_a_stored_run_at_once_and_only_once(
+    bootstrap: Bootstrap, voter: Voter, host: Mock
+) -> None:
+    bootstrap.on_vote_restored(CLUSTER, (1, 0.0), 1)
+    bootstrap.on_state("a", replace(OLD_RELEASE, runs={}, announced_run=9), 1)
+    host.send.reset_mock()
+    for _ in range(3):
+        bootstrap.tick_runs(1)
+        voter.settle()
+    assert [call.args[1].runs for call in host.send.call_args_list if call.args[0] == "a"] == [{"a": 9}]
+
+
+def test_a_founder_stores_a_new_loss_that_outranks_the_stored_one(tmp_path: Path, host: Mock) -> None:
+    """The founder's clock is behind the time of the former report, which its roster has not got yet."""
+    future_ms = 1 << 46
+    record = VoterRecord("blue", "a", loss=LossReport(future_ms, is_accepted=True))
+    (tmp_path / "voter.json").write_bytes(encode(record))
+    voter = Voter(tmp_path)
+    context = make_context(VirtualClock())
+    context.live.require_intact_majority = True
+    roster = Roster(dict.fromkeys(VOTERS, "host:1"), host, None)
+    identity = ClusterIdentity(
+        context,
+        machine_factory=Mock(),
+        links=host,
+        events=Mock(),
+        incarnations=None,
+        storage=voter.storage,
+        roster=roster,
+    )
+    identity.report_loss()
+    voter.journal.close()
+    assert roster.loss == voter.journal.stored_voter.loss == LossReport(future_ms + 1, is_accepted=False)
 
 
 def test_the_stored_form_of_the_runs_and_a_loss(tmp_path: Path) -> None:

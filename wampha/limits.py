@@ -242,8 +242,8 @@ class Limits(BaseModel):
     )
     ordered_drains: Live[Added[bool]] = Field(
         False,
-        description="once a stop or drain has refused a client library's call, let no later publication overtake it. "
-        "Those publications wait until the client has reconnected",
+        description="once a stop or drain has refused a call of Wampha's library, let no later publication overtake "
+        "it. Those publications wait until the client has reconnected",
     )
     pace_moves: Live[Added[bool]] = Field(
         False,
@@ -382,7 +382,7 @@ class Limits(BaseModel):
     expire_leftovers: Live[Added[bool]] = Field(
         False,
         description="if a reload removes a history, let its events still expire by its last `age_s`. Also forget the "
-        "random key that a client library gave to a job, one to two hours after the job has finished. If false, both "
+        "random key that Wampha's library gave to a job, one to two hours after the job has finished. If false, both "
         "stay until you delete them",
     )
     kept_event_bytes_max: Live[int] = Field(

@@ -22,7 +22,7 @@ This page lists the exports of `@wampha/client`. `tracing` and `TracingOptions` 
 only the [client](#client) and its [options](#clientoptions). `make reference` generates the page from the source.
 
 The [library's page](../../clients/js/README.md) has the installation and a first program.
-[The client libraries](client-packages.md) has the rules for failovers, timeouts and
+The page [Wampha's libraries](client-packages.md) has the rules for failovers, timeouts and
 [`serve`](client-packages.md#serve).
 """
 

@@ -29,7 +29,7 @@ all methods of [Client](#client), and add those in their own sections. `make ref
 source.
 
 The [library's page](../../clients/python/README.md) has the installation and a first program.
-[The client libraries](client-packages.md) has the rules for failovers, timeouts and
+The page [Wampha's libraries](client-packages.md) has the rules for failovers, timeouts and
 [`serve`](client-packages.md#serve).
 The [layer for Autobahn](../../clients/python/README.md#autobahn) replaces two of Autobahn's classes.
 The [test fixtures](development.md) have their own page."""

@@ -176,9 +176,9 @@ CATALOGUE: Final[Mapping[str, str]] = {
     "connections_refused_full": "connections closed at once because only descriptors_reserved file descriptors were "
     "left",
     # planned moves
-    "moves_offered": "sessions of client libraries that a stop or drain has asked to move to another node",
+    "moves_offered": "sessions of Wampha's libraries that a stop or drain has asked to move to another node",
     "moves_failed": "sessions that a stop or drain disconnects because they could not move; the audit log says why",
-    "moves_arrived": "sessions of client libraries that have moved here in a stop, drain or rebalance",
+    "moves_arrived": "sessions of Wampha's libraries that have moved here in a stop, drain or rebalance",
     "rebalance_offers": "times that `wampha rebalance` has asked a session of this node to move",
     # resumable sessions
     "sessions_detached": "times that a resumable session lost its connection and was kept for resumption",
@@ -253,7 +253,7 @@ CATALOGUE: Final[Mapping[str, str]] = {
     "outcome was unknown",
     "retained_events_omitted": "retained events not sent to a new subscriber because of retained_events_sent_max",
     "subscriptions_revoked": "subscriptions revoked by the meta API, or because the subscriber lost its permission",
-    "heartbeats": "calls to wampha.history.position, which the client libraries make as their heartbeat",
+    "heartbeats": "calls to wampha.history.position, which Wampha's libraries make as their heartbeat",
     "meta_calls": "calls to the router's other procedures",
     "meta_calls_refused": "calls to the router's own procedures that were answered with ERROR",
     "gathers": "queries that this node sent to other nodes, for example for the meta API",

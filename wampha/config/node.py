@@ -39,7 +39,7 @@ class Drain(Section):
     )
     move_sessions: bool = Field(
         False,
-        description="let the client libraries take their sessions to another node, so that they miss no event and need "
+        description="let Wampha's libraries take their sessions to another node, so that they miss no event and need "
         "no new login; their running calls finish on this node",
     )
 

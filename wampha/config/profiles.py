@@ -95,7 +95,7 @@ ENTRIES: Final = (
         value=True,
         release="0.12",
         former="The events of a [removed history](ordered-histories.md#after-a-change-of-the-pattern) don't expire. "
-        "Neither do the [random keys](jobs.md#what-becomes-a-job) that the client libraries attach to jobs to prevent "
+        "Neither do the [random keys](jobs.md#what-becomes-a-job) that Wampha's libraries attach to jobs to prevent "
         "duplicates.",
         price="A removed history must keep its events until you add it again.",
     ),
@@ -206,7 +206,7 @@ ENTRIES: Final = (
         setting="limits.ordered_drains",
         value=True,
         release="0.13",
-        former="If a stopping node [refuses a call](cluster.md#the-close), the client library repeats it elsewhere. "
+        former="If a stopping node [refuses a call](cluster.md#the-close), Wampha's library repeats it elsewhere. "
         "The client's later requests can overtake that call.",
         price="A client makes slow calls, publishes with a short timeout, and its session cannot move to another node. "
         "Its publications then wait for the reconnect, and can time out.",
@@ -244,7 +244,7 @@ ENTRIES: Final = (
         setting="realms[].procedures[].limit_repeats",
         value=True,
         release="0.14",
-        former="A client library repeats a `repeatable` call until its timeout, even if that call [crashes each "
+        former="Wampha's library repeats a `repeatable` call until its timeout, even if that call [crashes each "
         "backend](calls.md#a-call-that-ends-its-backend) that runs it.",
         price="Callees often lose their connection during a call, as devices on a mobile network do. Or a "
         "deployment ends instances [without a drain](../build/backends.md#deploy-without-failed-calls), so that a long "

@@ -159,7 +159,7 @@ class ProcedureSettings(UriEntry):
     )
     limit_repeats: Added[bool] = Field(
         False,
-        description="let neither the router nor a client library repeat a call once three callees have lost their "
+        description="let neither the router nor Wampha's library repeat a call once three callees have lost their "
         "connection while they ran it",
     )
     wait_s: float | None = Field(

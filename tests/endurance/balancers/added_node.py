@@ -1,4 +1,4 @@
-"""Add an observer by the steps of docs/operate/capacity.md, while the clients of `crowd.mjs` work."""
+"""Add an observer by the steps of docs/operate/changes.md, while the clients of `crowd.mjs` work."""
 
 from __future__ import annotations
 

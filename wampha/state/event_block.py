@@ -6,7 +6,7 @@ from array import array
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
-from itertools import accumulate
+from itertools import accumulate, compress
 from operator import add
 from typing import Final, cast
 
@@ -64,10 +64,8 @@ class Block(msgspec.Struct, eq=False, gc=False):
 
     def search(self, mark: bytes) -> list[tuple[int, StoredEvent]]:
         """Return the ids and events of all objects, and of the rows that contain `mark`. Decode no other row."""
-        if not self.used:
-            return list(zip(self.ids, self, strict=True))
-        if not self.objects and mark not in self.data:
-            return []
+        if not self.used or mark not in self.data:
+            return list(compress(zip(self.ids, cast("list[StoredEvent]", self.objects), strict=False), self.objects))
         places = [place for place, row in enumerate(self._rows()) if not row or mark in row]
         return [(self.ids[place], self[place]) for place in places]
 

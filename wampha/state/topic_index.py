@@ -6,12 +6,14 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from operator import itemgetter
+from sys import getsizeof
 from typing import Final
 
 from wampha.names.sorted_uris import SortedUris
 from wampha.state.block_list import places_between
 
 ARRAY_IDS_MAX = 2000  # per array, which limits how many ids a removal moves
+_SPARE_BYTES: Final = 200  # an array may take this much, plus twice the size of its ids
 _first: Final = itemgetter(0)
 
 
@@ -40,7 +42,7 @@ class _ManyIds:
             part = self.parts[number]
             place = bisect_left(part, event_id)
             taken = min(count, len(part) - place)
-            del part[place : place + taken]
+            part = self.parts[number] = _without(part, place, taken)
             count -= taken
             if part:
                 number += 1
@@ -91,7 +93,7 @@ class TopicIndex:
             divided.remove(event_id, count)
         else:
             place = 0 if own[0] == event_id else bisect_left(own, event_id)
-            del own[place : place + count]
+            self.ids[topic] = _without(own, place, count)
 
     def oldest(self, topic: str) -> int:
         own = self.ids[topic]
@@ -106,6 +108,12 @@ class TopicIndex:
         parts = parts[_part_with(parts, low) : _part_with(parts, high) + 1]
         for part in reversed(parts) if backwards else parts:
             yield from map(part.__getitem__, places_between(part, low, high, backwards=backwards))
+
+
+def _without(ids: array[int], place: int, count: int) -> array[int]:
+    """Delete some ids, and return the array or a smaller copy. An array that loses single items frees no memory."""
+    del ids[place : place + count]
+    return ids[:] if getsizeof(ids) > _SPARE_BYTES + 2 * ids.itemsize * len(ids) else ids
 
 
 def _part_with(parts: Sequence[Sequence[int]], event_id: int) -> int:

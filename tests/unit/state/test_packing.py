@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import random
+import sys
 import tracemalloc
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -16,9 +17,10 @@ from tests.support.tiny_blocks import use_tiny_blocks
 from tests.unit.state.commands import ANN, LIMITS, A, Log
 from tests.unit.state.random_commands import FIRST_COMMANDS, KEYS, REALM, RandomCommands
 from wampha.base.metrics import Counters
-from wampha.state import block_list, event_block, history, key_index, snapshot
+from wampha.state import block_list, event_block, history, key_index, snapshot, topic_index
 from wampha.state.block_list import BlockList
 from wampha.state.commands import (
+    FAILED_JOBS,
     JOBS,
     Delete,
     EventToStore,
@@ -35,6 +37,7 @@ from wampha.state.disposal import DISPOSAL
 from wampha.state.history import History
 from wampha.state.inbox_requests import Filter, Listen, Open, Trim
 from wampha.state.machine import Machine
+from wampha.state.sections import sharing
 from wampha.state.stored_event import FIRST, LAST, StoredEvent
 from wampha.state.tables import Tables
 
@@ -256,6 +259,45 @@ def test_an_erased_event_leaves_its_block(request_of: Callable[[int], Any]) -> N
         write(log, Trim(REALM, "device", 0, 1 << 62, (8,), "erased"))
     data = packed_bytes(log.machine.tables)
     assert (b"<6>" in data, b"<7>" in data, b"<8>" in data) == (True, False, True)
+
+
+def test_a_failed_job_leaves_no_bytes_that_would_outlast_its_deletion() -> None:
+    log = filled(job, 500)
+    first = log.machine.tables.kept.archives[REALM].histories[JOBS, "queue"].events[0]
+    log(MoveJobs(A, REALM, "queue", JOBS, FAILED_JOBS, ((first.index, 7, event(7).publication, "bad"),)))
+    data = packed_bytes(log.machine.tables)
+    assert (b"<6>" in data, b"<7>" in data) == (True, False)
+
+
+def test_loading_a_history_searches_no_history_with_other_topics(monkeypatch: pytest.MonkeyPatch) -> None:
+    def spread(number: int) -> EventToStore:
+        topic = f"t{number % 50}"
+        return EventToStore(REALM, event(number, topic), False, (HistorySpec("exact", topic, 99, 1 << 20),))
+
+    def spy(histories: Any, events: Any) -> list[History]:
+        examined.append(len(histories))
+        found = with_common_topics(histories, events)
+        assert not found
+        return found
+
+    examined: list[int] = []
+    with_common_topics = sharing.with_common_topics
+    monkeypatch.setattr(sharing, "with_common_topics", spy)
+    monkeypatch.setattr(snapshot, "_ROWS_MAX", 20)
+    restored(filled(spread, 200).machine.snapshot())
+    assert max(examined) == 4  # the earlier ones of the same piece
+
+
+@pytest.mark.parametrize("count", [1500, 5000])
+def test_a_topic_frees_the_ids_of_a_past_burst(count: int) -> None:
+    index = topic_index.TopicIndex()
+    index.add_all(["t"] * count, range(count))
+    for event_id in range(count):
+        if event_id % 1000:
+            index.remove("t", event_id)
+    assert list(index.between("t", -1, count)) == list(range(0, count, 1000))
+    own = index.ids["t"]
+    assert max(map(sys.getsizeof, getattr(own, "parts", [own]))) < 300
 
 
 @pytest.mark.parametrize("kept_every", [2, 100])

@@ -2,22 +2,37 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterable
+from itertools import compress
+from operator import attrgetter
+from typing import Final
+
 from wampha.state.event_table import Archive
+from wampha.state.history import History
 from wampha.state.stored_event import Order, StoredEvent, order_of
 
+_topic_of: Final = attrgetter("event.topic")
 
-def share_events(events: list[StoredEvent], archive: Archive | None) -> set[Order]:
+
+def with_common_topics(histories: Collection[History], events: Iterable[StoredEvent]) -> list[History]:
+    """Return the histories that have the topic of one of these events. A realm may have a thousand others."""
+    topics = set(map(_topic_of, events)) if histories else set()
+    return [history for history in histories if not history.topics.keys().isdisjoint(topics)]
+
+
+def share_events(events: list[StoredEvent], archive: Archive, histories: Collection[History]) -> set[Order]:
     """Replace events with the equal objects of an archive that is being loaded. Return the places of those in the log.
 
-    The archive's histories then keep those events as objects.
+    `histories` are those of the archive that may have some. They then keep those events as objects.
     """
-    if archive is None:
-        return set()
     twins: dict[Order, StoredEvent] = {}
     first = order_of(events[0])
-    for history in archive.histories.values():
-        if history.events and history.events[-1].order >= first:
-            twins.update(history.events.share([each for each in events if each.event.topic in history.topics]))
+    related = with_common_topics(histories, events)
+    topics = list(map(_topic_of, events)) if related else []
+    for history in related:
+        if history.events[-1].order >= first:
+            candidates = compress(events, map(history.topics.__contains__, topics))
+            twins.update(history.events.share(list(candidates)))
     if archive.retained:
         for stored in events:
             if (twin := retained_twin(stored, archive)) is not stored:

@@ -10,6 +10,7 @@ from typing import Any, Final
 from wampha.ledger.disk.backup_file import snapshot_frames
 from wampha.ledger.disk.journal_file import COMMAND, FILE, HEADS, Frame, pack
 from wampha.state.commands import EventToStore, HistorySpec, Incarnation, KeptEvent, StoreBatch, encode
+from wampha.state.event_block import PACKED_BYTES_MAX
 from wampha.state.stored_event import StoredEvent, weight
 from wampha.state.tables import Tables
 
@@ -31,7 +32,8 @@ def write_histories(directory: Path, realm: str, megabytes: int, payload_bytes: 
     archive = tables.kept.in_realm(realm)
     for number in range(count):
         history = archive.history("prefix", f"full{number // _HISTORY_EVENTS}.")
-        history.events.append(StoredEvent(number + 1, 0, event(number)))  # a snapshot needs no indexes
+        stored = StoredEvent(number + 1, 0, event(number))
+        history.events.append(stored, is_pinned=size > PACKED_BYTES_MAX)  # a snapshot needs no indexes
     directory.mkdir(mode=0o700)
     with (directory / FILE).open("wb") as file:
         file.write(HEADS[1])

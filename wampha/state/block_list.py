@@ -25,9 +25,7 @@ class BlockList:
 
     def __init__(self) -> None:
         self._blocks: Final[list[Block]] = []  # none is empty, and only the last two can be open
-        self._firsts: Final[
-            list[int]
-        ] = []  # for each block, the id with which it began; earlier blocks have lower ones
+        self._firsts: Final[list[int]] = []  # the id with which each block began; earlier blocks have lower ones
         self._last_id = -1  # the highest id so far, even if that event has left
         self.size = 0  # the number of events; faster than `len`
 
@@ -74,22 +72,22 @@ class BlockList:
 
     # ---- adding
 
-    def _put(self, event_id: int, stored: StoredEvent, is_shared: bool) -> Block:
+    def _put(self, event_id: int, stored: StoredEvent, is_pinned: bool) -> Block:
         """Append an event, whose id must be above `_last_id`. Return its block."""
         block = self._blocks[-1] if self._blocks else None
         if block is None or not block.is_open or len(block.ids) >= BLOCK_EVENTS:
             block = self._begin_block(event_id)
         block.ids.append(event_id)
         block.objects.append(stored)
-        block.shared.append(is_shared)
+        block.pins.append(is_pinned)
         self._last_id = event_id
         self.size += 1
         return block
 
     def _put_all(
-        self, ids: list[int], events: list[StoredEvent], shared: bytes, notes: list[int], former: BlockList | None
+        self, ids: list[int], events: list[StoredEvent], pins: bytes, notes: list[int], former: BlockList | None
     ) -> None:
-        """Append events like `_put`. `shared` has a mark for each, and `notes` a number for each or none at all.
+        """Append events like `_put`. `pins` has a byte for each, and `notes` a number for each or none at all.
 
         A node that loads a snapshot passes the same store of its `former` tables, so that equal events are in memory
         once. The new blocks then end where the former ones do.
@@ -110,7 +108,7 @@ class BlockList:
                 end = former._end_of_block(ids, start, end)
             block.ids.fromlist(ids[start:end])
             block.objects += events[start:end]
-            block.shared += shared[start:end]
+            block.pins += pins[start:end]
             block.notes.fromlist(notes[start:end])
             if former and (twin := former._block_of(ids[start])).objects:
                 block.reuse_objects(twin, known)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import accumulate, compress
 from operator import add
@@ -13,13 +13,21 @@ from typing import Final, cast
 import msgspec
 
 from wampha.state.disposal import DISPOSAL
-from wampha.state.stored_event import OVERHEAD_BYTES, StoredEvent, weights
+from wampha.state.stored_event import OVERHEAD_BYTES, Order, StoredEvent, order_of, weights
 
 PACKED_BYTES_MAX = OVERHEAD_BYTES + 1024  # the weight of an event; packing a heavier one would save little
 _REMAINS_BYTES: Final = 2000  # a block copies its rows if removed ones take this much, plus an eighth of the others
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(StoredEvent).decode
+
+
+def pins_of(events: list[StoredEvent], sizes: list[int], shared: Collection[Order]) -> bytes:
+    """Return the `Block.pins` of events with these weights. Another store has those at the `shared` places too."""
+    if not shared and max(sizes) <= PACKED_BYTES_MAX:
+        return bytes(len(events))
+    places = map(order_of, events)
+    return bytes([size > PACKED_BYTES_MAX or place in shared for size, place in zip(sizes, places, strict=True)])
 
 
 class Block(msgspec.Struct, eq=False, gc=False):
@@ -31,7 +39,7 @@ class Block(msgspec.Struct, eq=False, gc=False):
     # Each of these six sequences has one item for each event, or is empty in the case that its comment names.
     ids: array[int] = msgspec.field(default_factory=partial(array, "q"))
     objects: list[StoredEvent | None] = []  # None for a packed event; empty if packing has left no object
-    shared: bytearray = bytearray()  # 1 if another store has the same object, so that packing would add a copy
+    pins: bytearray = bytearray()  # 1 if the event stays an object, because it is heavy or another store has it too
     notes: array[int] = msgspec.field(default_factory=partial(array, "q"))  # the owner's numbers; empty without any
     starts: array[int] = msgspec.field(default_factory=partial(array, "I"))  # of the rows; may be empty without rows
     lengths: array[int] = msgspec.field(default_factory=partial(array, "I"))  # 0 for an object; empty like `starts`
@@ -83,7 +91,7 @@ class Block(msgspec.Struct, eq=False, gc=False):
         return (stored or row for stored, row in zip(self.objects, rows, strict=True))
 
     def copy(self, start: int = 0, end: int | None = None) -> Block:
-        """Return some or all events for reading, without their marks and notes. No later change affects the copy."""
+        """Return some or all events for reading, without their pins and notes. No later change affects the copy."""
         places = slice(start, end)
         lengths = self.lengths[places]
         used = self.used if len(lengths) == len(self.lengths) else sum(lengths)
@@ -97,16 +105,15 @@ class Block(msgspec.Struct, eq=False, gc=False):
     # ---- packing
 
     def pack(self) -> None:
-        """Close an open block, and pack its small events that no other store has."""
+        """Close an open block, and pack its events that have no pin."""
         self.is_open = False
-        sizes = weights(self)
-        if max(sizes) <= PACKED_BYTES_MAX and 1 not in self.shared:
+        if 1 not in self.pins:
             self._set_rows(list(map(_encode, self.objects)))
             self.objects = []
             return
-        rows = [b""] * len(sizes)
-        for place, size in enumerate(sizes):
-            if size <= PACKED_BYTES_MAX and not self.shared[place]:
+        rows = [b""] * len(self.ids)
+        for place, is_pinned in enumerate(self.pins):
+            if not is_pinned:
                 rows[place] = _encode(self.objects[place])
                 self.objects[place] = None
         if any(rows):
@@ -121,7 +128,7 @@ class Block(msgspec.Struct, eq=False, gc=False):
 
     def joined(self, later: Block) -> Block:
         """Return one block with the events of two closed ones, which stay as they are."""
-        block = Block(self.ids + later.ids, [], self.shared + later.shared, self.notes + later.notes, is_open=False)
+        block = Block(self.ids + later.ids, [], self.pins + later.pins, self.notes + later.notes, is_open=False)
         rows: list[bytes] = []
         for part in (self, later):
             rows += part._rows() if part.used else [b""] * len(part)
@@ -144,7 +151,7 @@ class Block(msgspec.Struct, eq=False, gc=False):
             self._set_rows(list(self._rows()))
 
     def _remove_range(self, places: slice) -> None:
-        del self.ids[places], self.objects[places], self.shared[places], self.notes[places]
+        del self.ids[places], self.objects[places], self.pins[places], self.notes[places]
         if self.lengths:
             self.used -= sum(self.lengths[places])
             del self.starts[places], self.lengths[places]
@@ -170,7 +177,7 @@ class Block(msgspec.Struct, eq=False, gc=False):
         for event_id, stored in events:
             place = self.place_of(event_id)
             if place is not None and self[place] == stored:
-                self.shared[place] = 1
+                self.pins[place] = 1
                 if self.lengths and self.lengths[place]:
                     self._unpack(place, stored)
                 objects.append(self[place])
@@ -191,7 +198,7 @@ class Block(msgspec.Struct, eq=False, gc=False):
             twin = former.place_of(self.ids[place])
             if twin is not None and former.objects[twin] == self.objects[place]:
                 self.objects[place] = former.objects[twin]
-                self.shared[place] |= former.shared[twin]
+                self.pins[place] |= former.pins[twin]
 
     def borrow_rows(self, new: Block) -> None:
         """Free this block's bytes if a `new` block has most of its rows. The other events become objects."""

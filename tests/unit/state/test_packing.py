@@ -235,6 +235,20 @@ def test_an_event_of_several_stores_stays_one_object_beside_packed_ones(
     check(machine.tables)
 
 
+@pytest.mark.parametrize("batch", [1, 20])
+@pytest.mark.parametrize("specs", [(), (ALL,)])
+def test_only_events_up_to_a_kilobyte_are_packed(specs: Any, batch: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    use_tiny_blocks(monkeypatch)
+    kind = EventToStore if specs else Posted
+    requests = [kind(REALM, event(number, "t", 1023 + number % 2), False, specs) for number in range(20)]
+    log = filled(plain, 0)
+    for start in range(0, len(requests), batch):
+        write(log, *requests[start : start + batch])
+    for machine in (log.machine, restored(log.machine.snapshot())):
+        data = packed_bytes(machine.tables)
+        assert [number for number in range(8) if b"<%d>" % number in data] == [0, 2, 4, 6]
+
+
 def test_a_node_trims_its_heap_while_shared_events_replace_packed_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     trims = []
     monkeypatch.setattr(DISPOSAL, "trim_heap", lambda: trims.append(1))

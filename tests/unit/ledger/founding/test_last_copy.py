@@ -108,6 +108,12 @@ def test_a_voter_reports_missing_witnesses_only_late_and_under_a_leader(bootstra
     assert kinds(30) == []
 
 
+def test_only_a_free_voter_chooses_a_number_to_announce(bootstrap: Bootstrap, host: Mock) -> None:
+    bootstrap.on_found("a", PROPOSAL, None, 1)
+    bootstrap.tick(None, 1, 1)
+    assert host.send.call_args.args[1].announced_run == 0
+
+
 def test_a_replaced_process_asks_for_its_vote_without_witnesses(bootstrap: Bootstrap) -> None:
     bootstrap.tick(None, 0, 9)
     assert not bootstrap.wants_open(9)
@@ -146,7 +152,10 @@ def test_a_founder_stores_a_new_loss_that_outranks_the_stored_one(tmp_path: Path
         roster=roster,
     )
     identity.report_loss()
+    writes = voter.journal._writer.submitted
+    identity.tick_journal()
     voter.journal.close()
+    assert voter.journal._writer.submitted == writes, "an unchanged report is not written again"
     assert roster.loss == voter.journal.stored_voter.loss == LossReport(future_ms + 1, is_accepted=False)
 
 

@@ -434,6 +434,14 @@ def test_the_production_values_lack_only_a_certificate(name: str, tmp_path: Path
     assert "Client connections are not encrypted" in warning
 
 
+@pytest.mark.parametrize("has_volumes", [True, False])
+def test_only_voters_with_volumes_wait_for_the_last_copy(tmp_path: Path, *, has_volumes: bool) -> None:
+    objects = render(production_values({"persistence": {"enabled": has_volumes}}))
+    own = {"tickets": {"backend": b"a long ticket"}}
+    settings = settled(objects, nodes(objects)[0], tmp_path / "pod", foreign=own, secrets=SECRETS)
+    assert settings.cluster and settings.cluster.require_intact_majority == has_volumes
+
+
 @pytest.mark.parametrize("prefix", [b"", b"#+ "], ids=["as shipped", "with the optional lines"])
 def test_released_production_values_never_change(prefix: bytes) -> None:
     released = {path: file_at(LAST, f"helm/wampha/{path.name}") for path in CHART.glob("values-production*.yaml")}

@@ -23,7 +23,7 @@ from tests.support.releases import LAST
 
 FILES: Final = [
     str(Path(__file__).with_name(f"test_{name}.py"))
-    for name in ("production", "operations", "capacity", "features", "volumes", "sidecar")
+    for name in ("production", "operations", "capacity", "features", "volumes", "lost_volumes", "sidecar")
 ]
 IMAGE: Final = "localhost/wampha-kubernetes:test"
 

@@ -4,18 +4,26 @@ from __future__ import annotations
 
 import re
 import subprocess
-from typing import Final
+from typing import Any, Final
 
 import pytest
 
-from tests.helm.charts import RELEASE
+from tests.helm.charts import RELEASE, merged
 from tests.helm.kubernetes import traffic
 from tests.helm.kubernetes.release import FULL, IMAGE, MANUAL, SCRIPTS, VOTERS, Release, own_cluster_only
 from tests.support.wampclient import EVENT
+from wampha.config.profiles import PROFILES
 
 pytestmark = pytest.mark.long("make test-kubernetes")
 
 STORED: Final = {"persistence": {"enabled": True}}
+
+
+@pytest.fixture(params=[{}, {"config": {"defaults": PROFILES[-1]}}], ids=["no_defaults", "newest_defaults"])
+def profile(request: pytest.FixtureRequest) -> dict[str, Any]:
+    """Return the values that select the release's `defaults`."""
+    values: dict[str, Any] = request.param
+    return values
 
 
 def retain(release: Release, value: str) -> None:
@@ -29,24 +37,26 @@ def retained(release: Release) -> str:
         return str(session.next(EVENT)[4][0])
 
 
-def test_volumes_are_added_to_a_running_release_and_outlive_it(release: Release) -> None:
-    release.apply({})
+def test_volumes_are_added_to_a_running_release_and_outlive_it(release: Release, profile: dict[str, Any]) -> None:
+    stored = {**profile, **STORED}
+    release.apply(profile)
     retain(release, "saved")
-    assert "--cascade=orphan" in release.refusal(STORED)
+    assert "--cascade=orphan" in release.refusal(stored)
     release.kubectl("delete", "statefulset", FULL, "--cascade=orphan")
-    assert "ACTION REQUIRED" in release.apply(STORED, wait=False)
+    meanwhile = {"config": {"limits": {"acknowledge_on_disk": False}}} if profile else {}
+    assert "ACTION REQUIRED" in release.apply(merged(stored, meanwhile), wait=False)
     for name in VOTERS:
         release.kubectl("delete", "pod", name)
         release.kubectl("wait", "--for=create", "--timeout=1m", f"pod/{name}")
         release.kubectl("wait", "--for=condition=Ready", "--timeout=5m", f"pod/{name}")
     release.output("helm", "uninstall", RELEASE, "--wait")
     release.until(lambda: not release.pods(), "uninstalled")
-    release.apply({**STORED, "observers": {"replicas": 1}})
+    release.apply({**stored, "observers": {"replicas": 1}})
     assert retained(release) == "saved" and not release.errors()
 
 
-def test_backup_and_restore(release: Release) -> None:
-    release.apply(STORED)
+def test_backup_and_restore(release: Release, profile: dict[str, Any]) -> None:
+    release.apply({**profile, **STORED})
     retain(release, "saved")
     backup = release.documented("wampha backup")
     retain(release, "later")
@@ -65,8 +75,8 @@ def test_backup_and_restore(release: Release) -> None:
     release.settle("the previous journals are deleted")
 
 
-def test_voters_and_observers_come_and_go_and_no_other_pod_restarts(release: Release) -> None:
-    values = {**traffic.values(), **STORED}
+def test_voters_and_observers_come_and_go_and_no_other_pod_restarts(release: Release, profile: dict[str, Any]) -> None:
+    values = merged(traffic.values(), {**profile, **STORED})
     release.apply(values)
     pods = release.uids()
     with traffic.running(release):
@@ -78,8 +88,8 @@ def test_voters_and_observers_come_and_go_and_no_other_pod_restarts(release: Rel
 
 
 @own_cluster_only
-def test_a_voter_whose_machine_and_volume_are_gone_starts_elsewhere(release: Release) -> None:
-    release.apply({**STORED, "topologySpread": {"host": "DoNotSchedule"}})
+def test_a_voter_whose_machine_and_volume_are_gone_starts_elsewhere(release: Release, profile: dict[str, Any]) -> None:
+    release.apply({**profile, **STORED, "topologySpread": {"host": "DoNotSchedule"}})
     retain(release, "saved")
     voter = VOTERS[release.machines().index("node3")]
     subprocess.run([SCRIPTS / "node.sh", "off", "3"], check=True)

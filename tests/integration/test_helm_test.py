@@ -13,7 +13,8 @@ SCRIPT = Path(__file__).parents[2] / "helm" / "wampha" / "files" / "test.py"
 
 
 def run(**variables: str) -> subprocess.CompletedProcess[str]:
-    given = {"WAMPHA_TEST_PREFIX": "com.example.helm_test.", "WAMPHA_REALM": "realm1", **variables}
+    given = {"WAMPHA_TEST_PREFIX": "com.example.helm_test.", "WAMPHA_REALM": "realm1"}
+    given |= {"WAMPHA_TEST_DNS_WAIT_S": "1", **variables}
     command = [sys.executable, "-c", SCRIPT.read_text()]  # the pod's command
     return subprocess.run(command, env=environment(**given), capture_output=True, text=True, timeout=60, check=False)
 

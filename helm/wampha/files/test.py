@@ -6,16 +6,39 @@ It runs the `wampha` command of the image; realm and credentials are in its envi
 from __future__ import annotations
 
 import os
+import socket
 import subprocess
 import sys
+import time
 import uuid
 from collections.abc import Iterator
 from contextlib import contextmanager
+from urllib.parse import urlsplit
 
 WAMPHA = (sys.executable, "-m", "wampha")
 HERE, THERE = os.environ["WAMPHA_TEST_FIRST"], os.environ["WAMPHA_TEST_SECOND"]  # URLs of two nodes
 NAME = f"{os.environ['WAMPHA_TEST_PREFIX']}{uuid.uuid4().hex}"
 WAIT_S = 30
+DNS_WAIT_S = float(os.environ["WAMPHA_TEST_DNS_WAIT_S"])
+
+
+def wait_for_nodes() -> None:
+    """Wait until both nodes accept connections, because DNS can still return a replaced pod's former address.
+
+    After `DNS_WAIT_S`, the test continues, and its first command reports the error.
+    """
+    deadline = time.monotonic() + DNS_WAIT_S
+    while time.monotonic() < deadline and not (is_reachable(HERE) and is_reachable(THERE)):
+        time.sleep(0.5)
+
+
+def is_reachable(url: str) -> bool:
+    parts = urlsplit(url)
+    try:
+        socket.create_connection((parts.hostname, parts.port), timeout=3).close()
+    except OSError:
+        return False
+    return True
 
 
 @contextmanager
@@ -47,6 +70,7 @@ def fail(sentence: str) -> None:
 
 def main() -> None:
     """Try an event, then a call."""
+    wait_for_nodes()
     with started("sub", f"{NAME}.event", "--count", "1", "--url", THERE) as subscriber:
         run("pub", f"{NAME}.event", "hello", "--url", HERE, "--acknowledge")
         heard, _ = subscriber.communicate(timeout=WAIT_S)

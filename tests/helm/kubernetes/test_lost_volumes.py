@@ -90,6 +90,7 @@ def test_a_first_start_waits_for_all_voters_and_one_lost_volume_loses_nothing(re
     retain(release, "saved")
     replace_volumes(release, VOTERS[0])
     release.settle("the volume is replaced")
+    release.output("helm", "test", RELEASE)  # DNS may still return the pod's former address
     assert retained(release) == "saved"
     assert not release.errors()
 

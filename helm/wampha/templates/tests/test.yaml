@@ -45,6 +45,7 @@ spec:
         - {name: WAMPHA_TEST_FIRST, value: "{{ $scheme }}://{{ $full }}-0.{{ include "wampha.peersDomain" . }}:{{ int $listener.port }}{{ if eq $kind "ws" }}/ws{{ end }}"}
         - {name: WAMPHA_TEST_SECOND, value: "{{ $scheme }}://{{ $full }}-{{ $last }}.{{ include "wampha.peersDomain" . }}:{{ int $listener.port }}{{ if eq $kind "ws" }}/ws{{ end }}"}
         - {name: WAMPHA_TEST_PREFIX, value: {{ .Values.test.prefix | quote }}}
+        - {name: WAMPHA_TEST_DNS_WAIT_S, value: "45"}  # DNS caches an address for up to 30 s
         - {name: WAMPHA_REALM, value: {{ .Values.test.realm | quote }}}
         {{- if $encrypted }}
         # The certificate need not name the pods, so the test accepts exactly the one in the Secret.

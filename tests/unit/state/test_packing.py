@@ -11,12 +11,14 @@ from contextlib import contextmanager
 from itertools import islice
 from typing import Any
 
+import msgspec
 import pytest
 
 from tests.support.tiny_blocks import use_tiny_blocks
 from tests.unit.state.commands import ANN, LIMITS, A, Log
 from tests.unit.state.random_commands import FIRST_COMMANDS, KEYS, REALM, RandomCommands
 from wampha.base.metrics import Counters
+from wampha.ledger.disk.journal_replay import newest_event_index
 from wampha.state import block_list, event_block, history, key_index, snapshot, topic_index
 from wampha.state.block_list import BlockList
 from wampha.state.commands import (
@@ -32,8 +34,9 @@ from wampha.state.commands import (
     MoveJobs,
     Outcome,
     Posted,
+    UnreadableError,
 )
-from wampha.state.disposal import DISPOSAL
+from wampha.state.disposal import DISPOSAL, DeferredCleanup
 from wampha.state.history import History
 from wampha.state.inbox_requests import Filter, Listen, Open, Trim
 from wampha.state.machine import Machine
@@ -257,7 +260,36 @@ def test_a_node_trims_its_heap_while_shared_events_replace_packed_ones(monkeypat
     restored(filled(plain, 1000).machine.snapshot())
     assert not trims
     restored(filled(SHARING["two histories"], 1000).machine.snapshot())
-    assert trims
+    assert 1 <= len(trims) <= 3  # the rows have about 130,000 bytes
+
+
+@pytest.mark.parametrize("request_of", [plain, posted])
+def test_a_dropped_store_frees_its_blocks_in_steps(request_of: Callable[[int], Any]) -> None:
+    kept = filled(request_of, 1000).machine.tables.kept
+    store = kept.inboxes[REALM] if request_of is posted else kept.archives[REALM].histories["prefix", ""]
+    disposal = DeferredCleanup()
+    disposal.is_enabled = True
+    store.__del__(disposal)
+    assert len(list(disposal.steps())) >= len(store.events.portions()) == 8
+
+
+def test_an_empty_history_has_no_events_between_two_places() -> None:
+    assert not list(History().events.between(FIRST, LAST))
+
+
+def test_the_newest_stored_event_may_be_a_queued_one() -> None:
+    log = filled(posted, 300)
+    assert newest_event_index(log.machine.tables) == log.index
+
+
+def test_a_snapshot_with_a_repeated_serial_is_refused() -> None:
+    pieces = filled(posted, 100).machine.snapshot()
+    place = next(place for place, piece in enumerate(pieces) if b"<7>" in piece)
+    tag, rows = msgspec.msgpack.decode(pieces[place][1:])  # the first byte is the version
+    rows[11] = rows[10]
+    pieces[place] = pieces[place][:1] + msgspec.msgpack.encode([tag, rows])
+    with pytest.raises(UnreadableError, match="serials must rise"):
+        restored(pieces)
 
 
 @pytest.mark.parametrize("request_of", [plain, job, posted])

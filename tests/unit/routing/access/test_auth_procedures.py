@@ -267,7 +267,8 @@ def test_an_exact_permission_ends_the_warning_about_posing(config: Config, allow
 
 @pytest.mark.parametrize("page", ["build/jobs", "build/rooms", "operate/production"])
 def test_no_role_of_the_manual_can_pose_as_the_router(config: Config, page: str) -> None:
-    realms = yaml.safe_load(blocks(f"docs/{page}.md", "yaml")[0])["realms"]
+    files = map(yaml.safe_load, blocks(f"docs/{page}.md", "yaml"))
+    realms = next(file["realms"] for file in files if "realms" in file)
     anonymous = {"anonymous": {"role": realms[0]["roles"][0]["name"]}}
     loaded = config.load(realms=realms, listeners=[{"endpoint": "tcp:8080", "auth": anonymous}])
     assert not [each for each in loaded.warnings if "lets every client" in each]

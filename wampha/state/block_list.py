@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
+from itertools import chain
 from typing import Final
 
 from wampha.state.disposal import DeferredCleanup
@@ -62,6 +63,11 @@ class BlockList:
     def copied_portions(self) -> list[Block]:
         """Return the events like `portions`, but unaffected by later changes. The copy takes 20 bytes for each."""
         return [block.copy() for block in self._blocks]
+
+    def copied_after(self, event_id: int) -> Iterator[StoredEvent]:
+        """Iterate over the present events above an id, whatever changes meanwhile. Unpack each only when it is read."""
+        blocks = self._blocks[self._number_of(event_id) :]
+        return chain.from_iterable([block.copy(bisect_right(block.ids, event_id)) for block in blocks])
 
     def _number_of(self, event_id: int) -> int:
         """Return the number of the block that has an id, or would have it."""

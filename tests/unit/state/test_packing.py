@@ -19,6 +19,7 @@ from tests.unit.state.commands import ANN, LIMITS, A, Log
 from tests.unit.state.random_commands import FIRST_COMMANDS, KEYS, REALM, RandomCommands
 from wampha.base.metrics import Counters
 from wampha.ledger.disk.journal_replay import newest_event_index
+from wampha.routing.realms.skipped_events import still_stored
 from wampha.state import block_list, event_block, history, key_index, snapshot, topic_index
 from wampha.state.block_list import BlockList
 from wampha.state.commands import (
@@ -41,7 +42,7 @@ from wampha.state.history import History
 from wampha.state.inbox_requests import Filter, Listen, Open, Trim
 from wampha.state.machine import Machine
 from wampha.state.sections import sharing
-from wampha.state.stored_event import FIRST, LAST, StoredEvent
+from wampha.state.stored_event import FIRST, LAST, StoredEvent, order_of
 from wampha.state.tables import Tables
 
 ALL = HistorySpec("prefix", "", 10**6, 1 << 30)
@@ -116,6 +117,31 @@ def observe(seed: int) -> tuple[list[Any], int]:
             log.machine.restore(pieces)
             assert log.machine.snapshot() == pieces
     return seen, most_packed
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_the_skipped_events_of_all_stores_come_once_and_in_order(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    use_tiny_blocks(monkeypatch)
+    source = RandomCommands(seed)
+    log = Log()
+    for command in FIRST_COMMANDS:
+        log(command)
+    tables = log.machine.tables
+    pending: list[tuple[Iterator[StoredEvent], list[StoredEvent]]] = []
+    for _ in range(15):
+        for _ in range(20):
+            log(source.next(tables))
+        archive = tables.kept.in_realm(REALM)
+        events = {stored for own in archive.event_histories().values() for stored in own.events}
+        events.update(archive.retained.stored_after(-1))
+        if table := tables.kept.inboxes.get(REALM):
+            events.update(stored for _, stored in table.events.newest_first())
+        for after in (0, tables.kept.last_index - 10, tables.kept.last_index):
+            expected = sorted((stored for stored in events if stored.index > after), key=order_of)
+            pending.append((still_stored(tables, REALM, after), expected))
+    assert any(expected for _, expected in pending)
+    for found, expected in pending:  # although the tables have changed
+        assert list(found) == expected
 
 
 @pytest.mark.limit("ARRAY_IDS_MAX", "PACKED_BYTES_MAX")

@@ -7,7 +7,8 @@ several event-loop iterations. So anything that must follow them asks `has_deliv
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
+from itertools import chain, islice
 from typing import Final, NamedTuple, Protocol
 
 from wampha.routing.order.early_events import EarlyEventWaits
@@ -50,6 +51,9 @@ class LogDelivery(Part):
 
     def __init__(self, ports: Ports, *, subscribers: Subscribers, pace: StoreThrottling) -> None:
         self._backlog: Final[deque[tuple[str, StoredEvent]]] = deque()  # (realm, event), in log order
+        # More of the backlog, in log order. A snapshot's events are unpacked in portions, and later ones wait behind.
+        # While this has any, `_backlog` is never empty.
+        self._unread: Final[deque[Iterator[tuple[str, StoredEvent]]]] = deque()
         self._entries: Final[deque[tuple[int, float]]] = deque()  # (log index, when added) of the backlog's entries
         self._passed: Final = Watermark(self.has_passed)
         self._waits: Final = self._passed.waits
@@ -129,17 +133,30 @@ class LogDelivery(Part):
             if entry.index > self.added:
                 self.added = entry.index
                 if entry.events:
-                    self._backlog.extend(entry.events)
+                    if self._unread:
+                        self._unread.append(iter(entry.events))
+                    else:
+                        self._backlog.extend(entry.events)
                     self._entries.append((entry.index, self._clock.now()))
                     if entry.early or entry.report:
                         self.turns.add(entry)
 
-    def adopt_tables(self, recovered: Sequence[tuple[str, StoredEvent]]) -> None:
+    def adopt_tables(self, recovered: Iterable[tuple[str, StoredEvent]]) -> None:
         """Continue after a snapshot has replaced the tables. `recovered` has skipped events, in log order."""
         self.tables, self.added = self._ledger.tables, self._ledger.applied
-        if recovered:
-            self._backlog.extend(recovered)
+        events = iter(recovered)
+        if first := next(events, None):
+            self._unread.append(chain((first,), events))
             self._entries.append((self.added, self._clock.now()))
+            self._read_ahead()
+
+    def _read_ahead(self) -> None:
+        """Move events from `_unread` to the backlog, until that has more than one delivery can take."""
+        while self._unread and len(self._backlog) <= _PORTION_EVENTS_MAX:
+            events = list(islice(self._unread[0], _PORTION_EVENTS_MAX))
+            self._backlog.extend(events)
+            if len(events) < _PORTION_EVENTS_MAX:
+                self._unread.popleft()
 
     def advance(self) -> None:
         """Deliver a portion of the queued events, and run the callbacks that are due. Call this as the log advances."""
@@ -160,6 +177,7 @@ class LogDelivery(Part):
     def reset(self) -> None:
         """Drop the queued events and callbacks. Called when this node stops or is declared dead."""
         self._backlog.clear()
+        self._unread.clear()
         self._entries.clear()
         self._passed.clear()
         self.turns.clear()
@@ -168,7 +186,7 @@ class LogDelivery(Part):
 
     def _continue_later(self) -> None:
         if self._awaits_turn:  # a marker, the publisher's turn or a tick continues
-            if len(self._backlog) > _DELAYED_EVENTS_MAX:
+            if self._unread or len(self._backlog) > _DELAYED_EVENTS_MAX:
                 self._pace.slow_down()
             return
         if not self._is_scheduled:
@@ -205,6 +223,8 @@ class LogDelivery(Part):
             if turns.waiting and turns.holds(self._next_position()):
                 self._awaits_turn = True
                 return
+            if self._unread:
+                self._read_ahead()
             queued = len(backlog)
             realm, stored = backlog.popleft()
             may_repeat = backlog and backlog[0][1].event.topic == stored.event.topic and not turns.waiting

@@ -450,6 +450,26 @@ def test_after_a_snapshot_a_node_reports_a_gap_and_delivers_what_is_still_stored
     assert cluster["b"].counters["stored_events_skipped"] == 1
 
 
+def test_skipped_events_are_unpacked_in_portions_and_precede_later_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("wampha.state.block_list.BLOCK_EVENTS", 4)
+    monkeypatch.setattr("wampha.routing.order.log_delivery._PORTION_EVENTS_MAX", 3)
+    cluster = make(ExtendedHistorySpec("prefix", "t.", 60, 10**6))
+    peer = cluster.subscribed("b", "t.a")
+    delivery = cluster["b"].router._order.log_delivery
+    skip(cluster, *[("t.a", {})] * 60)
+    assert 0 < len(delivery._backlog) <= 6
+    received = []
+    delivery.when_delivered(cluster["b"].ledger.applied, lambda: received.extend([*got(peer), "mark"]))
+    publisher = cluster["a"].join()
+    for number in range(60, 120):  # they push the skipped events out of the history
+        publish(publisher, number, "t.a")
+    store(cluster["a"])
+    cluster["b"].ledger.apply()
+    assert delivery._unread
+    run(cluster, 0.1)
+    assert received + got(peer) == [*range(60), "mark", *range(60, 120)]
+
+
 def test_a_snapshot_disconnects_only_the_subscribers_that_lost_ordered_events() -> None:
     cluster = make(ExtendedHistorySpec("prefix", "t.", 100, 10**6, ordered=True, topic_events_max=2))
     busy, quiet = cluster.subscribed("b", "t.busy"), cluster.subscribed("b", "t.quiet")

@@ -17,6 +17,7 @@ from wampha.state.stored_event import OVERHEAD_BYTES, Order, StoredEvent, order_
 
 PACKED_BYTES_MAX = OVERHEAD_BYTES + 1024  # the weight of an event; packing a heavier one would save little
 _REMAINS_BYTES: Final = 2000  # a block copies its rows if removed ones take this much, plus an eighth of the others
+_MARK_HEAD_BYTES: Final = 9  # an encoded id; Python rules that out up to three times as fast as an id with its topic
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(StoredEvent).decode
@@ -72,7 +73,9 @@ class Block(msgspec.Struct, eq=False, gc=False):
 
     def search(self, mark: bytes) -> list[tuple[int, StoredEvent]]:
         """Return the ids and events of all objects, and of the rows that contain `mark`. Decode no other row."""
-        if not self.used or mark not in self.data:
+        if not self.used or self.data.find(mark[:_MARK_HEAD_BYTES]) < 0 or mark not in self.data:
+            if not self.objects:
+                return []
             return list(compress(zip(self.ids, cast("list[StoredEvent]", self.objects), strict=False), self.objects))
         places = [place for place, row in enumerate(self._rows()) if not row or mark in row]
         return [(self.ids[place], self[place]) for place in places]

@@ -8,6 +8,7 @@ compared with the event's key.
 from __future__ import annotations
 
 import re
+from itertools import compress
 from struct import Struct
 from typing import Final
 
@@ -21,6 +22,8 @@ _HASH_MASK: Final = (1 << 32) - 1
 _ENTRY_BYTES: Final = _ENTRY.size
 _HASH_BYTES: Final = _HASH.size
 _ENTRIES: Final = re.compile(b".{%d}" % _ENTRY_BYTES, re.DOTALL)
+_HAS_BIT: Final = [bytes(byte >> bit & 1 for byte in range(256)) for bit in range(8)]  # tables for `translate`
+_LACKS_BIT: Final = [bytes(1 - each for each in table) for table in _HAS_BIT]
 
 
 class KeyIndex:
@@ -106,6 +109,7 @@ class KeyIndex:
         half = len(slots) // 2
         byte, bit = divmod(half.bit_length() - 1, 8)
         entries = _ENTRIES.findall(slots[number])
-        slots[number - half] = bytearray().join([entry for entry in entries if not entry[byte] >> bit & 1])
-        slots[number] = bytearray().join([entry for entry in entries if entry[byte] >> bit & 1])
+        deciding = slots[number][byte::_ENTRY_BYTES]  # each entry's byte with that bit
+        slots[number - half] = bytearray().join(compress(entries, deciding.translate(_LACKS_BIT[bit])))
+        slots[number] = bytearray().join(compress(entries, deciding.translate(_HAS_BIT[bit])))
         self._bucket_count += 1

@@ -22,7 +22,6 @@ Order = tuple[int, int]  # a place in the log: (index, place)
 FIRST: Final[Order] = (-1, 0)  # before all events
 LAST: Final[Order] = (1 << 64, 0)  # after all events
 order_of: Final = attrgetter("index", "place")  # faster than `StoredEvent.order`
-_event_of: Final = attrgetter("event")
 
 
 class StoredEvent(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -61,7 +60,8 @@ def weights(events: Iterable[StoredEvent]) -> list[int]:
     """Return the `weight` of each event, in half the time of calling it."""
     return [
         OVERHEAD_BYTES + len(event.topic) + len(event.lists) + len(event.details) + len(event.data)
-        for event in map(_event_of, events)
+        for stored in events
+        for event in [stored.event]
     ]
 
 

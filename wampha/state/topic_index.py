@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from operator import itemgetter
 from sys import getsizeof
 from typing import Final
@@ -71,14 +71,18 @@ class TopicIndex:
             self.ids[topic] = (event_id,)
             self.names.add(topic)
 
-    def add_all(self, topics: Iterable[str], ids: Iterable[int]) -> None:
+    def add_all(self, topics: list[str], ids: list[int]) -> None:
+        """Call `add` for each topic and id. There must be at least one."""
         known = self.ids.get
+        if isinstance(own := known(topics[0]), array) and topics.count(topics[0]) == len(topics):
+            own.fromlist(ids)
+            return
         for topic, event_id in zip(topics, ids, strict=True):
-            own = known(topic, ())
-            if isinstance(own, tuple):
-                self.add(topic, event_id)
-            else:
+            own = known(topic)
+            if isinstance(own, array):
                 own.append(event_id)
+            else:
+                self.add(topic, event_id)
 
     def remove(self, topic: str, event_id: int, count: int = 1) -> None:
         """Remove `count` consecutive ids of a topic, beginning with this one."""

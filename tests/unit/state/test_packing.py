@@ -357,7 +357,7 @@ def test_loading_a_history_searches_no_history_with_other_topics(monkeypatch: py
     monkeypatch.setattr(sharing, "with_common_topics", spy)
     monkeypatch.setattr(snapshot, "_ROWS_MAX", 20)
     restored(filled(spread, 200).machine.snapshot())
-    assert max(examined) == 4  # the earlier ones of the same piece
+    assert max(examined) == 0  # not even the earlier ones of the same piece
 
 
 @pytest.mark.parametrize("count", [1500, 5000])

@@ -11,7 +11,7 @@ import pytest
 
 from tests.helm.charts import RELEASE, production_values
 from tests.helm.kubernetes.release import VOTERS, Release, own_cluster_only
-from tests.helm.kubernetes.test_volumes import retain, retained
+from tests.helm.kubernetes.retained_event import retain, retained
 
 pytestmark = [pytest.mark.long("make test-kubernetes"), own_cluster_only]
 

@@ -11,7 +11,7 @@ import pytest
 from tests.helm.charts import RELEASE, merged
 from tests.helm.kubernetes import traffic
 from tests.helm.kubernetes.release import FULL, IMAGE, MANUAL, SCRIPTS, VOTERS, Release, own_cluster_only
-from tests.support.wampclient import EVENT
+from tests.helm.kubernetes.retained_event import retain, retained
 from wampha.config.profiles import PROFILES
 
 pytestmark = pytest.mark.long("make test-kubernetes")
@@ -24,17 +24,6 @@ def profile(request: pytest.FixtureRequest) -> dict[str, Any]:
     """Return the values that select the release's `defaults`."""
     values: dict[str, Any] = request.param
     return values
-
-
-def retain(release: Release, value: str) -> None:
-    with release.session() as session:
-        session.publish("test.state", [value], retain=True)
-
-
-def retained(release: Release) -> str:
-    with release.session() as session:
-        session.subscribe("test.state", get_retained=True)
-        return str(session.next(EVENT)[4][0])
 
 
 def test_volumes_are_added_to_a_running_release_and_outlive_it(release: Release, profile: dict[str, Any]) -> None:

@@ -166,7 +166,10 @@ def test_a_component_that_may_block_answers_pings_but_stays_when_it_does_not() -
     component = bench.open_rawsocket()
     assert component.protocol.outbox.ping() is None
     component.protocol.dataReceived(run_class._MAY_BLOCK)
-    assert component.protocol.outbox.ping() == 0
+    outbox = component.protocol.outbox
+    assert outbox.ping() == 0
+    component.lose()
+    assert outbox.ping() == 0  # its session may end later than its connection
     bench.pass_time(30.0)
     assert not component.disconnecting
 

@@ -445,6 +445,7 @@ class _NoOutbox:
     __slots__ = ()
 
     slow = all_acknowledged = False
+    group = None
 
     def _ignore(self, *_: Any, **__: Any) -> bool:
         return False

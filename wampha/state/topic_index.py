@@ -110,7 +110,8 @@ class TopicIndex:
             return
         parts: Sequence[Sequence[int]] = own.parts if isinstance(own, _ManyIds) else [own]
         parts = parts[_part_with(parts, low) : _part_with(parts, high) + 1]
-        for part in reversed(parts) if backwards else parts:
+        in_order = reversed(parts) if backwards else parts
+        for part in in_order:
             yield from map(part.__getitem__, places_between(part, low, high, backwards=backwards))
 
 

@@ -1,5 +1,5 @@
 # The configuration of `make cluster` and `make run`. It has an open realm for your own clients, and the example chat.
-defaults: "0.14"
+defaults: "0.15"
 
 realms:
   - name: realm1

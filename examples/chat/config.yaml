@@ -1,4 +1,4 @@
-defaults: "0.14"
+defaults: "0.15"
 
 realms:
   - name: chat

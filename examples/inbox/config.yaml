@@ -1,4 +1,4 @@
-defaults: "0.14"
+defaults: "0.15"
 
 tokens:
   users:

@@ -1,4 +1,4 @@
-defaults: "0.14"
+defaults: "0.15"
 
 node: {data_dir: config.data}               # so that unfinished jobs also survive the end of `wampha dev`
 

@@ -1,6 +1,6 @@
 # Configuration for all three nodes. Each node's name and address come from the environment (docker-compose.yml).
 # yaml-language-server: $schema=../../wampha/config/schema.json
-# An upgrade replaces this file, so it must keep its behavior. Begin your own file with: defaults: "0.14"
+# An upgrade replaces this file, so it must keep its behavior. Begin your own file with: defaults: "0.15"
 node:
   name: {env: NODE}
   run_dir: /run/wampha

@@ -32,7 +32,7 @@ the data directory.
 Durations (`_s`) are in seconds, and sizes are in bytes unless a row names another unit. An empty default means that
 the setting has no value. The file may use UTF-16, merge keys (`<<: *name`), and quoted numbers and booleans.
 
-Begin each new file with `defaults: "0.14"`, which selects the [recommended defaults](defaults.md). Where those
+Begin each new file with `defaults: "0.15"`, which selects the [recommended defaults](defaults.md). Where those
 differ, a row shows both.
 
 `make reference` generates this page from the schema.

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 PROFILES: Final = ("0.12", "0.13", "0.14", "0.15")  # oldest first
-RECOMMENDED: Final = "0.14"  # the newest one that no longer changes; messages and the manual name it
+RECOMMENDED: Final = "0.15"  # the newest one that no longer changes; messages and the manual name it
 _SYSTEM_DIRECTORY: Final = Path("/etc/wampha")  # of the systemd unit, the image and the chart
 _RUN_DIR_BYTES_MAX: Final = 92  # with "/admin.sock", the longest path of a Unix socket on macOS
 

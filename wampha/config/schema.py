@@ -75,7 +75,7 @@ class Settings(Section):
 
     defaults: PerNode[str | None] = Field(
         None,
-        description='the release whose recommended defaults apply to omitted settings; write "0.14", with the quotes, '
+        description='the release whose recommended defaults apply to omitted settings; write "0.15", with the quotes, '
         "in each new file",
     )
     node: PerNode[NodeSettings] = Field(

@@ -115,7 +115,7 @@ def test_a_path_that_is_too_long_for_a_socket_gets_a_note(file: Path) -> None:
         ("defaults: 0.12", 'write defaults: "0.12"'),
         ('default: "0.12"', 'Did you mean "defaults"'),
         ('defaults: "99.1"', "upgrade wampha"),
-        *((f"defaults: {each}", 'write defaults: "0.14"') for each in ("0.12.0", '"0.11"', "latest", "true", "[]")),
+        *((f"defaults: {each}", 'write defaults: "0.15"') for each in ("0.12.0", '"0.11"', "latest", "true", "[]")),
     ],
 )
 def test_a_wrong_key_gets_one_message_with_the_remedy(file: Path, line: str, message: str) -> None:
@@ -174,7 +174,7 @@ def test_the_examples_have_the_key_but_no_file_that_an_upgrade_replaces() -> Non
         assert yaml.safe_load((ROOT / name).read_text()).get("defaults") is None
 
 
-@pytest.mark.parametrize(("line", "defaults"), [("", None), ('defaults: "0.14"\n', "0.14")])
+@pytest.mark.parametrize(("line", "defaults"), [("", None), ('defaults: "0.15"\n', "0.15")])
 def test_compose_gets_no_note_and_a_user_can_add_the_key(file: Path, line: str, defaults: str | None) -> None:
     file.write_text(line + (ROOT / "packaging/compose/node.yaml").read_text())
     settings = load(file, {"NODE": "node-0", "ADVERTISE": "node-0:8071", "SECRET": "s" * 32})

@@ -43,7 +43,8 @@ V0_14 = {
     "node.rewrite_after_changes": 50_000,
     "realms[].procedures[].limit_repeats": True,
 }
-FROZEN = {"0.12": V0_12, "0.13": V0_13, "0.14": V0_14}
+V0_15 = {**V0_14, "cluster.require_intact_majority": True}
+FROZEN = {"0.12": V0_12, "0.13": V0_13, "0.14": V0_14, "0.15": V0_15}
 EVERY_SECTION = {
     "cluster": {},
     "listeners": ({"protocols": ("mqtt",)},),

@@ -82,7 +82,7 @@ def test_check_predicts_that_a_visible_bridge_is_hidden(tmp_path: Path, has_brid
 def test_a_new_file_with_a_bridge_gets_no_note(tmp_path: Path) -> None:
     bridge = {"path": "/publish", "type": "publisher", "realm": "app", "role": "web"}
     settings = {
-        "defaults": "0.14",
+        "defaults": "0.15",
         "realms": [{"name": "app", "roles": [{"name": "web"}]}],
         "listeners": [
             {"endpoint": "tcp:8080:interface=127.0.0.1", "auth": {"anonymous": {"role": "web"}}, "paths": [bridge]}
@@ -118,5 +118,6 @@ def test_check_says_what_the_timer_can_cost(
     )
     result = CliRunner().invoke(check, [str(file)])
     assert result.exit_code == 0, result.output
-    notes = [line for line in result.stderr.splitlines() if "require_intact_majority" in line]
+    others = [line for line in result.stderr.splitlines() if "the recommended line" not in line]
+    notes = [line for line in others if "require_intact_majority" in line]
     assert [expected in note for note in notes] == ([True] if expected else [])

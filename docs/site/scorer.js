@@ -14,7 +14,8 @@ var Scorer = {
     const query = new URLSearchParams(location.search).get("q") ?? "";
     const stems = query.toLowerCase().split(/\s+/).filter(Boolean).map((word) => word.slice(0, 6).replace(/s$/, ""));
     const [pageTitle, heading = ""] = title.split(" > ");
-    const subject = `${page.split("/").pop()} ${pageTitle}`.toLowerCase();
+    // Without spaces, "backup" also finds "back up".
+    const subject = `${page.split("/").pop()} ${pageTitle}`.toLowerCase().replaceAll(" ", "");
     const isSubject = stems.every((stem) => subject.includes(stem));
     const isGuide = /^docs\/(start|build|operate|migrate)\//.test(page);
     if (isSubject) return score + (isGuide ? 200 : 100);

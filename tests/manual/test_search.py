@@ -33,3 +33,10 @@ def test_the_pages_of_the_subject_come_first_and_the_measurements_last() -> None
     ]
     found = scores("Jobs", best_first)
     assert found == sorted(set(found), reverse=True)
+
+
+def test_a_noun_finds_the_title_with_its_verb() -> None:
+    guide = ("docs/operate/data", "Keep, back up and delete data", TEXT)
+    section = ("docs/operate/kubernetes", "Kubernetes > Backups", HEADING)
+    of_guide, of_section = scores("backup", [guide, section])
+    assert of_guide > of_section

@@ -354,6 +354,28 @@ def share_read_buffer() -> None:
     cast(Any, tcp.Connection).doRead = read
 
 
+def report_half_closes() -> None:
+    """Let each socket transport call its producer's `on_input_ended`, if any, when the peer ends its stream.
+
+    Twisted closes the socket before it notifies the protocol, although the peer may still be reading.
+    """
+    close: Any = tcp.Connection.readConnectionLost
+
+    def report_and_close(transport: Any, reason: Failure) -> None:
+        try:
+            _report_end_of_input(transport.producer)
+        finally:
+            close(transport, reason)
+
+    cast(Any, tcp.Connection).readConnectionLost = report_and_close
+
+
+def _report_end_of_input(producer: Any) -> None:
+    producer = getattr(producer, "_producer", producer)  # the TLS layer wraps it
+    if hasattr(producer, "on_input_ended"):
+        producer.on_input_ended()
+
+
 def read_direct(transport: Any, bytes_max: int) -> bytes:
     """Read bytes that have already arrived, or return b"". `is_direct(transport)` must be true."""
     try:
@@ -464,6 +486,11 @@ class LeanTlsTransport(TlsTransport, BufferingTLSTransport):
         _BASE._write(self, data)
         if len(data) > _KEPT_BYTES:
             self._renew_buffers()
+
+    def _shutdownTLS(self) -> None:  # noqa: N802 - Twisted's name
+        """Let the producer write, and then send the closing alert. The peer's alert can share a read with a request."""
+        _report_end_of_input(self._producer)
+        _BASE._shutdownTLS(self)
 
     def _flushSendBIO(self) -> None:  # noqa: N802 - Twisted's name
         try:

@@ -395,6 +395,10 @@ class ClientOutbox:
         self._end_backlog()
         self.queue.clear()
 
+    def on_input_ended(self) -> None:
+        """Write the frames that wait for a shared write. The transport calls this when the client has closed."""
+        self.flush(at_once=True)
+
     def on_closed(self) -> None:
         """Release the queue and the transport. Call this when the connection has closed."""
         self.drop()

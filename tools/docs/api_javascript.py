@@ -24,6 +24,9 @@ only the [client](#client) and its [options](#clientoptions). `make reference` g
 The [library's page](../../clients/js/README.md) has the installation and a first program.
 The page [Wampha's libraries](client-packages.md) has the rules for failovers, timeouts and
 [`serve`](client-packages.md#serve).
+
+The signatures use helper types that this page omits, such as `Signature` and `Part`. They take the types of arguments
+and results from your [`Api`](#api). With an `Api`, you can omit `args` only if it may be empty.
 """
 
 

@@ -1,5 +1,9 @@
 // Fit TypeDoc's Markdown to the manual.
+import { Converter } from "typedoc";
 import { MarkdownTheme } from "typedoc-plugin-markdown";
+
+// The package exports these types only because its signatures need them. No application names them.
+const INTERNAL_TYPES = ["Part", "Rest", "Untyped"];
 
 class CompactTheme extends MarkdownTheme {
   getRenderContext(page) {
@@ -19,7 +23,7 @@ class CompactTheme extends MarkdownTheme {
     return super
       .render(page)
       .replaceAll(/<a id="[^"]*"><\/a> /g, "")
-      .replaceAll("...__namedParameters: Rest<", "...[args, options]: Rest<")
+      .replaceAll(/\.\.\.__namedParameters: Rest<(.+), (\w+Options)>/g, "args?: $1, options?: $2")
       .replaceAll("***\n\n", "")
       .replaceAll(/ +$/gm, "");
   }
@@ -27,4 +31,7 @@ class CompactTheme extends MarkdownTheme {
 
 export function load(app) {
   app.renderer.defineTheme("compact", CompactTheme);
+  app.converter.on(Converter.EVENT_RESOLVE_BEGIN, ({ project }) => {
+    for (const name of INTERNAL_TYPES) project.removeReflection(project.getChildByName(name));
+  });
 }

@@ -296,15 +296,15 @@ class Limits(BaseModel):
     calls_waiting_max: Live[Added[int]] = Field(
         20_000,
         ge=1,
-        description="maximum number of calls that wait on this node for a failover; then those of the largest user "
-        "fail. Each needs about 1 kB, plus its payload",
+        description="maximum number of calls that wait on this node for a failover; then those of the user with the "
+        "most calls fail. Each needs about 1 kB, plus its payload",
     )
     calls_waiting_bytes_max: Live[Added[int]] = Field(
         8 * MIB,
         ge=1 * KIB,
         description="maximum total size of the calls that wait on this node for a failover, in bytes; then those "
-        "of the largest user fail. The default is half of `client_queue_bytes_max`, because one callee may get them "
-        "all",
+        "of the user who takes the most room fail. The default is half of `client_queue_bytes_max`, because one "
+        "callee may get them all",
     )
     call_held_s: Live[float] = Field(
         1.5,
@@ -397,7 +397,7 @@ class Limits(BaseModel):
         4 * MIB,
         ge=0,
         le=4 * MIB,  # well within a journal frame
-        description="size up to which a standalone node with one worker also stores events above "
+        description="size up to which a standalone node with one router process also stores events above "
         "`kept_event_bytes_max`, in bytes. The default is 0 if the configuration sets that limit",
     )
     report_unqueued_events: Live[Added[bool]] = Field(

@@ -85,8 +85,8 @@ class ClusterSettings(Section):
     )
     wait_for_direct_links: bool = Field(
         False,
-        description="a starting voter reports that it is ready only once it reaches all running voters without a "
-        "detour, or after 45 s",
+        description="a starting voter reports that it is ready only once it reaches all running voters directly, "
+        "not through a third node, or after 45 s",
     )
     require_intact_majority: Live[PerNode[bool]] = Field(
         False,

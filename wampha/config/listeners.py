@@ -33,7 +33,7 @@ class ListenerSettings(Section):
     optional: PerNode[bool] = Field(
         False,
         description="start without this listener if its address cannot be bound, and report that; a node with several "
-        "workers still needs the address",
+        "router processes still needs the address",
     )
     tls: Tls | None = Field(
         None, description="TLS encryption (wss, https); without it, use TCP only on a trusted network"

@@ -97,7 +97,7 @@ class NodeSettings(Section):
     )
     workers: Workers = Field(
         1,
-        description="number of worker processes that share this node's clients, to use several CPU cores; auto: one "
+        description="number of router processes that share this node's clients, to use several CPU cores; auto: one "
         "per core",
     )
     watch_files_s: float = Field(

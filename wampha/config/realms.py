@@ -182,8 +182,8 @@ class ProcedureSettings(UriEntry):
     balance: Added[Literal["policy", "least_busy", "local"]] = Field(
         "policy",
         description="`least_busy`: with `roundrobin` or `random`, prefer the callee with the fewest running calls, and "
-        "take out one whose calls all crash. `local`: the same, but prefer a callee on the caller's node or worker "
-        "while it keeps up",
+        "take out one whose calls all crash. `local`: the same, but prefer a callee on the caller's node or router "
+        "process while it keeps up",
     )
     one_queue: Added[bool] = Field(
         True,

@@ -79,7 +79,7 @@ class Settings(Section):
         "in each new file",
     )
     node: PerNode[NodeSettings] = Field(
-        NodeSettings(), description="name, directories and worker processes of this node"
+        NodeSettings(), description="name, directories and router processes of this node"
     )
     cluster: Noted[ClusterSettings | None] = Field(
         None, description="clustering for high availability; omit it for a standalone node"

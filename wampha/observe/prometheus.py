@@ -321,7 +321,8 @@ GAUGES: Final[tuple[Family, ...]] = (
     ),
     Family(
         "wampha_data_link_delay_seconds",
-        "longest wait on the cluster's slow data links, if any; the label is the node to drain, or empty if unknown",
+        "longest wait of events and calls on slow links between nodes, if any; the label is the node to drain, or "
+        "empty if unknown",
         _data_link_delays,
         ("slow_node",),
     ),
@@ -340,7 +341,7 @@ GAUGES: Final[tuple[Family, ...]] = (
     ),
     Family(
         "wampha_link_lifeline",
-        "1 if a lifeline would prove a crash of the peer; see `cluster.lifelines`",
+        "1 if an idle connection would prove a crash of the peer; see `cluster.lifelines`",
         _from_links("lifeline"),
         ("peer",),
     ),

@@ -45,7 +45,7 @@ def jobs(*, queue: str, where: str | Path, login: OperatorLogin, as_json: bool, 
 
     The list has the queues whose name contains QUEUE. One job or a change needs the whole name. WAITING counts all
     unfinished jobs, also those under RUNNING, REPEATING and DELAYED. OLDEST is the longest time for which a job has
-    been due. A further table names the largest user of each queue that is half full.
+    been due. A further table names the user who takes the most room in each queue that is half full.
 
     \b
         wampha jobs -c config.yaml

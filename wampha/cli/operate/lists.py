@@ -140,7 +140,7 @@ def stored(
     """List the topics that have a retained event, and the event histories, with their sizes.
 
     SEARCH selects topics whose URI contains it. To see a retained event's payload, use `wampha sub --retained`.
-    A second table names the largest user of each store that is half full.
+    A second table names the user who takes the most room in each store that is half full.
 
     --delete works on all nodes, also for a realm or history that is no longer configured. It waits until the voters
     have rewritten their journals, and names the files and absent voters that may still have the data.
@@ -176,7 +176,7 @@ def stored(
 @_RATES
 @JSON_OPTION
 def session_details(session_id: int, where: str | Path, login: OperatorLogin, rates: bool, as_json: bool) -> None:
-    """Show a session's user, client library, queue, subscriptions and procedures. SESSION is its ID.
+    """Show a session's user, WAMP library, queue, subscriptions and procedures. SESSION is its ID.
 
     \b
         wampha session 1234567890 --rates -c config.yaml

@@ -55,9 +55,9 @@ def _check_hosts(_context: click.Context, _option: click.Parameter, values: Sequ
 @JSON_OPTION
 @node_options
 def rebalance(hosts: list[str], as_json: bool, where: str | Path, login: OperatorLogin) -> None:
-    """Move sessions from fuller nodes and workers to emptier ones, as after a restart or for a new node.
+    """Move sessions from fuller nodes and router processes to emptier ones, as after a restart or for a new node.
 
-    Only the sessions of Wampha's client libraries move, and those of Autobahn with Wampha's layer. Without --host, none
+    Only the sessions of Wampha's libraries move, and those of Autobahn with Wampha's layer. Without --host, none
     does: the command then shows the spread, the hosts that clients use, and the command to run. A run exits with 1 if
     the spread stays uneven. Ctrl-C stops it.
 

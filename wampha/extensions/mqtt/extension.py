@@ -31,7 +31,7 @@ class MqttExtension(Extension):
         "mqtt_requests_refused": "MQTT publications, subscriptions and wills that were refused",
         "mqtt_messages_dropped": "messages that MQTT subscribers lost: a full queue, a failed encoder, or their size",
         "mqtt_events_unnamed": "events that MQTT subscribers did not get, because their topic has no MQTT name",
-        "mqtt_sessions_moved": "persistent MQTT sessions that moved here from another node or worker",
+        "mqtt_sessions_moved": "persistent MQTT sessions that moved here from another node or router process",
     }
     GAUGES: ClassVar = {
         "mqtt_connected_sessions": "MQTT sessions on this node that have a connection",

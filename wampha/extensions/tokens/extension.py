@@ -22,7 +22,7 @@ class TokensExtension(Extension):
     COUNTERS: ClassVar[Mapping[str, str]] = {
         "token_key_fetches": "attempts to fetch a token issuer's keys",
         "token_key_fetches_failed": "attempts to fetch a token issuer's keys that failed or timed out",
-        "token_keys_borrowed": "times that a token issuer's keys came from another node or worker",
+        "token_keys_borrowed": "times that a token issuer's keys came from another node or router process",
     }
 
     def __init__(self, host: Host) -> None:

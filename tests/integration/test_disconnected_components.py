@@ -55,6 +55,10 @@ def test_a_killed_guest_gets_advice_until_it_is_restarted_always(tmp_path: Path)
         (advice,) = (each for each in strict.out.splitlines() if "stays down" in each)
         assert "component backend" in advice and "expelled" in advice and "restart: always" in advice
 
+        with node.session() as successor:  # the killed session may have been that of another program, which returns
+            successor.register("com.example.stays")
+            assert run(*status, "--strict").code == 0
+
         node.settings["components"][0]["restart"] = "always"
         (tmp_path / "node.yaml").write_text(json.dumps(node.settings))
         os.kill(node.pid, signal.SIGHUP)

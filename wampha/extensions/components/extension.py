@@ -88,6 +88,7 @@ class ComponentsExtension(Extension):
             node=node.name,
             listeners=host.listeners,
             singletons=host.router.singletons,
+            ledger=host.ledger,
             counters=host.counters,
             reactor=host.reactor,
             threads=Threads(reactor=host.reactor, counters=host.counters),  # a hanging disk must not delay logins

@@ -23,11 +23,13 @@ from wampha.config.components import ComponentSettings
 from wampha.extensions.components.components import Components
 from wampha.names.peer import ClientAddress
 from wampha.routing.proposals.singletons import Candidate
+from wampha.state.tables import Tables
 from wampha.supervisor.child_process import Guard
 from wampha.supervisor.guard import Guard as GuardProcess
 from wampha.system.clock import ReactorClock
 
 IGNORE_SIGTERM = ("sh", "-c", "trap '' TERM; while :; do sleep 0.05; done")
+LOCAL = ClientAddress("tcp4:127.0.0.1:50000", "127.0.0.1")
 
 
 class Port:
@@ -76,10 +78,12 @@ class Host:
         self.ports: list[Port] = []
         self.names = Names()
         self.threads = InlineThreads()
+        self.tables = Tables()
         self.components = Components(
             node="a",
             listeners=self,
             singletons=self.names,  # type: ignore[arg-type]
+            ledger=Mock(tables=self.tables),
             counters=Counters(),
             reactor=reactor,
             threads=self.threads,
@@ -92,6 +96,10 @@ class Host:
 
     def pid(self, name: str = "it") -> Any:
         return self.components.status()[name]["pid"]
+
+    def session(self, peer: ClientAddress = LOCAL, age_s: float = 0, **values: Any) -> Mock:
+        since = self.components.children.clock.now() - age_s
+        return Mock(**{"realm": "realm1", "since": since, "client": Mock(peer=peer), "registrations": {}, **values})
 
 
 def ignores_sigterm(pid: int) -> bool:
@@ -350,7 +358,6 @@ def test_a_component_restarts_when_its_files_change(host: Host, tmp_path: Path, 
     yield host.components.stop()
 
 
-LOCAL = ClientAddress("tcp4:127.0.0.1:50000", "127.0.0.1")
 WITHOUT_ROLE = {"realm": None, "role": None}
 
 
@@ -371,8 +378,7 @@ def test_only_a_session_that_a_finished_component_may_have_opened_causes_advice(
     components = host.components
     components.reconfigure([component(command=("true",), restart="on_failure", **settings)])
     components.on_serving()
-    session = Mock(since=components.children.clock.now() - age_s, client=Mock(peer=peer))
-    components.on_session_closed(session, "cut")
+    components.on_session_closed(host.session(peer, age_s), "cut")
     assert not list(components.problems()), "it still runs"
     yield until(lambda: components.status()["it"]["state"] == "finished")
     assert [each.subject for each in components.problems()] == ["it"] * is_advised
@@ -380,7 +386,7 @@ def test_only_a_session_that_a_finished_component_may_have_opened_causes_advice(
     components.on_fenced()
     components.on_serving()
     yield until(lambda: components.status()["it"]["state"] == "finished")
-    components.on_session_closed(Mock(since=components.children.clock.now(), client=Mock(peer=peer)), "cut")
+    components.on_session_closed(host.session(peer), "cut")
     assert not list(components.problems()), "neither close was during the second run"
     yield components.stop()
 
@@ -393,23 +399,23 @@ def test_a_session_on_a_socket_counts_only_for_its_component(host: Host):
     with patch.object(host, "private", wraps=host.private) as private:
         components.on_serving()
     login = private.call_args_list[1].args[1]
-    components.on_session_closed(Mock(listener_auth=login), "cut")
+    components.on_session_closed(host.session(listener_auth=login), "cut")
     yield until(lambda: {each["state"] for each in components.status().values()} == {"finished"})
     assert [each.subject for each in components.problems()] == ["b"]
     yield components.stop()
 
 
+@pytest.mark.parametrize("settings", [WITHOUT_ROLE, {}])
 @pytest.mark.parametrize(
-    ("settings", "procedures", "kind"),
+    ("procedures", "kind"),
     [
-        (WITHOUT_ROLE, [{}], "component_finished"),
-        (WITHOUT_ROLE, [{1: "com.example.add"}], "component_stays_down"),
-        (WITHOUT_ROLE, [{1: "com.example.add"}, {}], "component_stays_down"),
-        ({}, [{}], "component_stays_down"),
+        ([{}], "component_finished"),
+        ([{1: "com.example.add"}], "component_stays_down"),
+        ([{1: "com.example.add"}, {}], "component_stays_down"),
     ],
 )
 @inlineCallbacks
-def test_a_local_session_without_procedures_causes_only_a_note(
+def test_a_session_without_procedures_causes_only_a_note(
     host: Host, settings: dict[str, Any], procedures: list[dict[int, str]], kind: str
 ):
     components = host.components
@@ -417,27 +423,41 @@ def test_a_local_session_without_procedures_causes_only_a_note(
     with patch.object(host, "private", wraps=host.private) as private:
         components.on_serving()
     login = private.call_args.args[1] if private.called else None
-    now = components.children.clock.now()
     for each in procedures:
-        session = Mock(listener_auth=login, since=now, client=Mock(peer=LOCAL), registrations=each)
-        components.on_session_closed(session, "cut")
+        components.on_session_closed(host.session(listener_auth=login, registrations=each), "cut")
     yield until(lambda: components.status()["it"]["state"] == "finished")
     assert [each.kind for each in components.problems()] == [kind]
 
-    components.on_fenced()
-    components.on_serving()
+    with patch.object(host, "private", wraps=host.private) as private:
+        components.on_fenced()
+        components.on_serving()
+    login = private.call_args.args[1] if private.called else None
+    components.on_session_closed(host.session(listener_auth=login), "cut")
     yield until(lambda: components.status()["it"]["state"] == "finished")
-    assert not list(components.problems()), "the close was during an earlier run"
+    assert [each.kind for each in components.problems()] == ["component_finished"], "an earlier run lost them"
     yield components.stop()
 
 
+@pytest.mark.parametrize(
+    ("realm", "match", "uri", "kind"),
+    [
+        ("realm1", "exact", "com.example.add", "component_finished"),
+        ("realm1", "prefix", "com.example.files", "component_finished"),
+        ("realm1", "exact", "com.example.other", "component_stays_down"),
+        ("realm2", "exact", "com.example.add", "component_stays_down"),
+    ],
+)
 @inlineCallbacks
-def test_a_silent_session_on_its_socket_restarts_a_component(host: Host):
-    host.components.reconfigure([component()])
-    with patch.object(host, "private", wraps=host.private) as private:
-        host.components.on_serving()
-    first = host.pid()
-    private.call_args.args[1].on_silent()
-    yield until(lambda: host.pid() not in (None, first))
-    assert not alive(first)
-    yield host.components.stop()
+def test_the_advice_ends_when_a_lost_procedure_has_a_callee_again(
+    host: Host, realm: str, match: str, uri: str, kind: str
+):
+    components = host.components
+    components.reconfigure([component(command=("true",), restart="on_failure", **WITHOUT_ROLE)])
+    components.on_serving()
+    components.on_session_closed(host.session(registrations={1: "com.example.add", 2: "com.example.files"}), "cut")
+    yield until(lambda: components.status()["it"]["state"] == "finished")
+    assert [each.kind for each in components.problems()] == ["component_stays_down"]
+
+    host.tables.registrations_in(realm).add(match, uri, Mock())
+    assert [each.kind for each in components.problems()] == [kind]
+    yield components.stop()

@@ -21,6 +21,7 @@ _HEADERS: Final = "http_headers_received"
 _SECRET_HEADERS: Final = re.compile("auth|cookie|credential|jwt|key|oidc|passw|secret|session|token")
 _HANDSHAKE_HEADERS: Final = ("accept-encoding", "cache-control", "connection", "pragma", "sec-", "upgrade")
 _FRAMINGS: Final = ("websocket", "rawsocket")  # Autobahn|Python cannot parse our other types as `channel_framing`
+_SERIALIZERS: Final = ("json", "msgpack", "cbor")
 _NOT_RESUMABLE: Final = {"resumed": False, "resumable": False, "resume_token": None}
 # Programs show `x_cb_pid` to distinguish routers. Our value changes with each incarnation, and is above every real
 # Linux process id, so that a `kill` cannot hit another program.
@@ -78,7 +79,7 @@ def session_details(member: SessionRow, *, may_resume: bool) -> dict[str, Any]:
         authextra = {**authextra, **_router(member.owner), "x_cb_peer": member.transport.peer}
     return {
         "realm": member.realm,
-        "serializer": member.transport.protocol or None,
+        "serializer": _serializer(member.transport),
         **({} if may_resume else _NOT_RESUMABLE),
         **details,
         _AUTHEXTRA: authextra,
@@ -86,12 +87,17 @@ def session_details(member: SessionRow, *, may_resume: bool) -> dict[str, Any]:
     }
 
 
+def _serializer(transport: Transport) -> str | None:
+    """Return the WAMP serializer, if any. An MQTT client's `protocol` is its version, which Autobahn|Python rejects."""
+    return transport.protocol if transport.protocol in _SERIALIZERS else None
+
+
 def _derived_transport(transport: Transport) -> dict[str, Any]:
     """Return the keys of Autobahn's `TransportDetails` that follow from the type and serializer of a transport."""
     is_wamp_socket = transport.type in _FRAMINGS
     return {
         "channel_framing": transport.type if is_wamp_socket else "null",
-        "channel_serializer": transport.protocol or None,
+        "channel_serializer": _serializer(transport),
         "websocket_protocol": f"wamp.2.{transport.protocol}" if is_wamp_socket else None,
         "is_server": True,
         "own": None,  # as in Crossbar

@@ -40,14 +40,17 @@ def test_no_key_outside_the_transport_is_withheld_without_resumable_sessions() -
         ("websocket", "cbor", ["websocket", "cbor", "wamp.2.cbor"]),
         ("rawsocket", "msgpack", ["rawsocket", "msgpack", "wamp.2.msgpack"]),
         ("longpoll", "json", ["null", "json", None]),
+        ("mqtt", "3.1.1", ["null", None, None]),
         ("mqtt", "", ["null", None, None]),
     ],
 )
 def test_framing_and_serializer_have_values_that_autobahn_parses(kind: str, serializer: str, expected: Any) -> None:
-    transport = details_of(kind, serializer)["transport"]
+    details = details_of(kind, serializer)
+    transport = details["transport"]
     derived = {key: transport[key] for key in ("channel_framing", "channel_serializer", "websocket_protocol")}
     assert list(derived.values()) == expected
-    TransportDetails.parse(derived)
+    assert details["serializer"] == transport["channel_serializer"]
+    SessionDetails.parse(details)
 
 
 def test_details_that_an_application_has_set_are_kept() -> None:

@@ -10,4 +10,5 @@ from wampha.state import block_list, key_index, topic_index
 def use_tiny_blocks(monkeypatch: pytest.MonkeyPatch, events: int = 4) -> None:
     monkeypatch.setattr(block_list, "BLOCK_EVENTS", events)
     monkeypatch.setattr(topic_index, "ARRAY_IDS_MAX", 5)
+    monkeypatch.setattr(topic_index, "FEW_TOPICS", 2)
     monkeypatch.setattr(key_index, "BUCKET_KEYS", 2)

@@ -155,9 +155,9 @@ class EventRules:
                 continue
             elif isinstance(item, ExtendedEventToStore):
                 is_job = apply_histories.is_job(item)
-                if item.key or is_job or item.specs != run.specs:
+                if is_job or item.specs != run.specs:
                     run.flush()
-                if item.key and (first := apply_histories.first_with_key(kept.of(item.realm), item)):
+                if item.key and (first := run.first_with_key(item)):
                     repeated.append((place, first))
                     continue
                 event = apply_histories.stored_event(context, index, place, item)
@@ -176,6 +176,7 @@ class EventRules:
             if item.specs != run.specs or item.realm != run.realm:
                 run.begin(item)
             run.events.append(event)
+            run.keys.add(event.key)
             events.append((item.realm, event))
         for place in refused:
             run.shrunk[batch.requests[place].realm] = None
@@ -197,7 +198,7 @@ class EventRules:
 class _Run:
     """Consecutive events for the same histories. Adding them together is several times faster."""
 
-    __slots__ = ("_histories", "_kept", "events", "realm", "shared", "shrunk", "specs")
+    __slots__ = ("_histories", "_kept", "events", "keys", "realm", "shared", "shrunk", "specs")
 
     def __init__(self, kept: EventTable) -> None:
         self.shrunk: Final[dict[str, None]] = {}  # the realms in which the entry may have left something empty
@@ -207,6 +208,7 @@ class _Run:
         self.realm: str | None = None  # None between two runs
         self.specs: tuple[HistorySpec, ...] = ()
         self.events: list[StoredEvent] = []
+        self.keys: Final[set[bytes]] = set()  # those of `events`
 
     def begin(self, request: EventToStore) -> None:
         self.flush()
@@ -215,6 +217,14 @@ class _Run:
             self._histories.append((self._kept.in_realm(request.realm).history(spec.match, spec.topic), spec))
         self.realm = request.realm
         self.specs = request.specs
+
+    def first_with_key(self, request: ExtendedEventToStore) -> int:
+        """Return the publication id of the stored or collected event with the request's key, or 0."""
+        archives = self._kept.archives
+        if request.key not in self.keys and not apply_histories.first_with_key(archives.get(request.realm), request):
+            return 0
+        self.flush()  # this may also drop the event with that key
+        return apply_histories.first_with_key(archives.get(request.realm), request)
 
     def finish(self) -> None:
         """End the run, so that its histories may leave the tables."""
@@ -239,6 +249,7 @@ class _Run:
                 if not history.bytes and self.realm is not None:  # the last event exceeded the history's limit
                     self.shrunk[self.realm] = None
             self.events = []
+            self.keys.clear()
 
     def _add_and_cut(self, history: History, spec: HistorySpec, setting: str) -> None:
         """Add the events to a history that already exceeds a limit, which therefore was lowered."""

@@ -84,7 +84,7 @@ def first_with_key(archive: Archive | None, request: ExtendedEventToStore) -> in
             continue
         for match in matches:
             history = archive.histories.get((match, spec.topic))
-            if history is not None and (first := history.keys.get(request.key)):
+            if history is not None and (first := history.events.publication_with(request.key)):
                 return first
     return 0
 
@@ -104,9 +104,9 @@ def stored_event(context: ApplyContext, index: int, place: int, request: Extende
     if not is_ordered:
         return StoredEvent(index, place, request.event, request.key if is_job(request) else b"")
     position = position_at(index, place)
-    return StoredEvent(
-        index, place, with_detail(request.event, PUBLICATION, position, publication=position), request.key
-    )
+    details = details_with(request.event, PUBLICATION, position)
+    numbered = msgspec.structs.replace(request.event, publication=position, details=details)
+    return StoredEvent(index, place, numbered, request.key)
 
 
 def is_job(request: EventToStore) -> bool:
@@ -114,13 +114,14 @@ def is_job(request: EventToStore) -> bool:
     return bool(request.specs) and request.specs[-1].match == JOBS
 
 
-def with_detail(event: KeptEvent, name: str, value: object, **fields: int) -> KeptEvent:
+def details_with(event: KeptEvent, name: str, value: object) -> bytes:
+    """Return an event's encoded details with one more."""
     try:
         details: dict[str, Any] = _unpack(event.details) if event.details else {}
     except (ValueError, RecursionError):  # applying never raises
         details = {}
     details[name] = value
-    return msgspec.structs.replace(event, details=_pack(details), **fields)
+    return _pack(details)
 
 
 def expire(context: ApplyContext, request: Expire) -> None:

@@ -6,13 +6,14 @@ compare events with `==`, and refer to them by their ids. No operation depends m
 
 from __future__ import annotations
 
+from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
 from itertools import chain
-from typing import Final
+from typing import ClassVar, Final
 
 from wampha.state.disposal import DeferredCleanup
-from wampha.state.event_block import Block
+from wampha.state.event_block import Block, low_bits
 from wampha.state.stored_event import StoredEvent
 
 BLOCK_EVENTS = 128  # per block; more would make each removal slower, and fewer would take more memory
@@ -23,6 +24,7 @@ class BlockList:
     """The base of a history's events and of a realm's queued events. Any change invalidates running iterations."""
 
     __slots__ = ("_blocks", "_firsts", "_last_id", "size")
+    _has_notes: ClassVar[bool] = True  # if not, the blocks' `notes` must stay empty
 
     def __init__(self) -> None:
         self._blocks: Final[list[Block]] = []  # none is empty, and only the last two can be open
@@ -83,17 +85,18 @@ class BlockList:
         block = self._blocks[-1] if self._blocks else None
         if block is None or not block.is_open or len(block.ids) >= BLOCK_EVENTS:
             block = self._begin_block(event_id)
+        if is_pinned:
+            block.pins |= 1 << len(block.ids)
         block.ids.append(event_id)
         block.objects.append(stored)
-        block.pins.append(is_pinned)
         self._last_id = event_id
         self.size += 1
         return block
 
     def _put_all(
-        self, ids: list[int], events: list[StoredEvent], pins: bytes, notes: list[int], former: BlockList | None
+        self, ids: list[int], events: list[StoredEvent], pins: int, notes: list[int], former: BlockList | None
     ) -> None:
-        """Append events like `_put`. `pins` has a byte for each, and `notes` a number for each or none at all.
+        """Append events like `_put`. `pins` has a bit for each, and `notes` a number for each or none at all.
 
         A node that loads a snapshot passes the same store of its `former` tables, so that equal events are in memory
         once. The new blocks then end where the former ones do.
@@ -114,7 +117,7 @@ class BlockList:
                 end = former._end_of_block(ids, start, end)
             block.ids.fromlist(ids[start:end])
             block.objects += events[start:end]
-            block.pins += pins[start:end]
+            block.pins |= low_bits(pins >> start, end - start) << known
             block.notes.fromlist(notes[start:end])
             if former and (twin := former._block_of(ids[start])).objects:
                 block.reuse_objects(twin, known)
@@ -129,14 +132,20 @@ class BlockList:
 
     def _begin_block(self, event_id: int, former: BlockList | None = None) -> Block:
         if len(self._blocks) > 1 and (older := self._blocks[-2]).is_open:
-            older.pack()
+            self._pack(older)
             if former:
                 former._block_of(older.ids[0]).borrow_rows(older)
             self._join_small_blocks(len(self._blocks) - 2)
-        block = Block()
+        block = Block(array("q"), [])
+        if self._has_notes:
+            block.notes = array("q")
         self._blocks.append(block)
         self._firsts.append(event_id)
         return block
+
+    def _pack(self, block: Block) -> None:
+        """Close a block. A subclass can extend this to see the events while they are still objects."""
+        block.pack()
 
     # ---- removing
 
@@ -155,14 +164,20 @@ class BlockList:
 
     def _join_small_blocks(self, number: int) -> None:
         """Join a block with a neighbour if together they fill at most half a block. A block takes about 700 bytes."""
-        blocks = self._blocks
-        for first in range(max(0, number - 1), min(number + 1, len(blocks) - 1)):
-            earlier = blocks[first]
-            later = blocks[first + 1]
-            if 2 * (len(earlier.ids) + len(later.ids)) <= BLOCK_EVENTS and not (earlier.is_open or later.is_open):
-                blocks[first : first + 2] = [earlier.joined(later)]
-                del self._firsts[first + 1]
-                return
+        if number and self._join_if_small(number - 1):
+            return
+        if number + 1 < len(self._blocks):
+            self._join_if_small(number)
+
+    def _join_if_small(self, number: int) -> bool:
+        """Join a block with the next one if both are closed and small. Return True if so."""
+        earlier = self._blocks[number]
+        later = self._blocks[number + 1]
+        if 2 * (len(earlier.ids) + len(later.ids)) > BLOCK_EVENTS or earlier.is_open or later.is_open:
+            return False
+        self._blocks[number : number + 2] = [earlier.joined(later)]
+        del self._firsts[number + 1]
+        return True
 
 
 def places_between(ids: Sequence[int], low: int, high: int, *, backwards: bool) -> Iterator[int]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from functools import partial
 from itertools import accumulate, compress
 from operator import add
 from typing import Final, cast
@@ -18,17 +17,24 @@ from wampha.state.stored_event import OVERHEAD_BYTES, Order, StoredEvent, order_
 PACKED_BYTES_MAX = OVERHEAD_BYTES + 1024  # the weight of an event; packing a heavier one would save little
 _REMAINS_BYTES: Final = 2000  # a block copies its rows if removed ones take this much, plus an eighth of the others
 _MARK_HEAD_BYTES: Final = 9  # an encoded id; Python rules that out up to three times as fast as an id with its topic
+_NO_NUMBERS: Final = array("q")  # all blocks share it, so it must stay empty
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(StoredEvent).decode
 
 
-def pins_of(events: list[StoredEvent], sizes: list[int], shared: Collection[Order]) -> bytes:
+def pins_of(events: list[StoredEvent], sizes: list[int], shared: Collection[Order]) -> int:
     """Return the `Block.pins` of events with these weights. Another store has those at the `shared` places too."""
-    if not shared and max(sizes) <= PACKED_BYTES_MAX:
-        return bytes(len(events))
-    places = map(order_of, events)
-    return bytes([size > PACKED_BYTES_MAX or place in shared for size, place in zip(sizes, places, strict=True)])
+    pins = 0
+    if shared or max(sizes) > PACKED_BYTES_MAX:
+        for place, order in enumerate(map(order_of, events)):
+            if order in shared or sizes[place] > PACKED_BYTES_MAX:
+                pins |= 1 << place
+    return pins
+
+
+def low_bits(bits: int, count: int) -> int:
+    return bits & ((1 << count) - 1)
 
 
 class Block(msgspec.Struct, eq=False, gc=False):
@@ -37,17 +43,18 @@ class Block(msgspec.Struct, eq=False, gc=False):
     A block is *open* until `pack`, and only an open one can grow. A *row* is a packed event's bytes.
     """
 
-    # Each of these six sequences has one item for each event, or is empty in the case that its comment names.
-    ids: array[int] = msgspec.field(default_factory=partial(array, "q"))
-    objects: list[StoredEvent | None] = []  # None for a packed event; empty if packing has left no object
-    pins: bytearray = bytearray()  # 1 if the event stays an object, because it is heavy or another store has it too
-    notes: array[int] = msgspec.field(default_factory=partial(array, "q"))  # the owner's numbers; empty without any
-    starts: array[int] = msgspec.field(default_factory=partial(array, "I"))  # of the rows; may be empty without rows
-    lengths: array[int] = msgspec.field(default_factory=partial(array, "I"))  # 0 for an object; empty like `starts`
+    # Each of these five sequences has one item for each event, or is empty in the case that its comment names.
+    ids: array[int]
+    objects: list[StoredEvent | None]  # None for a packed event; empty if packing has left no object
+    notes: array[int] = _NO_NUMBERS  # the owner's numbers; empty without any
+    starts: array[int] = _NO_NUMBERS  # of the rows; may be empty without rows
+    lengths: array[int] = _NO_NUMBERS  # 0 for an object; empty like `starts`
 
     data: bytes = b""  # the rows, and remains of removed ones; copies of the block share it
     used: int = 0  # the sum of `lengths`
     is_open: bool = True
+    # Bit n is set if the event at place n will stay an object, because it is heavy or another store has it too.
+    pins: int = 0  # always 0 in a closed block
 
     # ---- reading
 
@@ -110,17 +117,21 @@ class Block(msgspec.Struct, eq=False, gc=False):
     def pack(self) -> None:
         """Close an open block, and pack its events that have no pin."""
         self.is_open = False
-        if 1 not in self.pins:
+        if not self.pins:
             self._set_rows(list(map(_encode, self.objects)))
             self.objects = []
             return
         rows = [b""] * len(self.ids)
-        for place, is_pinned in enumerate(self.pins):
-            if not is_pinned:
-                rows[place] = _encode(self.objects[place])
+        for place, stored in enumerate(self.objects):
+            if not self._has_pin(place):
+                rows[place] = _encode(stored)
                 self.objects[place] = None
+        self.pins = 0
         if any(rows):
             self._set_rows(rows)
+
+    def _has_pin(self, place: int) -> bool:
+        return bool(self.pins >> place & 1)
 
     def _set_rows(self, rows: list[bytes]) -> None:
         lengths = list(map(len, rows))
@@ -131,7 +142,7 @@ class Block(msgspec.Struct, eq=False, gc=False):
 
     def joined(self, later: Block) -> Block:
         """Return one block with the events of two closed ones, which stay as they are."""
-        block = Block(self.ids + later.ids, [], self.pins + later.pins, self.notes + later.notes, is_open=False)
+        block = Block(self.ids + later.ids, [], self.notes + later.notes, is_open=False)
         rows: list[bytes] = []
         for part in (self, later):
             rows += part._rows() if part.used else [b""] * len(part)
@@ -146,15 +157,18 @@ class Block(msgspec.Struct, eq=False, gc=False):
     def remove(self, places: Sequence[int]) -> None:
         """Remove the events at these places, which must rise. Some events must stay."""
         if places[-1] - places[0] < len(places):
-            self._remove_range(slice(places[0], places[-1] + 1))
+            self._remove_range(places[0], places[-1] + 1)
         else:
             for place in reversed(places):
-                self._remove_range(slice(place, place + 1))
+                self._remove_range(place, place + 1)
         if len(self.data) - self.used > _REMAINS_BYTES + self.used // 8:
             self._set_rows(list(self._rows()))
 
-    def _remove_range(self, places: slice) -> None:
-        del self.ids[places], self.objects[places], self.pins[places], self.notes[places]
+    def _remove_range(self, start: int, end: int) -> None:
+        places = slice(start, end)
+        del self.ids[places], self.objects[places], self.notes[places]
+        if self.pins:
+            self.pins = low_bits(self.pins, start) | self.pins >> end << start
         if self.lengths:
             self.used -= sum(self.lengths[places])
             del self.starts[places], self.lengths[places]
@@ -180,8 +194,9 @@ class Block(msgspec.Struct, eq=False, gc=False):
         for event_id, stored in events:
             place = self.place_of(event_id)
             if place is not None and self[place] == stored:
-                self.pins[place] = 1
-                if self.lengths and self.lengths[place]:
+                if self.is_open:
+                    self.pins |= 1 << place
+                elif self.lengths and self.lengths[place]:
                     self._unpack(place, stored)
                 objects.append(self[place])
         if self.used < used:
@@ -201,7 +216,8 @@ class Block(msgspec.Struct, eq=False, gc=False):
             twin = former.place_of(self.ids[place])
             if twin is not None and former.objects[twin] == self.objects[place]:
                 self.objects[place] = former.objects[twin]
-                self.pins[place] |= former.pins[twin]
+                if not former.is_open or former._has_pin(twin):
+                    self.pins |= 1 << place
 
     def borrow_rows(self, new: Block) -> None:
         """Free this block's bytes if a `new` block has most of its rows. The other events become objects."""

@@ -5,15 +5,15 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Sequence
+from itertools import repeat
 from operator import itemgetter
-from sys import getsizeof
 from typing import Final
 
 from wampha.names.sorted_uris import SortedUris
 from wampha.state.block_list import places_between
 
 ARRAY_IDS_MAX = 2000  # per array, which limits how many ids a removal moves
-_SPARE_BYTES: Final = 200  # an array may take this much, plus twice the size of its ids
+FEW_TOPICS = 16  # a query sorts this many itself, which saves a small history 200 bytes
 _first: Final = itemgetter(0)
 
 
@@ -53,13 +53,13 @@ class _ManyIds:
 class TopicIndex:
     """The topics that have events."""
 
-    __slots__ = ("ids", "names")
+    __slots__ = ("_names", "ids")
 
     def __init__(self) -> None:
         # Topic -> the rising ids of its events, at least one. A long array is divided when it first loses an id.
         # A first id is in a tuple, because the garbage collector would need 0.1 s to visit a million arrays.
         self.ids: Final[dict[str, tuple[int, ...] | array[int] | _ManyIds]] = {}
-        self.names: Final = SortedUris()  # the keys of `ids`
+        self._names: SortedUris | None = None  # the keys of `ids`; None until they first exceed `FEW_TOPICS`
 
     def add(self, topic: str, event_id: int) -> None:
         own = self.ids.get(topic, ())
@@ -69,7 +69,15 @@ class TopicIndex:
             self.ids[topic] = array("q", (*own, event_id))
         else:
             self.ids[topic] = (event_id,)
-            self.names.add(topic)
+            if self._names is not None:
+                self._names.add(topic)
+            elif len(self.ids) > FEW_TOPICS:
+                self._sort_names()
+
+    def _sort_names(self) -> None:
+        self._names = SortedUris()
+        for topic in self.ids:
+            self._names.add(topic)
 
     def add_all(self, topics: list[str], ids: list[int]) -> None:
         """Call `add` for each topic and id. There must be at least one."""
@@ -89,7 +97,8 @@ class TopicIndex:
         own = self.ids[topic]
         if isinstance(own, tuple) or len(own) == count:
             del self.ids[topic]
-            self.names.remove(topic)
+            if self._names is not None:
+                self._names.remove(topic)
         elif isinstance(own, _ManyIds):
             own.remove(event_id, count)
         elif len(own) > ARRAY_IDS_MAX:
@@ -98,6 +107,23 @@ class TopicIndex:
         else:
             place = 0 if own[0] == event_id else bisect_left(own, event_id)
             self.ids[topic] = _without(own, place, count)
+
+    def remove_oldest(self, topic: str, count: int) -> None:
+        own = self.ids[topic]
+        if isinstance(own, array) and count < len(own) <= ARRAY_IDS_MAX:
+            self.ids[topic] = own[count:]
+        else:
+            self.remove(topic, self.oldest(topic), count)
+
+    def most_events(self, topics: list[str]) -> int:
+        """Return the highest number of events that one of these topics has."""
+        return max(map(len, map(self.ids.get, topics, repeat(()))))
+
+    def beginning_with(self, prefix: str, enough: int) -> list[str]:
+        """Return the topics that start with a string, in sorted order. Stop early with more than `enough`."""
+        if self._names is None:
+            return sorted([topic for topic in self.ids if topic.startswith(prefix)])
+        return self._names.beginning_with(prefix, enough)
 
     def oldest(self, topic: str) -> int:
         own = self.ids[topic]
@@ -116,9 +142,13 @@ class TopicIndex:
 
 
 def _without(ids: array[int], place: int, count: int) -> array[int]:
-    """Delete some ids, and return the array or a smaller copy. An array that loses single items frees no memory."""
+    """Delete some ids, and return the array. If its length falls below a power of two, return a copy instead.
+
+    An array that loses single items frees no memory.
+    """
+    former_bits = len(ids).bit_length()
     del ids[place : place + count]
-    return ids[:] if getsizeof(ids) > _SPARE_BYTES + 2 * ids.itemsize * len(ids) else ids
+    return ids[:] if len(ids).bit_length() < former_bits else ids
 
 
 def _part_with(parts: Sequence[Sequence[int]], event_id: int) -> int:

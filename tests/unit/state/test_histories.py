@@ -82,7 +82,7 @@ def test_a_key_counts_while_its_event_is_stored_and_survives_a_snapshot() -> Non
     assert bench.machine.tables.kept.handled_of(A).repeated == ((1, first),)
     bench.keep(request(spec=spec), request(spec=spec, key=b"k"), request(spec=spec), request(spec=spec, key=b"k"))
     assert bench.machine.tables.kept.handled_of(A).repeated == ((1, first),)
-    assert (bench.history.keys.size, bench.history.keys.get(b"k")) == (1, position_at(4, 3))
+    assert (bench.history.events.key_count, bench.history.events.publication_with(b"k")) == (1, position_at(4, 3))
 
 
 def test_a_history_is_complete_only_while_all_members_declare_it() -> None:

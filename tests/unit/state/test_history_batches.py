@@ -23,19 +23,20 @@ def contents(history: History) -> list[Any]:
     losses = history.losses and (list(history.losses.by_topic.values()), history.losses.floor, history.losses.newest)
     topics = {topic: (list(history.of_topic(topic)), len(ids)) for topic, ids in history.topics.items()}
     assert all(history.events.portions())
-    keys = [history.keys.get(b"%d" % index) for index in range(30)]
+    keys = [history.events.publication_with(b"%d" % index) for index in range(30)]
     names = history.matching_topics("prefix", "", 100)
-    counts = history.events.size, history.bytes, history.large_bytes
+    counts = history.events.size, history.bytes, history.large_bytes, history.dropped, history.topic_cuts
     return [list(history.events), counts, topics, names, keys, list(history.large), losses]
 
 
 def an_entry(chance: random.Random, index: int) -> list[StoredEvent]:
-    """Return events on a few topics. Some are large, and the first may have a key."""
+    """Return events on a few topics. Some are large, and some have a key that others may repeat."""
     topics, events = chance.sample("abcd", chance.randint(1, 3)), []
     for place in range(chance.randint(1, 25)):
         data = bytes(LARGE_BYTES if chance.random() < 0.01 else chance.randrange(500))
         event = KeptEvent(100 * index + place, chance.choice(topics), 0, 1, False, b"", b"", 0, 1, data)
-        events.append(StoredEvent(index, place, event, b"%d" % index if not place and chance.random() < 0.2 else b""))
+        key = b"%d" % chance.randrange(30) if chance.random() < 0.4 else b""
+        events.append(StoredEvent(index, place, event, key))
     return events
 
 
@@ -48,7 +49,7 @@ def test_adding_events_together_equals_adding_each(seed: int, monkeypatch: pytes
     for index in range(30):
         if index % 10 == 0:
             limits = "prefix", "", chance.choice((1, 7, 60)), chance.choice((100, 5000, 10**6))
-            spec = ExtendedHistorySpec(*limits, True, chance.choice((0, 0, 3))) if seed % 2 else HistorySpec(*limits)
+            spec = ExtendedHistorySpec(*limits, True, chance.choice((0, 3, 20))) if seed % 2 else HistorySpec(*limits)
         events = an_entry(chance, index)
         together.add_all(events, spec)
         for stored in events:

@@ -77,7 +77,8 @@ def readings(tables: Tables, chance: random.Random) -> Iterator[Any]:
     for pattern, own in sorted(archive.histories.items()) if archive else ():
         events = list(own.events)
         assert list(own.events.copied(backwards=True)) == events[::-1]
-        yield pattern, events, own.bytes, own.large_bytes, list(own.large), list(map(own.keys.get, KEYS))
+        yield pattern, events, own.bytes, own.large_bytes, list(own.large)
+        yield list(map(own.events.publication_with, KEYS))
         yield {topic: (len(ids), list(own.of_topic(topic))) for topic, ids in own.topics.items()}
         for chosen in chance.sample(events, min(2, len(events))):
             after, before = sorted((chosen.order, chance.choice((FIRST, LAST, chance.choice(events).order))))
@@ -357,7 +358,7 @@ def test_loading_a_history_searches_no_history_with_other_topics(monkeypatch: py
     monkeypatch.setattr(sharing, "with_common_topics", spy)
     monkeypatch.setattr(snapshot, "_ROWS_MAX", 20)
     restored(filled(spread, 200).machine.snapshot())
-    assert max(examined) == 0  # not even the earlier ones of the same piece
+    assert not any(examined)  # not even the earlier ones of the same piece
 
 
 @pytest.mark.parametrize("count", [1500, 5000])
@@ -395,15 +396,17 @@ def test_topics_with_one_event_give_the_garbage_collector_no_work() -> None:
 
 
 @pytest.mark.parametrize("collides", [False, True])
-def test_keys_are_found_like_in_a_dictionary(collides: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("key_count", [2, 60])
+def test_keys_are_found_like_in_a_dictionary(key_count: int, collides: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     use_tiny_blocks(monkeypatch)
+    monkeypatch.setattr(history, "_LOADED_MIN", 0)
     if collides:  # each entry then has the hash's bytes also within its id
         monkeypatch.setattr(key_index, "hash", lambda _: 0, raising=False)
     chance = random.Random(1)
     own = History()
     expected: dict[bytes, int] = {}
     for index in range(150):
-        keys = chance.choices(KEYS[:60], k=3)
+        keys = chance.choices(KEYS[:key_count], k=3)
         events = [StoredEvent(index, place, event(chance.randrange(4)), key) for place, key in enumerate(keys)]
         own.load(events[:2], (), None)
         own.restore(events[2])
@@ -412,9 +415,28 @@ def test_keys_are_found_like_in_a_dictionary(collides: bool, monkeypatch: pytest
             own.drop(stored)
             if expected.get(stored.key) == stored.event.publication:
                 del expected[stored.key]
-        assert own.keys.size == len(expected)
-        assert [own.keys.get(key) for key in keys] == [expected.get(key) for key in keys]
-    assert {key: own.keys.get(key) for key in KEYS if key in own.keys} == expected
+        assert list(map(own.events.publication_with, keys)) == list(map(expected.get, keys))
+    assert list(map(own.events.publication_with, KEYS)) == list(map(expected.get, KEYS))
+    for stored in list(own.events):
+        own.drop(stored)
+    assert not own.events.key_count
+
+
+def test_a_repeated_key_cannot_fill_its_bucket() -> None:
+    own = History()
+    for index in range(20):
+        own.load([StoredEvent(index, place, event(100 * index + place), b"k") for place in range(100)], (), None)
+    assert own.events.publication_with(b"k") == event(1999).publication
+    assert own.events.key_count <= 256
+
+
+def test_a_key_leaves_the_dictionary_when_its_event_is_packed(monkeypatch: pytest.MonkeyPatch) -> None:
+    use_tiny_blocks(monkeypatch)
+    own = History()
+    for index in range(30):
+        own.restore(StoredEvent(index, 0, event(index), b"%d" % index))
+        objects = [stored for block in own.events.portions() for stored in block.objects]
+        assert list(own.events._recent_keys) == [stored.key for stored in objects]
 
 
 def test_searches_decode_only_the_events_that_may_match(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -441,7 +463,7 @@ def test_events_out_of_order_are_found_and_dropped(monkeypatch: pytest.MonkeyPat
     assert [own.events.at((index, 0)) for index in (2, 7, 1 << 60, 8)] == [events[2], events[4], events[5], None]
     random.Random(1).shuffle(leaving := events[:])
     for stored in leaving:
-        assert own.keys.get(stored.key) == stored.event.publication
+        assert own.events.publication_with(stored.key) == stored.event.publication
         own.drop(stored)
         events.remove(stored)
         assert list(own.events) == list(own.of_topic("t")) == events

@@ -23,7 +23,9 @@ import zlib
 from collections.abc import Callable, Iterator
 from io import BytesIO
 from shutil import copyfileobj
-from typing import IO, Final, NamedTuple
+from typing import IO, Final
+
+import msgspec
 
 from wampha.limits import MIB
 
@@ -38,12 +40,13 @@ _TORN_BYTES: Final = 1 * MIB  # a power failure can leave this much garbage at t
 _REPORTED_BYTES: Final = 50 * 10**6
 _KIND_AND_TIME: Final = struct.Struct(">BQ")
 _LENGTH_AND_CRC: Final = struct.Struct(">II")
+_HEADER_FIELDS: Final = struct.Struct(">IIBQ")  # all four
 _HEADER_BYTES: Final = _LENGTH_AND_CRC.size + _KIND_AND_TIME.size
 # Matches where a frame may start: a length between 1 and _FRAME_MAX, any checksum, a known kind and a possible time.
 _HEADER: Final = re.compile(rb"(?=\x00(?!\x00{3}).{7}[\x00-\x02]\x00\x00.{6})", re.DOTALL)
 
 
-class Frame(NamedTuple):
+class Frame(msgspec.Struct, frozen=True, gc=False):
     """A journal record."""
 
     kind: int
@@ -95,15 +98,17 @@ class FrameReader:
 
 def _read(file: IO[bytes], unread: BytesIO | None = None) -> Frame | None:
     """Read one frame. If it is incomplete or its checksum is wrong, write its bytes to `unread`, and return None."""
-    head = file.read(_LENGTH_AND_CRC.size)
-    length, checksum = _LENGTH_AND_CRC.unpack(head) if len(head) == _LENGTH_AND_CRC.size else (_FRAME_MAX + 1, 0)
-    checked = file.read(_KIND_AND_TIME.size + length) if length <= _FRAME_MAX else b""
-    if len(checked) < _KIND_AND_TIME.size + length or zlib.crc32(checked) != checksum:
-        if unread:
-            unread.write(head + checked)
-        return None
-    kind, time_ms = _KIND_AND_TIME.unpack_from(checked)
-    return Frame(kind, time_ms, checked[_KIND_AND_TIME.size :])
+    head = file.read(_HEADER_BYTES)
+    content = b""
+    if len(head) == _HEADER_BYTES:
+        length, checksum, kind, time_ms = _HEADER_FIELDS.unpack(head)
+        if length <= _FRAME_MAX:
+            content = file.read(length)
+        if len(content) == length and zlib.crc32(content, zlib.crc32(head[_LENGTH_AND_CRC.size :])) == checksum:
+            return Frame(kind, time_ms, content)
+    if unread:
+        unread.write(head + content)
+    return None
 
 
 def _next_frame(data: bytes, bad: int) -> int | None:

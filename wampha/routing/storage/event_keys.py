@@ -63,7 +63,9 @@ def _digest(*parts: object) -> bytes:
 def _is_stored(digest: bytes, realm: str, tables: Tables) -> bool:
     """Return True if a history has this digest. Releases before 0.9.0 stored it for unverified names too."""
     archive = tables.kept.of(realm)
-    return archive is not None and any(digest in history.keys for history in archive.histories.values())
+    if archive is None:
+        return False
+    return any(history.events.publication_with(digest) is not None for history in archive.histories.values())
 
 
 def _identity(session: Session) -> tuple[object, ...]:

@@ -361,7 +361,7 @@ def test_a_snapshot_has_the_waiting_and_failed_jobs_and_the_keys():
         restore.add(piece)
     restore.install()
     histories = copy.tables.kept.archives["app"].histories
-    assert {kind: (len(each.events), each.keys.size) for (kind, _), each in histories.items()} == {
+    assert {kind: (len(each.events), each.events.key_count) for (kind, _), each in histories.items()} == {
         "jobs": (1, 0),
         "failed jobs": (1, 0),
         "job keys": (1, 1),

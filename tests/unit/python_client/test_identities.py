@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import asdict
 from typing import Any
 
 import pytest
@@ -38,6 +39,7 @@ def test_a_session_has_the_extra_of_its_welcome_but_does_not_print_it(network: N
     line = network.admit(authextra={"key": "secret"})
     assert network.client.session.extra == {"key": "secret"}
     assert "secret" not in repr(network.client.session)
+    assert list(asdict(network.client.session)) == ["id", "authid", "authrole", "url", "node"]
     network.fail_over(line)
     assert network.client.session.extra == {}
 

@@ -101,7 +101,7 @@ class EventRules:
         run = _Run(kept)
         inbox_changes = InboxChanges() if type(batch) is InboxStoreBatch else None
         events, refused, repeated = self._apply_requests(index, batch, run, inbox_changes)
-        run.flush()
+        run.finish()
         for realm in run.shrunk:
             kept.drop_empty(realm)
         handled = kept.handled[batch.owner] = Handled(batch.number, index, tuple(refused), tuple(repeated))
@@ -130,7 +130,7 @@ class EventRules:
         for index, batch in batches:
             self._apply_requests(index, batch, run, InboxChanges() if type(batch) is InboxStoreBatch else None)
             kept.last_index = index
-        run.flush()
+        run.finish()
         for realm in run.shrunk:
             kept.drop_empty(realm)
 
@@ -144,18 +144,20 @@ class EventRules:
         repeated = []
         events = []
         for place, item in enumerate(batch.requests):
-            if type(item) is EventToStore:
-                event = StoredEvent(index, place, item.event)
-            elif not isinstance(item, EventToStore):
+            if not isinstance(item, EventToStore):
                 run.finish()
                 self._change(item, inbox_changes, run.shrunk)
                 continue
+            if item.specs != run.specs or item.realm != run.realm:
+                run.begin(item)
+            if not isinstance(item, ExtendedEventToStore):
+                event = StoredEvent(index, place, item.event)
             elif inbox_changes is not None and type(item) is Posted and kept.is_of_former_holder(item):
                 refused.append(place)
                 continue
-            elif isinstance(item, ExtendedEventToStore):
+            else:
                 is_job = apply_histories.is_job(item)
-                if is_job or item.specs != run.specs:
+                if is_job:
                     run.flush()
                 if item.key and (first := run.first_with_key(item)):
                     repeated.append((place, first))
@@ -173,10 +175,7 @@ class EventRules:
                 table = kept.inboxes.get(item.realm)
                 if table and table.post(event, inbox_changes, item):
                     run.shared.add((index, place))
-            if item.specs != run.specs or item.realm != run.realm:
-                run.begin(item)
             run.events.append(event)
-            run.keys.add(event.key)
             events.append((item.realm, event))
         for place in refused:
             run.shrunk[batch.requests[place].realm] = None
@@ -196,60 +195,80 @@ class EventRules:
 
 
 class _Run:
-    """Consecutive events for the same histories. Adding them together is several times faster."""
+    """The collected events for the same histories. Adding them together is several times faster.
 
-    __slots__ = ("_histories", "_kept", "events", "keys", "realm", "shared", "shrunk", "specs")
+    Requests for other histories may come in between. The run then pauses, and keeps its events.
+    """
+
+    __slots__ = ("_kept", "_keys", "_paused", "_paused_histories", "events", "realm", "shared", "shrunk", "specs")
 
     def __init__(self, kept: EventTable) -> None:
         self.shrunk: Final[dict[str, None]] = {}  # the realms in which the entry may have left something empty
+        # (realm, specs) -> the events of a paused run. No two runs, paused or not, have a history in common.
+        self._paused: Final[dict[tuple[str, tuple[HistorySpec, ...]], list[StoredEvent]]] = {}
+        self._paused_histories: Final[set[tuple[str, str, str]]] = set()  # (realm, match, topic); may have further ones
+        self._keys: Final[set[bytes]] = set()  # of all requests so far
         self.shared: Final[set[Order]] = set()  # the places of the events that several stores have
         self._kept: Final = kept
-        self._histories: list[tuple[History, HistorySpec]] = []
-        self.realm: str | None = None  # None between two runs
+        self.realm = ""
         self.specs: tuple[HistorySpec, ...] = ()
         self.events: list[StoredEvent] = []
-        self.keys: Final[set[bytes]] = set()  # those of `events`
 
     def begin(self, request: EventToStore) -> None:
-        self.flush()
-        self._histories = []
-        for spec in request.specs:
-            self._histories.append((self._kept.in_realm(request.realm).history(spec.match, spec.topic), spec))
+        """Pause the present run, and begin or continue the one for a request's histories."""
+        if self.events:
+            self._paused[self.realm, self.specs] = self.events
+            for spec in self.specs:
+                self._paused_histories.add((self.realm, spec.match, spec.topic))
+            self.events = []
+        if self._paused:
+            self.events = self._paused.pop((request.realm, request.specs), [])
+            if not self.events and self._meets_paused_run(request):
+                self.finish()
         self.realm = request.realm
         self.specs = request.specs
+
+    def _meets_paused_run(self, request: EventToStore) -> bool:
+        return any((request.realm, spec.match, spec.topic) in self._paused_histories for spec in request.specs)
 
     def first_with_key(self, request: ExtendedEventToStore) -> int:
         """Return the publication id of the stored or collected event with the request's key, or 0."""
         archives = self._kept.archives
-        if request.key not in self.keys and not apply_histories.first_with_key(archives.get(request.realm), request):
-            return 0
+        if request.key not in self._keys:
+            self._keys.add(request.key)
+            if not apply_histories.first_with_key(archives.get(request.realm), request):
+                return 0
         self.flush()  # this may also drop the event with that key
         return apply_histories.first_with_key(archives.get(request.realm), request)
 
     def finish(self) -> None:
-        """End the run, so that its histories may leave the tables."""
+        """Add the events of all runs to their histories."""
         self.flush()
-        self.realm = None
+        while self._paused:
+            (self.realm, self.specs), self.events = self._paused.popitem()
+            self.flush()
+        self._paused_histories.clear()
 
     def flush(self) -> None:
-        """Add the collected events to their histories."""
-        if self.events:
-            if len(self._histories) > 1:
-                self.shared.update(map(order_of, self.events))
-            for history, spec in self._histories:
-                if history.events.size > spec.events_max:
-                    self._add_and_cut(history, spec, "limit")
-                elif history.bytes > spec.bytes_max + history.slack_bytes:
-                    self._add_and_cut(history, spec, "bytes_max")
-                else:
-                    history.add_all(self.events, spec, self.shared)
-                if history.topic_cuts:
-                    self._note_cut(spec, "topic_limit", history.topic_cuts)
-                    history.topic_cuts = 0
-                if not history.bytes and self.realm is not None:  # the last event exceeded the history's limit
-                    self.shrunk[self.realm] = None
-            self.events = []
-            self.keys.clear()
+        """Add the events of the present run to their histories."""
+        if not self.events:
+            return
+        if len(self.specs) > 1:
+            self.shared.update(map(order_of, self.events))
+        for spec in self.specs:
+            history = self._kept.in_realm(self.realm).history(spec.match, spec.topic)
+            if history.events.size > spec.events_max:
+                self._add_and_cut(history, spec, "limit")
+            elif history.bytes > spec.bytes_max + history.slack_bytes:
+                self._add_and_cut(history, spec, "bytes_max")
+            else:
+                history.add_all(self.events, spec, self.shared)
+            if history.topic_cuts:
+                self._note_cut(spec, "topic_limit", history.topic_cuts)
+                history.topic_cuts = 0
+            if not history.bytes:  # the last event exceeded the history's limit
+                self.shrunk[self.realm] = None
+        self.events = []
 
     def _add_and_cut(self, history: History, spec: HistorySpec, setting: str) -> None:
         """Add the events to a history that already exceeds a limit, which therefore was lowered."""
@@ -260,5 +279,4 @@ class _Run:
             self._note_cut(spec, setting, max(1, shrunk))  # many small events may have replaced one larger event
 
     def _note_cut(self, spec: HistorySpec, setting: str, count: int) -> None:
-        assert self.realm is not None
         self._kept.cuts[Cut(self.realm, f"history {spec.match} {spec.topic}", setting)] += count

@@ -101,6 +101,8 @@ class BlockList:
         A node that loads a snapshot passes the same store of its `former` tables, so that equal events are in memory
         once. The new blocks then end where the former ones do.
         """
+        if former and ids[0] > former._last_id:  # it has none of these events
+            former = None
         start = 0
         while start < len(ids):
             block = self._blocks[-1] if self._blocks else None

@@ -6,7 +6,6 @@ from array import array
 from bisect import bisect_left
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import accumulate, compress
-from operator import add
 from typing import Final, cast
 
 import msgspec
@@ -16,7 +15,9 @@ from wampha.state.stored_event import OVERHEAD_BYTES, Order, StoredEvent, order_
 
 PACKED_BYTES_MAX = OVERHEAD_BYTES + 1024  # the weight of an event; packing a heavier one would save little
 _REMAINS_BYTES: Final = 2000  # a block copies its rows if removed ones take this much, plus an eighth of the others
-_MARK_HEAD_BYTES: Final = 9  # an encoded id; Python rules that out up to three times as fast as an id with its topic
+_MARK_HEAD_BYTES: Final = (
+    10  # up to an id's end; Python rules that out up to three times as fast as an id with its topic
+)
 _NO_NUMBERS: Final = array("q")  # all blocks share it, so it must stay empty
 
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -78,9 +79,13 @@ class Block(msgspec.Struct, eq=False, gc=False):
         place = bisect_left(self.ids, event_id)
         return place if place < len(self.ids) and self.ids[place] == event_id else None
 
+    def has_bytes(self, mark: bytes) -> bool:
+        """Return True if a row may contain `mark`."""
+        return self.used > 0 and self.data.find(mark[:_MARK_HEAD_BYTES]) >= 0 and mark in self.data
+
     def search(self, mark: bytes) -> list[tuple[int, StoredEvent]]:
         """Return the ids and events of all objects, and of the rows that contain `mark`. Decode no other row."""
-        if not self.used or self.data.find(mark[:_MARK_HEAD_BYTES]) < 0 or mark not in self.data:
+        if not self.has_bytes(mark):
             if not self.objects:
                 return []
             return list(compress(zip(self.ids, cast("list[StoredEvent]", self.objects), strict=False), self.objects))
@@ -108,9 +113,10 @@ class Block(msgspec.Struct, eq=False, gc=False):
         starts = self.starts[places]
         return Block(self.ids[places], self.objects[places], starts=starts, lengths=lengths, data=self.data, used=used)
 
-    def _rows(self) -> Iterator[bytes]:
-        """Iterate over the rows, with b"" for an object. The result is empty if `starts` is."""
-        return map(self.data.__getitem__, map(slice, self.starts, map(add, self.starts, self.lengths)))
+    def _rows(self) -> list[bytes]:
+        """Return the rows, with b"" for an object. The result is empty if `starts` is."""
+        data = self.data
+        return [data[start : start + length] for start, length in zip(self.starts, self.lengths, strict=True)]
 
     # ---- packing
 
@@ -156,22 +162,36 @@ class Block(msgspec.Struct, eq=False, gc=False):
 
     def remove(self, places: Sequence[int]) -> None:
         """Remove the events at these places, which must rise. Some events must stay."""
-        if places[-1] - places[0] < len(places):
+        if len(places) > 1 and places[-1] - places[0] < len(places):
             self._remove_range(places[0], places[-1] + 1)
         else:
             for place in reversed(places):
-                self._remove_range(place, place + 1)
+                self._remove_one(place)
         if len(self.data) - self.used > _REMAINS_BYTES + self.used // 8:
-            self._set_rows(list(self._rows()))
+            self._set_rows(self._rows())
+
+    def _remove_one(self, place: int) -> None:
+        """Do the work of `_remove_range` for one event, in half the time."""
+        del self.ids[place]
+        if self.objects:
+            del self.objects[place]
+        if self.notes:
+            del self.notes[place]
+        if self.lengths:
+            self.used -= self.lengths.pop(place)
+            del self.starts[place]
+        if self.pins:
+            self._remove_pins(place, place + 1)
 
     def _remove_range(self, start: int, end: int) -> None:
         places = slice(start, end)
-        del self.ids[places], self.objects[places], self.notes[places]
-        if self.pins:
-            self.pins = low_bits(self.pins, start) | self.pins >> end << start
-        if self.lengths:
-            self.used -= sum(self.lengths[places])
-            del self.starts[places], self.lengths[places]
+        self.used -= sum(self.lengths[places])
+        del self.ids[places], self.objects[places], self.notes[places], self.starts[places], self.lengths[places]
+        self._remove_pins(start, end)
+
+    def _remove_pins(self, start: int, end: int) -> None:
+        later = self.pins >> end
+        self.pins = low_bits(self.pins, start) | (later << start)
 
     def overwrite(self, places: Iterable[int]) -> None:
         """Replace the rows at these places with zeros, so that nothing of them remains. Call `remove` next."""
@@ -200,7 +220,7 @@ class Block(msgspec.Struct, eq=False, gc=False):
                     self._unpack(place, stored)
                 objects.append(self[place])
         if self.used < used:
-            self._set_rows(list(self._rows()) if self.used else [])
+            self._set_rows(self._rows() if self.used else [])
             DISPOSAL.count_freed(used - self.used)
         return objects
 
@@ -225,7 +245,7 @@ class Block(msgspec.Struct, eq=False, gc=False):
             self.data = new.data
             return
         starts = dict(zip(new._rows(), new.starts, strict=True))
-        rows = list(self._rows())
+        rows = self._rows()
         outdated = [place for place, row in enumerate(rows) if row and row not in starts]
         if self.used and 2 * len(outdated) < len(rows):
             for place in outdated:

@@ -7,6 +7,7 @@ the entry.
 from __future__ import annotations
 
 import hashlib
+import sys
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
@@ -148,7 +149,7 @@ class Archive:
         """Return the history for a configured pattern, creating it if needed."""
         history = self.histories.get((match, topic))
         if history is None:
-            history = self.histories[match, topic] = History()
+            history = self.histories[sys.intern(match), topic] = History()
         return history
 
 

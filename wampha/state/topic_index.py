@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import repeat
-from operator import itemgetter
+from operator import itemgetter, length_hint
 from typing import Final
+
+import msgspec
 
 from wampha.names.sorted_uris import SortedUris
 from wampha.state.block_list import places_between
@@ -50,25 +52,22 @@ class _ManyIds:
                 del self.parts[number]
 
 
-class TopicIndex:
+class TopicIndex(msgspec.Struct, eq=False, gc=False):
     """The topics that have events."""
 
-    __slots__ = ("_names", "ids")
-
-    def __init__(self) -> None:
-        # Topic -> the rising ids of its events, at least one. A long array is divided when it first loses an id.
-        # A first id is in a tuple, because the garbage collector would need 0.1 s to visit a million arrays.
-        self.ids: Final[dict[str, tuple[int, ...] | array[int] | _ManyIds]] = {}
-        self._names: SortedUris | None = None  # the keys of `ids`; None until they first exceed `FEW_TOPICS`
+    # Topic -> the rising ids of its events, at least one. A long array is divided when it first loses an id.
+    # A first id has no array, which saves memory. The garbage collector would also need 0.1 s to visit a million.
+    ids: dict[str, int | array[int] | _ManyIds] = {}
+    _names: SortedUris | None = None  # the keys of `ids`; None until they first exceed `FEW_TOPICS`
 
     def add(self, topic: str, event_id: int) -> None:
-        own = self.ids.get(topic, ())
-        if not isinstance(own, tuple):
+        own = self.ids.get(topic)
+        if isinstance(own, int):
+            self.ids[topic] = array("q", (own, event_id))
+        elif own is not None:
             own.append(event_id)
-        elif own:
-            self.ids[topic] = array("q", (*own, event_id))
         else:
-            self.ids[topic] = (event_id,)
+            self.ids[topic] = event_id
             if self._names is not None:
                 self._names.add(topic)
             elif len(self.ids) > FEW_TOPICS:
@@ -95,7 +94,7 @@ class TopicIndex:
     def remove(self, topic: str, event_id: int, count: int = 1) -> None:
         """Remove `count` consecutive ids of a topic, beginning with this one."""
         own = self.ids[topic]
-        if isinstance(own, tuple) or len(own) == count:
+        if isinstance(own, int) or len(own) == count:
             del self.ids[topic]
             if self._names is not None:
                 self._names.remove(topic)
@@ -115,9 +114,14 @@ class TopicIndex:
         else:
             self.remove(topic, self.oldest(topic), count)
 
-    def most_events(self, topics: list[str]) -> int:
-        """Return the highest number of events that one of these topics has."""
-        return max(map(len, map(self.ids.get, topics, repeat(()))))
+    def count(self, topic: str) -> int:
+        """Return the number of a topic's events."""
+        return length_hint(self.ids.get(topic, ()), 1)  # a single id has no length
+
+    def highest_count(self, topics: Iterable[str] | None = None) -> int:
+        """Return the highest `count` among some topics, or else among all."""
+        owns = self.ids.values() if topics is None else map(self.ids.get, topics, repeat(()))
+        return max(map(length_hint, owns, repeat(1)), default=0)
 
     def beginning_with(self, prefix: str, enough: int) -> list[str]:
         """Return the topics that start with a string, in sorted order. Stop early with more than `enough`."""
@@ -127,6 +131,8 @@ class TopicIndex:
 
     def oldest(self, topic: str) -> int:
         own = self.ids[topic]
+        if isinstance(own, int):
+            return own
         return own.parts[0][0] if isinstance(own, _ManyIds) else own[0]
 
     def between(self, topic: str, low: int, high: int, *, backwards: bool = False) -> Iterator[int]:
@@ -134,7 +140,9 @@ class TopicIndex:
         own = self.ids.get(topic)
         if own is None:
             return
-        parts: Sequence[Sequence[int]] = own.parts if isinstance(own, _ManyIds) else [own]
+        if isinstance(own, int):
+            own = array("q", [own])
+        parts = own.parts if isinstance(own, _ManyIds) else [own]
         parts = parts[_part_with(parts, low) : _part_with(parts, high) + 1]
         in_order = reversed(parts) if backwards else parts
         for part in in_order:

@@ -21,7 +21,7 @@ from wampha.state.tables import Tables
 
 def contents(history: History) -> list[Any]:
     losses = history.losses and (list(history.losses.by_topic.values()), history.losses.floor, history.losses.newest)
-    topics = {topic: (list(history.of_topic(topic)), len(ids)) for topic, ids in history.topics.items()}
+    topics = {topic: (list(history.of_topic(topic)), history.count_of(topic)) for topic in history.topics}
     assert all(history.events.portions())
     keys = [history.events.publication_with(b"%d" % index) for index in range(30)]
     names = history.matching_topics("prefix", "", 100)

@@ -79,7 +79,7 @@ def readings(tables: Tables, chance: random.Random) -> Iterator[Any]:
         assert list(own.events.copied(backwards=True)) == events[::-1]
         yield pattern, events, own.bytes, own.large_bytes, list(own.large)
         yield list(map(own.events.publication_with, KEYS))
-        yield {topic: (len(ids), list(own.of_topic(topic))) for topic, ids in own.topics.items()}
+        yield {topic: (own.count_of(topic), list(own.of_topic(topic))) for topic in own.topics}
         for chosen in chance.sample(events, min(2, len(events))):
             after, before = sorted((chosen.order, chance.choice((FIRST, LAST, chance.choice(events).order))))
             yield own.events.at(chosen.order), own.events.at((chosen.index, chosen.place + 1))
@@ -451,6 +451,22 @@ def test_searches_decode_only_the_events_that_may_match(monkeypatch: pytest.Monk
     assert next(portions) == [(5, kept.inboxes[REALM].events[5])]
     assert min(serial for portion in portions for serial, _ in portion) > 700  # these are objects
     assert len(decoded) == 3
+
+
+def test_a_search_for_a_short_id_ignores_longer_ids_with_the_same_end(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(event_block, "_decode", None)
+    events = filled(plain, 1000).machine.tables.kept.archives[REALM].histories["prefix", ""].events
+    assert events.newest_with(5, "t") is None
+
+
+def test_histories_change_nothing_that_they_share() -> None:
+    own = History()
+    own.load(
+        [StoredEvent(number, 0, event(number, size=70_000 if number % 99 else 9)) for number in range(300)], (), None
+    )
+    assert own.large
+    assert not History().large
+    assert not event_block._NO_NUMBERS
 
 
 @pytest.mark.limit("_ID_MAX")

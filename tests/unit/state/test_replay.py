@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import random
 import tracemalloc
 from collections.abc import Iterable
 from io import BytesIO
 
 import pytest
 
+from tests.support.tiny_blocks import use_tiny_blocks
 from tests.unit.state.commands import A, Log
 from tests.unit.state.random_commands import FIRST_COMMANDS, REALM, RandomCommands
 from wampha.base.metrics import Counters
@@ -15,7 +17,17 @@ from wampha.ledger.disk.journal_file import COMMAND, END, PIECE, Frame, FrameRea
 from wampha.ledger.disk.journal_replay import Replay
 from wampha.ledger.disk.stored_data import Position, StoredData, persistent_part
 from wampha.state import snapshot
-from wampha.state.commands import Command, EventToStore, KeptEvent, StoreBatch, encode
+from wampha.state.commands import (
+    JOBS,
+    Command,
+    EventToStore,
+    ExtendedEventToStore,
+    ExtendedHistorySpec,
+    ExtendedStoreBatch,
+    KeptEvent,
+    StoreBatch,
+    encode,
+)
 from wampha.state.machine import Machine
 from wampha.state.tables import Tables
 
@@ -48,6 +60,39 @@ def test_a_replay_gives_the_tables_that_its_commands_gave_one_by_one(seed: int) 
     assert ours == expected
     ours, expected = (each.kept.archives[REALM].histories.keys() for each in tables)  # also the empty ones
     assert ours == expected
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_a_replay_of_alternating_histories_keeps_their_order_and_keys(
+    seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    use_tiny_blocks(monkeypatch)
+    chance = random.Random(seed)
+    rooms = ExtendedHistorySpec("prefix", "room.", 12, 1 << 20, True, 5)
+    fewer_rooms = ExtendedHistorySpec("prefix", "room.", 6, 2000, True)
+    users = ExtendedHistorySpec("prefix", "user.", 8, 1 << 20, True)
+    queue = ExtendedHistorySpec(JOBS, "mail", 1 << 40, 9000)
+    choices = [(rooms,), (users,), (queue,), (rooms, users), (fewer_rooms,)]
+    log = Log()
+    for command in FIRST_COMMANDS:
+        log(command)
+    commands = []
+    for number in range(1, 400):
+        event = KeptEvent(number, chance.choice("abc"), 0, 1, False, b"", b"", 0, 1, b"")
+        (specs,) = chance.choices(choices, weights=[20, 20, 5, 1, 1])
+        request = ExtendedEventToStore(chance.choice("rs"), event, False, specs, b"%d" % chance.randrange(150))
+        commands.append((log.index + 1, ExtendedStoreBatch(A, number, 9, 1 << 20, (request,))))
+        log(commands[-1][1])
+        if number % 50 == 0:
+            assert histories_of(replayed(journal_of(commands)).tables) == histories_of(log.machine.tables)
+
+
+def histories_of(tables: Tables) -> dict[object, object]:
+    return {
+        (realm, pattern): (list(history.events), history.losses and list(history.losses.by_topic.values()))
+        for realm in "rs"
+        for pattern, history in tables.kept.archives[realm].histories.items()
+    }
 
 
 @pytest.mark.limit("_PENDING_BYTES_MAX")

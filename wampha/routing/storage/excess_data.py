@@ -71,7 +71,7 @@ class ExcessData:
         if size > spec.bytes_max:
             return f"{size} bytes, but its bytes_max is {spec.bytes_max}, so {effect}"
         if spec.topic_events_max:
-            most = max(map(len, history.topics.values()), default=0)
+            most = history.highest_topic_count()
             if most > spec.topic_events_max:
                 return f"a topic with {most} events, but its topic_limit is {spec.topic_events_max}, so {effect} there"
         return None

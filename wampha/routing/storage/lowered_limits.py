@@ -37,6 +37,6 @@ def without_exceeded(stores: Stores, archive: Archive | None, spec: HistorySpec,
         spec = replace(spec, events_max=_NO_LIMIT)
     if limited_bytes(stores, history) > spec.bytes_max:
         spec = replace(spec, bytes_max=_NO_LIMIT)
-    if isinstance(spec, ExtendedHistorySpec) and len(history.topics.get(topic, ())) > spec.topic_events_max:
+    if isinstance(spec, ExtendedHistorySpec) and history.count_of(topic) > spec.topic_events_max:
         spec = replace(spec, topic_events_max=0)
     return spec

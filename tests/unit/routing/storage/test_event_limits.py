@@ -28,7 +28,7 @@ def notes(world):
 
 def rooms(world, node):
     history = world[node].ledger.tables.kept.of("app").histories["prefix", "room."]
-    return {topic: len(events) for topic, events in history.topics.items()}
+    return {topic: history.count_of(topic) for topic in history.topics}
 
 
 @pytest.mark.parametrize(("limit", "left"), [(2000, {"room.1": 1, "room.2": 10}), (None, {"room.2": 10})])

@@ -445,4 +445,5 @@ def _leads_to(path: Path | str, file: IO[bytes], length: int | None = None) -> b
 
 
 def _open_private(path: Path, mode: str) -> IO[bytes]:
-    return open(path, mode, opener=lambda name, flags: os.open(name, flags, 0o600))
+    """Open a file so that each write goes to its end. Its length then shows if it was overwritten (rule 445)."""
+    return open(path, mode, opener=lambda name, flags: os.open(name, flags | os.O_APPEND, 0o600))

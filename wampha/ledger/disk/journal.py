@@ -498,9 +498,11 @@ class Journal:
             self._begin_rewrite()
 
     def _retry_rewrite(self, now: float) -> None:
-        self._schedule.note_new_parent(self._directory.new_parent)
-        if self._schedule.allows_rewrite(now):
-            self._schedule.delay_retry(now)
+        schedule = self._schedule
+        if schedule.take_extra_attempt(self._directory.new_parent):
+            self._begin_rewrite()
+        elif schedule.allows_rewrite(now):
+            schedule.delay_retry(now)
             self._begin_rewrite()
 
     def _report_lag(self, *, hangs: bool) -> None:

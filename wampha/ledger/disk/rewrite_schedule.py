@@ -38,7 +38,7 @@ class RewriteSchedule:
         self._writer: Final = writer
         self._changes_max: Final = changes_max
         self._allowed_at = 0.0  # before this time, only a file that is too long is rewritten
-        self._new_parent: tuple[int, int] | None = None  # the last one that has ended a pause
+        self._new_parent: tuple[int, int] | None = None  # the last one that got its extra attempt
         self._refresh_at = 0.0  # 0 until the first tick
         self._resting_since = 0.0  # the end of the last rewrite, or the first tick
 
@@ -74,11 +74,15 @@ class RewriteSchedule:
         """Let the disk rest after the rewrite that begins now."""
         self._allowed_at = now + (1 + self._writer.snapshot_bytes / _ERASED_BYTES_PER_S)
 
-    def note_new_parent(self, parent: tuple[int, int] | None) -> None:
-        """End the pause once for each new parent of the data directory, because the former one may soon be deleted."""
-        if parent != self._new_parent:
-            self._new_parent = parent
-            self._allowed_at = 0.0
+    def take_extra_attempt(self, parent: tuple[int, int] | None) -> bool:
+        """Return True once for each new parent of the data directory, because the former one may soon be deleted.
+
+        That attempt starts no pause either, because the deployment may still copy the outdated journal over.
+        """
+        if parent == self._new_parent or not has_short_queue(self._writer):
+            return False
+        self._new_parent = parent
+        return True
 
     def delay_retry(self, now: float) -> None:
         self._allowed_at = now + RETRY_S

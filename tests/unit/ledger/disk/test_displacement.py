@@ -448,7 +448,27 @@ def test_a_parent_that_is_swapped_twice(tmp_path: Path, monkeypatch: pytest.Monk
     assert stored_after_crash(node, app / "data") == [1, 2, 3]
 
 
-def test_a_new_parent_ends_the_pause_between_two_attempts_only_once(tmp_path: Path) -> None:
+@pytest.mark.parametrize("carried_by", ["copy", "move"])
+def test_a_deployment_carries_the_outdated_data_into_the_new_parent(tmp_path: Path, carried_by: str) -> None:
+    journal_writer._SURVEY_S = 1000
+    data = tmp_path / "app/data"
+    node = IdleNode(data)
+    check_place(node)
+    outdated = deploy(data.parent, "old") / "data"
+    rescue_without_pause(node)
+    node.acknowledge(2)
+    if carried_by == "copy":
+        shutil.copytree(outdated, data, dirs_exist_ok=True)  # overwrites the open file in place, as `cp` does
+    else:
+        shutil.rmtree(data)
+        outdated.rename(data)
+    node.keep(retained(3, "com.h.3"))
+    rescue_without_pause(node)
+    assert not node.problem()
+    assert stored_after_crash(node, data) == [1, 2, 3]
+
+
+def test_a_new_parent_allows_only_one_extra_attempt(tmp_path: Path) -> None:
     journal_writer._SURVEY_S = 1000
     data = tmp_path / "app/data"
     node = IdleNode(data)

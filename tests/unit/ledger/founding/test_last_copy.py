@@ -180,6 +180,10 @@ ASKED = {  # the states of a, b and c; the voters that the founder a asks for a 
     "a new disk without the setting": ((INTACT, INTACT, OLD_RELEASE), "bc"),
     "two new disks": ((INTACT, NEW, NEW), "bc"),
     "a new disk, and a voter that is given up": ((replace(INTACT, given_up=("b", "c")), NEW), "b"),
+    "a damaged voter knows that the founder is superseded": (
+        (INTACT, INTACT, replace(INTACT, intact=False, runs={"a": 5})),
+        "bc",
+    ),
     "the intact voters alone would choose other data": ((INTACT, BRANCH, replace(INTACT, intact=False)), "bc"),
 }
 

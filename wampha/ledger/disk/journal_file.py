@@ -37,6 +37,7 @@ NUMBER_BYTES: Final = 8  # of a log index or a generation
 
 _FRAME_MAX: Final = 16 * MIB  # far above the largest snapshot piece; a longer frame means damage
 _TORN_BYTES: Final = 1 * MIB  # a power failure can leave this much garbage at the end of the file; more means damage
+_UNWRITTEN: Final = bytes(8)  # no command ends with so many zeros, because its payload is never its last field
 _REPORTED_BYTES: Final = 50 * 10**6
 _KIND_AND_TIME: Final = struct.Struct(">BQ")
 _LENGTH_AND_CRC: Final = struct.Struct(">II")
@@ -149,9 +150,11 @@ def _is_torn(rest: bytes) -> bool:
     """Return True if the file's unreadable last bytes look like a write that a power failure has interrupted.
 
     That is a frame without its end, or at most `_TORN_BYTES` without a frame header. A whole frame is damaged instead,
-    because it may have been acknowledged.
+    because it may have been acknowledged. Zeros at the file's end complete no frame: a file system may store the new
+    size without the new bytes.
     """
-    if _begins_with_whole_frame(rest):
+    written = rest.rstrip(b"\x00") if rest.endswith(_UNWRITTEN) else rest
+    if _begins_with_whole_frame(written):
         return False
     return len(rest) <= _TORN_BYTES or _end_by_length(rest, 0) is not None
 

@@ -181,16 +181,30 @@ def read_all(data: bytes | bytearray) -> FrameReader:
 
 @pytest.mark.parametrize("torn_bytes", [0, 5, 20], ids=["last", "before a torn header", "before torn content"])
 def test_each_flipped_bit_of_a_whole_record_is_damage(torn_bytes: int) -> None:
-    record = pack(Frame(COMMAND, NOW_MS, b"event" + bytes(20)))
+    record = pack(Frame(COMMAND, NOW_MS, b"event" + bytes(7)))
     for bit in range(8 * len(record)):
         data = bytearray(record + record[:torn_bytes])
         data[bit // 8] ^= 1 << bit % 8
         assert read_all(data).damaged, bit
 
 
-def test_sectors_of_zeros_do_not_excuse_a_whole_record() -> None:
-    record = pack(Frame(COMMAND, NOW_MS, b"event" + bytes(2000)))
+def test_a_payload_of_zeros_does_not_excuse_a_whole_record() -> None:
+    record = pack(Frame(COMMAND, NOW_MS, b"event" + bytes(2000) + b"limits"))
     assert read_all(record.replace(b"event", b"Event")).damaged
+
+
+def test_a_whole_record_before_a_tail_of_zeros_is_damage() -> None:
+    record = pack(Frame(COMMAND, NOW_MS, b"event"))
+    assert read_all(record.replace(b"event", b"Event") + bytes(4096)).damaged
+
+
+@pytest.mark.parametrize("later_bytes", [0, 4096], ids=["one record", "several records"])
+def test_zeros_in_place_of_the_end_of_a_record_are_a_torn_write(later_bytes: int) -> None:
+    record = pack(Frame(COMMAND, NOW_MS, b"event" * 60))
+    for written in range(len(record) - 7):
+        tail = record[:written].ljust(len(record) + later_bytes, b"\x00")
+        frames = read_all(record + tail)
+        assert (frames.damaged, frames.torn_bytes) == (False, len(tail)), written
 
 
 def test_a_record_without_its_end_and_a_tail_of_zeros_are_torn_writes() -> None:

@@ -33,12 +33,17 @@ class Disk:
     synced_files: dict[str, Inode] = field(default_factory=dict)  # the names as of the directory's last sync
     full: bool = False
     hanging: bool = False
+    read_only: bool = False
     load_s: float = 0.0  # how long a process needs to read its journal
     voters: VoterList | None = None  # the content of NAME.voters, in a copy of a disk
 
     def synced_content(self, name: str) -> bytes:
         inode = self.synced_files.get(name)
         return bytes(inode.data[: inode.synced]) if inode else b""
+
+    def check_writable(self) -> None:
+        if self.read_only:
+            raise OSError(errno.EROFS, "Read-only file system")
 
     def cut_power(self, chance: Random | None) -> None:
         """Lose part of what was not synced, or all of it without `chance`. A file can end at any byte."""
@@ -59,6 +64,7 @@ class WrittenFile(BytesIO):
         super().__init__()
 
     def write(self, data: Any) -> int:
+        self.disk.check_writable()
         self.inode.data += data[: len(data) // 2] if self.disk.full else data
         if self.disk.full:
             raise OSError(errno.ENOSPC, "No space left on device")
@@ -116,6 +122,7 @@ class SimulatedDirectory(DataDirectory):
     def open(self, name: str, mode: str) -> IO[bytes]:
         if mode == "rb":
             return BytesIO(self._disk.files[name].data)
+        self._disk.check_writable()
         if mode == "wb" or name not in self._disk.files:
             self._disk.files[name] = Inode()
         return WrittenFile(self._disk, self._disk.files[name])
@@ -131,6 +138,7 @@ class SimulatedDirectory(DataDirectory):
         return self._disk.files.get(name) is cast(WrittenFile, file).inode and file.tell() == length
 
     def rename(self, name: str, new_name: str) -> None:
+        self._disk.check_writable()
         self._disk.files[new_name] = self._disk.files.pop(name)
 
     def remove(self, name: str) -> None:

@@ -10,6 +10,7 @@ import pytest
 
 from tests.simulation.durability.cluster import TWIN
 from tests.simulation.lost_disks.cluster import FragileCluster
+from wampha.ledger.disk.rewrite_schedule import RETRY_S
 from wampha.ledger.disk.voter_files import INCOMPLETE, VOTER_FILE
 
 A, B, C = VOTERS = ("v0", "v1", "v2")
@@ -255,15 +256,28 @@ def test_a_replaced_machine_that_boots_in_a_partition_starts_no_second_cluster(s
     assert site.reporting(AWAITED) == [A]
 
 
-def test_a_new_disk_gets_no_vote_until_its_witnesses_have_stored_that(site: Site) -> None:
+@pytest.mark.parametrize(("fault", "repair_s"), [("hanging", 3), ("read_only", 3 + RETRY_S)])
+def test_a_new_disk_gets_no_vote_until_its_witnesses_have_stored_that(site: Site, fault: str, repair_s: float) -> None:
     site.lose_disks(B)
-    site.disks[C].hanging = True
+    setattr(site.disks[C], fault, True)
     site.on(B)
     site.run(8)
     assert site.hosts[B].node.ledger.recovering
     assert site.problems(B)["disks_awaited"].endswith(f"disks of {C}")
     site.mend_disk(C)
-    site.until_ready([B], 3)
+    site.until_ready([B], repair_s)
+
+
+def test_a_full_disk_is_a_witness_because_its_journal_confirms_nothing(site: Site) -> None:
+    site.lose_disks(B)
+    site.disks[C].full = True
+    site.on(B)
+    site.until_ready([B], 8)
+    assert site.put(A, 2)
+    site.off(*VOTERS)
+    site.return_to_former_run(B)
+    site.on(B, C)
+    site.assert_waits_for(A)
 
 
 def test_a_founding_gives_a_new_disk_no_vote_without_witnesses_either(site: Site) -> None:

@@ -83,6 +83,7 @@ class FragileCluster(Cluster):
     def mend_disk(self, name: str) -> None:
         self.disks[name].hanging = False
         self.disks[name].full = False
+        self.disks[name].read_only = False
 
     def wipe(self, name: str) -> None:
         self.note(f"{name} gets an empty disk")

@@ -147,7 +147,7 @@ class Journal:
         # The writer did not get some change. It then gets no append and no sync, until a rewrite is whole.
         self._has_gap = False
         self._awaited = 0  # the value of `_writer.finished` once the last rewrite and pledge are on the disk
-        self._voter_awaited = 0  # the same for the last `change_voter`
+        self._voter_awaited = 0  # the value of `_writer.recorded` once the last `change_voter` has ended
         self._former_voter: VoterRecord | None = None  # the content of `voter.json` until then
 
         # Reports as of the last tick. They never decide whether a change counts as synced.
@@ -424,8 +424,8 @@ class Journal:
 
     @property
     def stored_voter(self) -> VoterRecord | None:
-        """`voter` without its queued changes. A failed write counts, because the journal is then no longer intact."""
-        return self.voter if self._writer.finished >= self._voter_awaited else self._former_voter
+        """`voter` without its queued changes. A failed write counts once the journal is marked as incomplete."""
+        return self.voter if self._writer.recorded >= self._voter_awaited else self._former_voter
 
     def has_all_of(self, tables: Tables) -> bool:
         """Return True if the file and the writer's queue together have every change of `tables`."""

@@ -60,6 +60,7 @@ class JournalWriter:
         self.needs_rescue = False  # a protected journal was displaced, and no new file has replaced it yet
         self.was_rescued = False  # a new file has replaced a displaced one during this run
         self.submitted = self.finished = 0  # operation counts; only one thread changes each
+        self.recorded = 0  # like `finished`, but it stops while a restart could not notice a failed write
         self.syncing = False  # the periodic sync is running
         self.syncs = 0  # the number of finished periodic syncs
         self.synced = (-1, 0)  # the `position` of the last successful `sync`
@@ -72,6 +73,7 @@ class JournalWriter:
         self._directory: Final = directory
         self._file = file
         self._is_unused = False  # the next file does not descend from the current one
+        self._is_failure_hidden = False  # a write has failed, and the disk has neither the mark nor a new journal
         self._surveyed_at: float | None = None
         self._next: IO[bytes] | None = None
         self._next_synced = 0  # in bytes
@@ -180,6 +182,8 @@ class JournalWriter:
         self._guarded(*task)
         self.written_bytes += len(task[1])
         self.finished += 1
+        if not self._is_failure_hidden:
+            self.recorded = self.finished
         self._unsynced_since = self._unsynced_since or now
         return True
 
@@ -191,6 +195,7 @@ class JournalWriter:
 
     def _fail(self, cause: str) -> None:
         self.failure = self.failure or cause  # an attempt's later errors follow from its first
+        self._is_failure_hidden = True
         self._close_files()
         if self.marks_failure:
             self._mark_incomplete(b"")
@@ -234,6 +239,7 @@ class JournalWriter:
                 except OSError:
                     directory.rename(VOTER_FILE, INCOMPLETE)
                 directory.sync_names()
+            self._is_failure_hidden = False
 
     def _remove(self, name: str, _: _Data) -> None:
         self._directory.remove(name)
@@ -310,6 +316,7 @@ class JournalWriter:
             self.was_rescued = True
         self.needs_rescue = False
         self.failure = None
+        self._is_failure_hidden = False
         self._watch_place()
 
     def _keep_foreign_journal(self) -> None:

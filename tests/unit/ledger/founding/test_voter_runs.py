@@ -156,13 +156,13 @@ def test_a_journal_shows_no_queued_change_as_stored(voter: Voter, monkeypatch: p
     journal = voter.journal
     journal.change_voter(runs={"a": 1})
     voter.settle()
-    writer = Mock(finished=journal._writer.finished, submitted=journal._writer.finished + 1)
+    writer = Mock(recorded=journal._writer.finished, submitted=journal._writer.finished + 1)
     with monkeypatch.context() as patch:
         patch.setattr(journal, "_writer", writer)
         for number in (2, 3):
             journal.change_voter(runs={"a": number})
             assert journal.stored_voter.runs == {"a": 1}
-        writer.finished = writer.submitted
+        writer.recorded = writer.submitted
         assert journal.stored_voter.runs == {"a": 3}
 
 

@@ -1,10 +1,12 @@
 """The case `--packed` of `pair.py`: the memory, starts and publications of large stores."""
 
 import json
+import os
 import shutil
+import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from itertools import count
 from pathlib import Path
@@ -24,7 +26,7 @@ from tests.support.rawclients import raw_frame
 from tests.support.wampclient import PUBLISH
 from wampha.base.metrics import Counters
 from wampha.ledger.disk.backup_file import snapshot_frames
-from wampha.ledger.disk.journal_file import FILE, HEADS
+from wampha.ledger.disk.journal_file import COMMAND, FILE, HEADS, Frame, pack
 from wampha.ledger.disk.stored_data import persistent_part
 from wampha.state import commands
 from wampha.state.commands import EventToStore, ExtendedEventToStore, ExtendedHistorySpec, KeptEvent
@@ -82,31 +84,37 @@ def _offline_devices(devices: int, now_ms: int) -> Iterator[Any]:
         yield Close(REALM, name, 1, now_ms)
 
 
-def _write_journal(store: _Store, events: int) -> Path:
-    """Return a data directory whose journal has a snapshot of this many events, a hundred for each topic."""
+def _event(number: int, topic: str) -> KeptEvent:
+    return KeptEvent(2**51 + number, topic, int(time.time() * 1000), 2**51, False, b"", b"", 0, 1, _PAYLOAD)
+
+
+def _journal_with(requests: Iterable[Any], later: Iterable[EventToStore] = ()) -> Path:
+    """Return a data directory whose journal has a snapshot with the effect of `requests`, and then the `later` ones."""
     machine = Machine(Counters())
     owner = commands.Incarnation("a", 1)
     now_ms = int(time.time() * 1000)
-    topics = max(1, events // 100)
-    numbers = count(1)
     machine.execute(1, commands.Up(owner, (), "", "", commands.VERSION))
-
-    def write(*requests: Any) -> None:
-        number = next(numbers)
-        machine.execute(1 + number, commands.InboxStoreBatch(owner, number, 1, 1, requests))
+    number = 0
+    for number, request in enumerate(requests, 1):
+        machine.execute(1 + number, commands.InboxStoreBatch(owner, number, 1, 1, (request,)))
         machine.take_changes()
-
-    if not store.realm:
-        write(*_offline_devices(topics, now_ms))
-    for number in range(events):
-        topic = store.topic.format(number % topics)
-        event = KeptEvent(2**51 + number, topic, now_ms, 2**51, False, b"", b"", 0, 1, _PAYLOAD)
-        write(store.request(event, number.to_bytes(16)))
     (directory := new_directory() / "data").mkdir(mode=0o700)
     with (directory / FILE).open("wb") as file:
         file.write(HEADS[1])
-        file.writelines(snapshot_frames(persistent_part(machine.tables), next(numbers), now_ms))
+        file.writelines(snapshot_frames(persistent_part(machine.tables), 1 + number, now_ms))
+        for request in later:
+            batch = commands.ExtendedStoreBatch(owner, 1, 1, 1, (request,))
+            file.write(pack(Frame(COMMAND, now_ms, commands.encode(batch))))
     return directory
+
+
+def _filling(store: _Store, events: int) -> Iterator[Any]:
+    """Yield the requests that store this many events, a hundred for each topic."""
+    topics = max(1, events // 100)
+    if not store.realm:
+        yield from _offline_devices(topics, int(time.time() * 1000))
+    for number in range(events):
+        yield store.request(_event(number, store.topic.format(number % topics)), number.to_bytes(16))
 
 
 class _Start(NamedTuple):
@@ -157,7 +165,7 @@ def _compare_starts(checkout: Path, pairs: int, events: int, report: Report) -> 
 
     _start(checkout, _STORES["plain"], None)  # it compiles the release's bytecode
     for case, store in _STORES.items():
-        data = _write_journal(store, events)
+        data = _journal_with(_filling(store, events))
         empty_mb = _start(REPOSITORY, store, None).megabytes
         sides = _take_turns(checkout, store, data, pairs)
         each_event = [(each.megabytes - empty_mb) * 10**6 / events for each in sides[0]]
@@ -168,6 +176,55 @@ def _compare_starts(checkout: Path, pairs: int, events: int, report: Report) -> 
         if case == "plain":
             append_publications(data, REALM, _ROOMS | {"limit": events}, len(_PAYLOAD))
             add("its start from a used journal: CPU, s", "cpu_s", _take_turns(checkout, store, data, pairs), case, 0.6)
+        shutil.rmtree(data)
+
+
+# ---- loading without a node
+
+
+def _tenants(realms: int) -> Iterator[EventToStore]:
+    """Yield one to five events for the history of each realm."""
+    for realm in range(realms):
+        for number in range(1 + realm % 5):
+            yield EventToStore(f"tenant{realm}", _event(number, f"room.r{number % 2}"), False, _PLAIN_SPECS)
+
+
+def _chat(numbers: range) -> Iterator[EventToStore]:
+    """Yield messages with keys. The rooms keep 100 each, and all together as many as `numbers` has."""
+    spec = ExtendedHistorySpec("prefix", "room.", len(numbers), _GIB, True, 100)
+    rooms = max(1, len(numbers) // 100)
+    for number in numbers:
+        yield _keyed(spec)(_event(number, f"room.r{number % rooms}"), number.to_bytes(16))
+
+
+class _Loaded(NamedTuple):
+    cpu_s: float
+    megabytes: float
+
+
+def _load(checkout: Path, data: Path) -> _Loaded:
+    command = [sys.executable, "-P", str(Path(__file__).with_name("journal_loader.py")), str(data / FILE)]
+    environment = {**os.environ, "PYTHONPATH": str(checkout.resolve())}
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise BenchError(f"Loading a journal with {checkout} failed: {done.stderr}")
+    cpu_s, size = map(float, done.stdout.split())
+    return _Loaded(cpu_s, size / 10**6)
+
+
+def _compare_loading(checkout: Path, pairs: int, scale: float, report: Report) -> None:
+    realms = max(1, round(10_000 * scale))
+    messages = max(1, round(50_000 * scale))
+    journals = {
+        f"{realms:,} tiny histories": _journal_with(_tenants(realms)),
+        "a chat's used journal": _journal_with(_chat(range(messages)), _chat(range(messages, 2 * messages))),
+    }
+    for case, data in journals.items():
+        rounds = [(_load(REPOSITORY, data), _load(checkout, data)) for _ in range(2 * pairs + 1)]
+        for name, field, goal in (("loading: CPU, s", "cpu_s", 1.0), ("loading: memory, MB", "megabytes", 1.05)):
+            ours = [getattr(each, field) for each, _ in rounds]
+            theirs = [getattr(each, field) for _, each in rounds]
+            report.add(name, ours, checkout.resolve().name, theirs, case=case, goal=goal)
         shutil.rmtree(data)
 
 
@@ -210,6 +267,7 @@ def _compare_publications(checkout: Path, pairs: int, scale: float, report: Repo
 def compare(checkout: Path, pairs: int, scale: float, report: Report) -> None:
     """Measure stores of `scale` million events with 100 bytes. The versions take turns."""
     _compare_starts(checkout, pairs, round(1_000_000 * scale), report)
+    _compare_loading(checkout, pairs, scale, report)
     stored.compare_restarts(checkout, pairs, scale, report, goal=1.0)
     for has_keys in (False, True):
         _compare_publications(checkout, pairs, scale, report, has_keys=has_keys)

@@ -73,7 +73,8 @@ def check_accounts(table: InboxTable) -> None:
     sizes = {serial: weight(table.events[serial].event) for serial in table.events}
     assert copies == {serial: table.events.copies_of(serial) for serial in table.events}
     assert table.queue_bytes == sum(sizes.values()) + REFERENCE_BYTES * copies.total()
-    assert table.record_bytes == sum(each.record_bytes for each in table.inboxes.values()) == table._accounts.total()
+    assert table.record_bytes == sum(each.record_bytes for each in table.inboxes.values())
+    assert table.record_bytes == sum(table._accounts.values())
     assert 0 < table.sessions == sum(SEPARATOR not in name for name in queues) <= 3
     for name, inbox in table.inboxes.items():
         assert inbox.event_bytes == sum(map(sizes.__getitem__, queues[name]))

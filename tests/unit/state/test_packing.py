@@ -139,7 +139,8 @@ def test_the_skipped_events_of_all_stores_come_once_and_in_order(seed: int, monk
             events.update(stored for _, stored in table.events.newest_first())
         for after in (0, tables.kept.last_index - 10, tables.kept.last_index):
             expected = sorted((stored for stored in events if stored.index > after), key=order_of)
-            pending.append((still_stored(tables, REALM, after), expected))
+            queued = (stored for _, stored in (table.events.copied_since(after) if table else ()))
+            pending.append((still_stored(tables, REALM, after, queued), expected))
     assert any(expected for _, expected in pending)
     for found, expected in pending:  # although the tables have changed
         assert list(found) == expected

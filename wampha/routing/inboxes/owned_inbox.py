@@ -11,6 +11,7 @@ import attrs
 import msgspec
 
 from wampha.limits import KIB
+from wampha.routing.inboxes.recovery import Queued
 from wampha.routing.sessions.session import Session
 from wampha.routing.storage.posting import Posting
 from wampha.state.commands import KeptEvent
@@ -26,8 +27,10 @@ _LOST: Final = Inbox("", ("", "", "", False))
 class InboxService(Protocol):
     """The parts of `Inboxes` that a holder needs."""
 
-    queued: dict[int, tuple[Collection[str], int]]
-    index: int
+    queued: Queued
+
+    @property
+    def index(self) -> int: ...
 
     @property
     def posting(self) -> Posting: ...

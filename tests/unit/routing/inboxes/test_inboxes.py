@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import partial
 from typing import Any
 
 import pytest
 
 from tests.support.core import ALL
+from tests.support.tiny_blocks import use_tiny_blocks
 from tests.unit.routing.inboxes.holders import JOBS, LIMITS, Fleet, Holder, post, user
 from tests.unit.routing.meta.keyed import says, session_of
 from wampha.auth.fixed import FixedLogin
@@ -21,8 +23,8 @@ from wampha.routing.storage.erasures import Target
 from wampha.routing.storage.retention import details_of
 from wampha.state import apply_testaments
 from wampha.state.commands import HistorySpec, InboxStoreBatch, UseInboxes, decode
-from wampha.state.inbox_requests import Filter, InboxLimits
-from wampha.state.inbox_table import Inbox
+from wampha.state.inbox_requests import Filter, InboxLimits, Listen
+from wampha.state.inbox_table import Inbox, InboxChanges
 
 
 @pytest.fixture
@@ -185,6 +187,87 @@ def test_after_a_snapshot_a_holder_takes_the_events_that_only_other_inboxes_have
     fleet["b"].ledger.install(fleet["a"].ledger.machine, len(fleet.log.entries))
     fleet.run()
     assert 1 in taken and fleet["b"].counters["stored_events_skipped"]
+
+
+def skip(fleet: Fleet, texts: Iterable[int], topic: str = "dev.cmd") -> None:
+    """Post each event in its own entry, and let node b install a snapshot instead of those entries."""
+    node = fleet["a"]
+    publisher = node.join()
+    for text in texts:
+        post(publisher, text, topic)
+        for _ in range(2):  # a link flush may come first
+            node.clock.advance(0)
+            fleet.hear("a")
+            node.ledger.commit()
+            node.ledger.claim()
+        assert isinstance(publisher.one(), Published)
+    fleet["b"].ledger.install(fleet["a"].ledger.machine, len(fleet.log.entries))
+
+
+@pytest.fixture
+def small_portions(monkeypatch: pytest.MonkeyPatch) -> None:
+    use_tiny_blocks(monkeypatch)
+    monkeypatch.setattr("wampha.routing.order.log_delivery._PORTION_EVENTS_MAX", 3)
+
+
+@pytest.mark.usefixtures("small_portions")
+def test_skipped_events_are_noted_in_portions_and_read_only_after_their_delivery(fleet: Fleet) -> None:
+    holder = fleet.open("b", "d", "dev.cmd")
+    taken = live_copies(holder)
+    fleet.run()
+    inboxes = fleet["b"].router.inboxes
+    skip(fleet, range(60))
+    skip(fleet, range(60, 120))  # before the first snapshot's events are delivered
+    for _ in range(12):
+        assert 0 < len(inboxes.queued) <= 12
+        assert holder.held.is_early(50)
+        fleet["b"].clock.run_iteration(0)
+        inboxes.ticked()
+    for _ in range(12):
+        fleet["b"].clock.run_iteration(0)
+    assert not holder.held.is_early(60)
+    assert holder.held.is_early(120)
+    fleet.run()
+    assert (taken, holder.texts(), holder.held.last) == ([], list(range(120)), 120)
+    assert not inboxes.queued
+    assert not inboxes._recoveries
+
+
+@pytest.mark.usefixtures("small_portions")
+@pytest.mark.parametrize("queues", [True, False])
+def test_the_filters_of_the_snapshot_decide_which_skipped_events_a_holder_takes(fleet: Fleet, queues: bool) -> None:
+    fleet.open("a", "other", "dev.cmd").leave()
+    holder = fleet.open("b", "d", Filter("dev.cmd", queues=queues), Filter("dev.#", "workers"))
+    taken = live_copies(holder)
+    fleet.run()
+    skip(fleet, range(60))
+    table = fleet["b"].router.inboxes.table("realm1")
+    assert table is not None
+    table.apply(Listen("realm1", "d", holder.held.session.id, (Filter("dev.cmd", queues=not queues),)), InboxChanges())
+    assert len(taken) < 10
+    fleet.run()
+    assert taken == ([] if queues else list(range(60)))
+
+
+def test_a_member_takes_no_skipped_event_that_its_group_has_queued(fleet: Fleet) -> None:
+    holder = fleet.open("b", "d", JOBS)
+    taken = live_copies(holder, JOBS)
+    fleet.run()
+    skip(fleet, range(3), "jobs.mail")
+    fleet.run()
+    assert (taken, holder.texts(JOBS)) == ([], [0, 1])
+
+
+@pytest.mark.usefixtures("small_portions")
+def test_a_reset_ends_the_recovery_of_skipped_events(fleet: Fleet) -> None:
+    live_copies(fleet.open("b", "d", "dev.cmd"))
+    fleet.run()
+    skip(fleet, range(60))
+    fleet["b"].router.fenced("a test")
+    inboxes = fleet["b"].router.inboxes
+    assert not inboxes._recoveries
+    inboxes.adopt_tables()
+    assert inboxes.index == fleet["b"].ledger.applied
 
 
 def test_another_user_gets_neither_the_inbox_nor_its_events(fleet: Fleet) -> None:

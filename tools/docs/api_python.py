@@ -99,7 +99,8 @@ def _class_declaration(item: griffe.Class, name: str) -> str:
     title = f"class {name}({bases})" if bases else f"class {name}"
     if "dataclass" in item.labels or bases == "NamedTuple":
         decorators = [f"@{each.value}" for each in item.decorators]
-        fields = [f"    {_variable(each.name, each.annotation, each.value)}" for each in item.attributes.values()]
+        public = [each for each in item.attributes.values() if not each.name.startswith("_")]
+        fields = [f"    {_variable(each.name, each.annotation, each.value)}" for each in public]
         return "\n".join([*decorators, f"{title}:", *fields])
     if "__init__" in item.members:
         return _signature(name, item.parameters)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from copy import deepcopy
+from dataclasses import asdict
 from typing import Any
 
 from tests.support.nodes import ALL_RIGHTS, START_S, NodeProcess
@@ -26,6 +28,8 @@ async def check(url: str) -> None:
         async with Client([url], realm="realm1", authid="ann", ticket="any", authextra={"room": 7}) as user:
             session = await user.ready()
             assert session.extra == {"room": 8}
+            assert list(asdict(session)) == list(vars(session)) == ["id", "authid", "authrole", "url", "node"]
+            assert deepcopy(session) == session
             assert await user.call("com.example.who") == session.id
             await user.publish("com.example.news")
             assert (await asyncio.wait_for(events.get(), START_S)).publisher_session == session.id

@@ -18,7 +18,7 @@ DIRECTED = "move-ignores-the-log"  # few seeds notice this mutant, so it has its
 FIRST_SEEDS = {  # 0 for the others
     "retained-event-is-repeated": 1,
     "snapshot-delivers-nothing": 3,
-    "snapshot-disconnects-nobody": 3,
+    "snapshot-disconnects-nobody": 5,
 }
 
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from itertools import accumulate, compress
+from itertools import accumulate, compress, repeat
+from operator import add
 from typing import Final, cast
 
 import msgspec
@@ -18,6 +19,8 @@ _REMAINS_BYTES: Final = 2000  # a block copies its rows if removed ones take thi
 _MARK_HEAD_BYTES: Final = (
     10  # up to an id's end; Python rules that out up to three times as fast as an id with its topic
 )
+_SCANNED_BYTES: Final = 400  # of an average row; in longer ones, it is faster to search only the beginning of each
+_ROW_HEAD_BYTES: Final = 19  # at most this many precede the `KeptEvent` in a row
 _NO_NUMBERS: Final = array("q")  # all blocks share it, so it must stay empty
 
 _encode: Final = msgspec.msgpack.Encoder().encode
@@ -79,13 +82,23 @@ class Block(msgspec.Struct, eq=False, gc=False):
         place = bisect_left(self.ids, event_id)
         return place if place < len(self.ids) and self.ids[place] == event_id else None
 
-    def has_bytes(self, mark: bytes) -> bool:
+    def _has_bytes(self, mark: bytes) -> bool:
         """Return True if a row may contain `mark`."""
         return self.used > 0 and self.data.find(mark[:_MARK_HEAD_BYTES]) >= 0 and mark in self.data
 
+    def may_have(self, publication: int, mark: bytes) -> bool:
+        """Return False if no event has a publication id. `mark` is the beginning of such an event's `KeptEvent`."""
+        events = [stored.event for stored in self.objects if stored is not None]  # two short loops are faster than one
+        if publication in [event.publication for event in events]:
+            return True
+        if self.used <= _SCANNED_BYTES * len(self.ids):
+            return self._has_bytes(mark)
+        ends = map(add, self.starts, repeat(_ROW_HEAD_BYTES + len(mark)))
+        return max(map(self.data.find, repeat(mark), self.starts, ends)) >= 0
+
     def search(self, mark: bytes) -> list[tuple[int, StoredEvent]]:
         """Return the ids and events of all objects, and of the rows that contain `mark`. Decode no other row."""
-        if not self.has_bytes(mark):
+        if not self._has_bytes(mark):
             if not self.objects:
                 return []
             return list(compress(zip(self.ids, cast("list[StoredEvent]", self.objects), strict=False), self.objects))

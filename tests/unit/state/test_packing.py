@@ -454,6 +454,15 @@ def test_searches_decode_only_the_events_that_may_match(monkeypatch: pytest.Monk
     assert len(decoded) == 3
 
 
+@pytest.mark.parametrize("size", [100, 900, 2000])
+def test_an_event_of_any_size_is_found_by_its_id(size: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    use_tiny_blocks(monkeypatch)
+    events = [StoredEvent(2**40, 300 + number, event(number, size=size)) for number in range(20)]
+    own = History()
+    own.load(events, (), None)
+    assert [own.events.newest_with(event(number).publication, "t") for number in range(21)] == [*events, None]
+
+
 def test_a_search_for_a_short_id_ignores_longer_ids_with_the_same_end(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(event_block, "_decode", None)
     events = filled(plain, 1000).machine.tables.kept.archives[REALM].histories["prefix", ""].events

@@ -238,7 +238,7 @@ def test_a_job_keeps_its_key_when_it_gets_a_note():
     ledger.propose(MoveJobs(ledger.incarnation, "app", "mail", JOBS, JOBS, (row,)), lambda _: None)
     world.cluster.settle()
     assert [each.key for each in jobs.events] == list(keys)[::-1]
-    assert {key: jobs.keys.get(key) for key in keys} == keys
+    assert {key: jobs.events.publication_with(key) for key in keys} == keys
 
 
 def test_a_node_without_a_successor_starts_no_job_while_it_writes_notes():

@@ -267,7 +267,8 @@ ENTRIES: Final = (
         former="Voters with new or damaged disks wait only a minute for a missing voter. Acknowledged events that "
         "only that voter has are [then lost](exceptions.md#exceptions-to-g7).",
         price="A new cluster must start with a voter missing. Or the data directories are temporary, and service "
-        "matters more than stored data: with one dead voter and one empty or full disk, the cluster waits for you.",
+        "matters more than stored data: with one dead voter and one empty or full disk, the cluster waits for you. "
+        "A hanging or read-only disk counts like a dead voter.",
     ),
 )
 

@@ -120,6 +120,17 @@ def test_stopped_node_fails_the_status_at_once_and_is_a_problem_if_it_stays_away
 
 
 @pytest.mark.slow
+def test_voter_that_starts_without_a_majority_records_the_outage(site: Monitored) -> None:
+    for name in site.hosts:
+        site.kill(name)
+    site.start("v0")
+    site.run(8)
+    assert site.past("problems") == [], "its links may not be up yet"
+    site.run(22)
+    assert any("has no quorum" in message for message in site.past("problems"))
+
+
+@pytest.mark.slow
 def test_crash_soon_after_a_restart_is_a_problem(site: Monitored) -> None:
     site.stop_cleanly("v1")
     site.start("v1")

@@ -26,12 +26,19 @@ def joining_nodes(status: ClusterReport) -> set[str]:
     return linked_nodes(status).intersection(absent_nodes(status)).difference(status.get("missing", ()))
 
 
+def lacks_majority(status: ClusterReport) -> bool:
+    """Return True if too many voters are unreachable for a quorum."""
+    voters = status.get("voters", ())
+    missing = unreachable_nodes(status).intersection(voters)
+    return bool(voters) and len(missing) >= len(voters) - len(voters) // 2
+
+
 def no_quorum_reason(status: ClusterReport) -> str | None:
     """Return a message if the status shows too many voters down for a quorum, or no leader. Otherwise None."""
     voters = status.get("voters", ())
     down = unreachable_nodes(status)
     missing = [voter for voter in voters if voter in down]
-    if voters and len(missing) >= len(voters) - len(voters) // 2:
+    if lacks_majority(status):
         return f"{len(missing)} of {len(voters)} voters are missing: the cluster has no quorum until a majority is back"
     if status.get("cluster") and not status.get("leader"):
         needed = f"; the election may need {' and '.join(missing)}" if missing else ""

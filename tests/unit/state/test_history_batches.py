@@ -57,6 +57,14 @@ def test_adding_events_together_equals_adding_each(seed: int, monkeypatch: pytes
         assert contents(together) == contents(each)
 
 
+def test_a_batch_applies_a_lowered_topic_limit() -> None:
+    events = [StoredEvent(index, 0, KeptEvent(index, "a", 0, 1, False, b"", b"", 0, 1, b"")) for index in range(20)]
+    history = History()
+    history.add_all(events[:10], ExtendedHistorySpec("prefix", "", 100, 10**6, False, 10))
+    history.add_all(events[10:], ExtendedHistorySpec("prefix", "", 100, 10**6, False, 3))
+    assert list(history.events) == events[-3:]
+
+
 @pytest.mark.parametrize("seed", range(10))
 def test_restoring_events_together_equals_restoring_each(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     use_tiny_blocks(monkeypatch, 2 + seed)

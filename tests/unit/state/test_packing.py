@@ -6,6 +6,7 @@ import gc
 import random
 import sys
 import tracemalloc
+from array import array
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from itertools import islice
@@ -280,6 +281,15 @@ def test_only_events_up_to_a_kilobyte_are_packed(specs: Any, batch: int, monkeyp
         assert [number for number in range(8) if b"<%d>" % number in data] == [0, 2, 4, 6]
 
 
+@pytest.mark.parametrize("removed", [[1], [1, 2], [1, 3]])
+def test_a_removal_leaves_each_pin_with_its_event(removed: list[int]) -> None:
+    events = [StoredEvent(number, 0, event(number)) for number in range(8)]
+    block = event_block.Block(array("q", range(8)), list(events), pins=0b0100011)
+    block.remove(removed)
+    block.pack()
+    assert list(filter(None, block.objects)) == [events[0], events[5]]
+
+
 def test_a_node_trims_its_heap_while_shared_events_replace_packed_ones(monkeypatch: pytest.MonkeyPatch) -> None:
     trims = []
     monkeypatch.setattr(DISPOSAL, "trim_heap", lambda: trims.append(1))
@@ -400,7 +410,7 @@ def test_topics_with_one_event_give_the_garbage_collector_no_work() -> None:
 @pytest.mark.parametrize("key_count", [2, 60])
 def test_keys_are_found_like_in_a_dictionary(key_count: int, collides: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     use_tiny_blocks(monkeypatch)
-    monkeypatch.setattr(history, "_LOADED_MIN", 0)
+    monkeypatch.setattr(history, "_BATCH_MIN", 0)
     if collides:  # each entry then has the hash's bytes also within its id
         monkeypatch.setattr(key_index, "hash", lambda _: 0, raising=False)
     chance = random.Random(1)

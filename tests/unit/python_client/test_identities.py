@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 from typing import Any
 
+import msgspec
 import pytest
 
 from tests.support.wampclient import EVENT, HELLO, INVOCATION, REGISTER, SUBSCRIBE
 from tests.unit.python_client.network import POSITION, Network
-from wampha_client import Call, Event
+from wampha_client import Call, Event, Session
 from wampha_client.twisted import Client
 
 
@@ -42,6 +43,18 @@ def test_a_session_has_the_extra_of_its_welcome_but_does_not_print_it(network: N
     assert list(asdict(network.client.session)) == ["id", "authid", "authrole", "url", "node"]
     network.fail_over(line)
     assert network.client.session.extra == {}
+
+
+def test_a_program_can_decode_a_session_and_add_fields_to_it() -> None:
+    session = Session(1, "ann", "user", "ws://a/", None)
+    decoded = msgspec.json.decode(msgspec.json.encode(session), type=Session)
+    assert (decoded, decoded.extra) == (session, {})
+
+    @dataclass(frozen=True)
+    class Login(Session):
+        tenant: str
+
+    assert Login(1, "ann", "user", "ws://a/", None, "blue").tenant == "blue"
 
 
 def test_each_login_sends_the_authextra_that_the_client_was_given(network: Network) -> None:

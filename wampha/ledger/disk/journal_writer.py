@@ -238,7 +238,7 @@ class JournalWriter:
                     directory.open(INCOMPLETE, "wb").close()
                 except OSError:
                     directory.rename(VOTER_FILE, INCOMPLETE)
-                directory.sync_names()
+            directory.sync_names()  # also for an existing mark, whose first sync may have failed
             self._is_failure_hidden = False
 
     def _remove(self, name: str, _: _Data) -> None:

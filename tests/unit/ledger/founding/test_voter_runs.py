@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Iterator
 from pathlib import Path
 from types import SimpleNamespace
@@ -13,7 +14,8 @@ from msgspec.structs import replace
 
 from tests.simulation.clock import VirtualClock
 from tests.unit.ledger.harness import VOTERS, make_context
-from tests.unit.ledger.storing import Voter
+from tests.unit.ledger.storing import Voter, soon
+from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.voter_files import VoterRecord
 from wampha.ledger.founding.voter_reports import VoterReports
 from wampha.ledger.founding.voter_runs import VoterRuns
@@ -164,6 +166,24 @@ def test_a_journal_shows_no_queued_change_as_stored(voter: Voter, monkeypatch: p
             assert journal.stored_voter.runs == {"a": 1}
         writer.recorded = writer.submitted
         assert journal.stored_voter.runs == {"a": 3}
+
+
+def test_a_failed_write_counts_only_once_its_mark_is_synced(voter: Voter, monkeypatch: pytest.MonkeyPatch) -> None:
+    journal = voter.journal
+
+    def stored_after_change(number: int) -> dict[str, int]:
+        journal.change_voter(runs={"a": number})
+        soon(lambda: journal._writer.is_idle)
+        return journal.stored_voter.runs
+
+    assert stored_after_change(1) == {"a": 1}
+    broken = Mock(side_effect=OSError(errno.EIO, "Input/output error"))
+    monkeypatch.setattr(DataDirectory, "sync", broken)
+    with monkeypatch.context() as patch:
+        patch.setattr(DataDirectory, "sync_names", broken)
+        assert stored_after_change(2) == {"a": 1}
+        assert stored_after_change(3) == {"a": 1}, "the mark exists, but a power failure would remove it"
+    assert stored_after_change(4) == {"a": 4}
 
 
 def test_a_journal_has_all_data_only_of_its_own_tables_and_without_a_gap(voter: Voter) -> None:

@@ -37,7 +37,7 @@ NUMBER_BYTES: Final = 8  # of a log index or a generation
 
 _FRAME_MAX: Final = 16 * MIB  # far above the largest snapshot piece; a longer frame means damage
 _TORN_BYTES: Final = 1 * MIB  # a power failure can leave this much garbage at the end of the file; more means damage
-_UNWRITTEN: Final = bytes(8)  # no command ends with so many zeros, because its payload is never its last field
+_UNWRITTEN: Final = bytes(8)  # a command ends with so many zeros only if a job's error text does
 _REPORTED_BYTES: Final = 50 * 10**6
 _KIND_AND_TIME: Final = struct.Struct(">BQ")
 _LENGTH_AND_CRC: Final = struct.Struct(">II")

@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.nodes import NodeProcess, client_settings
 from tests.support.ports import free_ports
-from tests.support.wampclient import CALL, INVOCATION, PUBLISH, PUBLISHED, WAIT_S, YIELD, Session
+from tests.support.wampclient import CALL, INVOCATION, PUBLISH, PUBLISHED, WAIT_S, YIELD, ConnectionEndedError, Session
 from wampha.cli.configure import certs
 
 CROWD = 5  # enough for a busy node, and two more sockets fit into the same poll
@@ -85,3 +85,5 @@ def test_a_result_that_the_node_reads_just_before_a_half_close_arrives(scene: Sc
             callee.connection.send([YIELD, invocation, {}, [5]])
             socket.socket.shutdown(caller.connection.socket, socket.SHUT_WR)  # TLS must stay readable
         assert caller.answer(request)[3] == [5]
+        with pytest.raises(ConnectionEndedError):
+            caller.connection.receive()

@@ -22,7 +22,7 @@ from wampha.ledger.disk import data_directory, forwarding_file, journal_writer
 from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.displacement import DELETED, TAKEN, UNMOUNTED
 from wampha.ledger.disk.journal_file import FILE
-from wampha.ledger.disk.rewrite_schedule import RETRY_S
+from wampha.ledger.disk.rewrite_schedule import RETRY_S, RewriteSchedule
 from wampha.ledger.disk.seal import LogEnd, Seal, take_seal
 from wampha.system.directories import Mount, make_directory, why_temporary
 
@@ -485,6 +485,14 @@ def test_a_new_parent_allows_only_one_extra_attempt(tmp_path: Path) -> None:
     node.retry()
     assert not node.problem()
     node.end()
+
+
+def test_the_extra_attempt_waits_for_a_long_queue() -> None:
+    writer = Mock(queued_bytes=1 << 30)
+    schedule = RewriteSchedule(writer, None)
+    assert not schedule.take_extra_attempt((1, 2))
+    writer.queued_bytes = 0
+    assert schedule.take_extra_attempt((1, 2))
 
 
 def test_a_move_before_the_first_check_is_not_taken_for_a_new_parent(tmp_path: Path) -> None:

@@ -11,8 +11,10 @@ import pytest
 
 from tests.simulation.file_site import FileSite
 from tests.simulation.fleet import PASSWORD, SHARED_LOGIN, Fleet
+from tests.simulation.nodes.disks import FastDirectory
 from tests.support.wampclient import CALL, INVOCATION, PUBLISH
 from wampha.cli.operate.status import lines, problems
+from wampha.config.schema import Settings
 
 
 def cause_ten_faults(fleet: Fleet) -> dict[str, str]:
@@ -128,6 +130,25 @@ def test_voter_that_starts_without_a_majority_records_the_outage(site: Monitored
     assert site.past("problems") == [], "its links may not be up yet"
     site.run(22)
     assert any("has no quorum" in message for message in site.past("problems"))
+
+
+class MonitoredWithDisks(Monitored):
+    def settings(self, name: str, certified: bool) -> Settings:
+        self._sections["node"] = {"name": name, "data_dir": str(self.data_dir(name))}
+        return super().settings(name, certified)
+
+
+@pytest.mark.slow
+def test_long_load_beside_a_majority_is_a_problem_only_after_two_minutes(monkeypatch: pytest.MonkeyPatch) -> None:
+    with closing(MonitoredWithDisks(3, monitoring={"endpoint": "tcp:9180"})) as site:
+        site.run(15)
+        site.stop_cleanly("v0")
+        monkeypatch.setattr(FastDirectory, "run", lambda *_: None)  # the load never ends
+        site.start("v0")
+        site.run(100)
+        assert site.past("problems") == []
+        site.run(40)
+        assert "v0: the client ports are not open" in site.past("problems")
 
 
 @pytest.mark.slow

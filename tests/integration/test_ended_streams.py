@@ -23,13 +23,15 @@ class Scene(NamedTuple):
     tls_port: int
     crowd: list[Session]
 
-    def join(self, *, with_tls: bool) -> Session:
+    def join(self, *, with_tls: bool, needs_alert: bool = False) -> Session:
         port = self.tls_port if with_tls else self.node.port
         connected = socket.create_connection(("127.0.0.1", port), WAIT_S)
         if with_tls:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE
+            if needs_alert:
+                context.options &= ~ssl.OP_IGNORE_UNEXPECTED_EOF
             connected = context.wrap_socket(connected)
         session = Session(port, connected=connected)
         for _ in range(3):  # nothing is shared beside a new connection
@@ -63,7 +65,7 @@ def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
 
 
 def test_a_request_in_one_read_with_the_closing_alert_of_tls_is_answered(scene: Scene) -> None:
-    with scene.join(with_tls=True) as publisher:
+    with scene.join(with_tls=True, needs_alert=True) as publisher:
         secured: Any = publisher.connection.socket
         with scene.busy():
             request = publisher.start(PUBLISH, {"acknowledge": True}, "com.example.reading")
@@ -71,6 +73,8 @@ def test_a_request_in_one_read_with_the_closing_alert_of_tls_is_answered(scene: 
             with suppress(ssl.SSLWantReadError):
                 secured.unwrap()
         assert publisher.answer(request)[0] == PUBLISHED
+        secured.settimeout(WAIT_S)
+        secured.unwrap()  # raises unless the node sends its own alert
 
 
 @pytest.mark.parametrize("with_tls", [False, True])

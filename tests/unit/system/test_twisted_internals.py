@@ -8,6 +8,7 @@ import tracemalloc
 from collections.abc import Callable, Iterator
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from twisted.internet import main, tcp
@@ -16,7 +17,13 @@ from twisted.internet.error import ConnectionDone
 from twisted.internet.task import Clock
 from twisted.logger import globalLogPublisher
 
-from wampha.system.twisted_internals import call_soon, share_read_buffer, skip_cancelled_timers, use_fast_polling
+from wampha.system.twisted_internals import (
+    call_soon,
+    report_half_closes,
+    share_read_buffer,
+    skip_cancelled_timers,
+    use_fast_polling,
+)
 
 
 class Reader:
@@ -191,6 +198,16 @@ def test_another_reactor_is_left_alone() -> None:
     other = object()
     assert not use_fast_polling(other)
     assert not skip_cancelled_timers(other)
+
+
+@pytest.mark.parametrize("producer", [None, object()], ids=["no producer", "another producer"])
+def test_a_half_close_closes_a_connection_without_an_outbox(monkeypatch: pytest.MonkeyPatch, producer: object) -> None:
+    close = Mock()
+    monkeypatch.setattr(tcp.Connection, "readConnectionLost", close)
+    report_half_closes()
+    transport = SimpleNamespace(producer=producer)
+    tcp.Connection.readConnectionLost(transport, main.CONNECTION_DONE)
+    close.assert_called_once_with(transport, main.CONNECTION_DONE)
 
 
 @pytest.mark.parametrize(("is_reset", "end"), [(False, main.CONNECTION_DONE), (True, main.CONNECTION_LOST)])

@@ -14,7 +14,7 @@ from typing import Final
 import msgspec
 
 from wampha.names.filters import FilterIndex
-from wampha.state.inbox_table import InboxTable
+from wampha.state.inbox_table import Inbox, InboxTable
 from wampha.state.stored_event import StoredEvent
 
 Queued = dict[int, tuple[Container[str], int]]  # publication id -> the names of its inboxes, and its serial
@@ -26,10 +26,20 @@ class _FormerFilters:
     def __init__(self, table: InboxTable) -> None:
         filters = map(attrgetter("filters"), table.inboxes.values())
         self._filters: Final = dict(zip(table.inboxes, filters, strict=True))  # by the inbox's name
-        self._indexes: Final[dict[str, FilterIndex[str, None]]] = {}  # name -> its filters, built at the first use
+        self._indexes: Final[dict[str, FilterIndex[str, None]]] = {}  # name -> its former filters, if they have changed
+        self._inboxes: Final = table.inboxes  # both follow the table's changes
+        self._index: Final = table.index
+
+    def targets(self, topic: str) -> _Targets:
+        return _Targets(self, topic, self._index.match(topic))
+
+    def has_unchanged(self, name: str) -> bool:
+        """Return True if an inbox or group has had the same filters since the snapshot."""
+        inbox = self._inboxes.get(name)
+        return inbox is not None and inbox.filters is self._filters.get(name)
 
     def queues(self, name: str, topic: str) -> bool:
-        """Return True if an inbox or group had a filter that queues this topic."""
+        """Return True if an inbox or group had a filter that queues this topic. The first call builds an index."""
         index = self._indexes.get(name)
         if index is None:
             index = self._indexes[name] = FilterIndex()
@@ -44,9 +54,13 @@ class _Targets(msgspec.Struct, gc=False):
 
     filters: _FormerFilters
     topic: str
+    matching: list[dict[str, Inbox]]  # the members of the table's filters that match the topic
 
-    def __contains__(self, name: object) -> bool:
-        return self.filters.queues(str(name), self.topic)
+    def __contains__(self, key: object) -> bool:
+        name = str(key)
+        if self.filters.has_unchanged(name):  # an index for each holder would block a node with many devices
+            return any(name in members for members in self.matching)
+        return self.filters.queues(name, self.topic)
 
 
 class Recovery:
@@ -62,7 +76,7 @@ class Recovery:
     def events(self) -> Iterator[StoredEvent]:
         """Yield the events for the delivery. The tables may change meanwhile."""
         for serial, stored in self._skipped:
-            self._queued[stored.event.publication] = (_Targets(self._filters, stored.event.topic), serial)
+            self._queued[stored.event.publication] = (self._filters.targets(stored.event.topic), serial)
             self._noted.append(stored)
             yield stored
 

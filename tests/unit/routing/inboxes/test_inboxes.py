@@ -249,6 +249,32 @@ def test_the_filters_of_the_snapshot_decide_which_skipped_events_a_holder_takes(
     assert taken == ([] if queues else list(range(60)))
 
 
+@pytest.mark.usefixtures("small_portions")
+def test_a_holder_with_unchanged_filters_needs_no_index_of_its_own_for_skipped_events(fleet: Fleet) -> None:
+    """Building one for each of 10,000 devices takes 0.1 s."""
+    fleet.open("a", "other", "dev.#").leave()
+    taken = [live_copies(fleet.open("b", name, f"dev.{name}.#")) for name in ("cmd", "status")]
+    fleet.run()
+    skip(fleet, range(60))
+    (recovery,) = fleet["b"].router.inboxes._recoveries
+    fleet.run()
+    assert taken == [[], list(range(60))]
+    assert not recovery._filters._indexes
+
+
+@pytest.mark.usefixtures("small_portions")
+def test_a_holder_takes_no_skipped_event_of_its_inbox_after_the_next_snapshot_has_freed_the_table(fleet: Fleet) -> None:
+    taken = live_copies(fleet.open("b", "d", "dev.cmd"))
+    fleet.run()
+    skip(fleet, range(60))
+    former = fleet["b"].router.inboxes.table("realm1")
+    assert former is not None
+    skip(fleet, range(60, 70))
+    former.inboxes.clear()  # as `DeferredCleanup` does with a large one
+    fleet.run()
+    assert taken == []
+
+
 def test_a_member_takes_no_skipped_event_that_its_group_has_queued(fleet: Fleet) -> None:
     holder = fleet.open("b", "d", JOBS)
     taken = live_copies(holder, JOBS)
@@ -266,6 +292,7 @@ def test_a_reset_ends_the_recovery_of_skipped_events(fleet: Fleet) -> None:
     fleet["b"].router.fenced("a test")
     inboxes = fleet["b"].router.inboxes
     assert not inboxes._recoveries
+    assert not fleet["b"].router._order.log_delivery._unread
     inboxes.adopt_tables()
     assert inboxes.index == fleet["b"].ledger.applied
 

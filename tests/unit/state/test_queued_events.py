@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections import Counter
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -65,6 +66,7 @@ def test_events_behave_like_a_dictionary_with_counts(seed: int, monkeypatch: pyt
         for each, stored in expected.items():
             assert (events[each], events.weight_of(each)) == (stored, weight(stored.event))
             assert events.copies_of(each) == copies[each]
+        assert [events.get(each) for each in range(serial + 2)] == [expected.get(each) for each in range(serial + 2)]
         counted = {each for each in expected if copies[each] > 1 or each in events._recent}
         assert events._copies.keys() == events._weights.keys() == counted
         assert events._shared.keys() <= events._recent.keys()
@@ -102,3 +104,9 @@ def test_the_counts_of_broadcasts_are_freed_in_steps() -> None:
         return len(list(disposal.steps()))
 
     assert steps(filled(5000, copies=2)) == steps(filled(5000)) + 2 * 4  # each dictionary frees 1,000 items in a step
+
+
+def test_recent_events_are_freed_in_steps() -> None:
+    disposal = Mock()
+    filled(1).dispose(disposal)
+    disposal.add.assert_any_call({0: stored_at(0)})

@@ -65,6 +65,17 @@ def test_a_batch_applies_a_lowered_topic_limit() -> None:
     assert list(history.events) == events[-3:]
 
 
+@pytest.mark.parametrize("lowered", [{"events_max": 20}, {"bytes_max": 20 * 301}])
+def test_a_batch_applies_a_much_lower_limit_in_steps(lowered: dict[str, int]) -> None:
+    """All releases must drop the same number of events for each log entry."""
+    spec = ExtendedHistorySpec("prefix", "", 10**6, 10**9)
+    event = KeptEvent(1, "a", 0, 1, False, b"", b"", 0, 1, b"")
+    history = History()
+    history.add_all([StoredEvent(1, place, event) for place in range(3000)], spec)
+    history.add_all([StoredEvent(2, place, event) for place in range(10)], msgspec.structs.replace(spec, **lowered))
+    assert history.dropped == 2000 + 10 * 9
+
+
 @pytest.mark.parametrize("seed", range(10))
 def test_restoring_events_together_equals_restoring_each(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     use_tiny_blocks(monkeypatch, 2 + seed)

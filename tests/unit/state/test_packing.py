@@ -267,6 +267,23 @@ def test_an_event_of_several_stores_stays_one_object_beside_packed_ones(
     check(machine.tables)
 
 
+def test_a_history_shares_the_events_of_one_that_ends_in_the_same_piece(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(snapshot, "_ROWS_MAX", 90)
+    log = filled(plain, 0)
+    write(log, *map(SHARING["two histories"], range(5)))
+    write(log, *(EventToStore(REALM, event(number, "other"), False, (ALL,)) for number in range(5, 100)))
+    first, second = restored(log.machine.snapshot()).tables.kept.archives[REALM].histories.values()
+    assert list(map(id, second.events)) == list(map(id, islice(first.events, 5)))
+
+
+def test_a_copy_leaves_a_former_block_packed_if_most_of_its_events_have_left() -> None:
+    events = [StoredEvent(number, 0, event(number)) for number in range(400)]
+    former = History()
+    former.load(events, (), None)
+    History().load(events[100:], (), former)
+    assert not former.events.portions()[0].objects
+
+
 @pytest.mark.parametrize("batch", [1, 20])
 @pytest.mark.parametrize("specs", [(), (ALL,)])
 def test_only_events_up_to_a_kilobyte_are_packed(specs: Any, batch: int, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -397,6 +414,26 @@ def test_deletions_in_the_middle_free_their_memory(kept_every: int, direction: i
     blocks = own.events.portions()
     assert len(blocks) <= 3 + len(own.events) // 32
     assert sum(len(block.data) for block in blocks) < 200 * len(own.events) + 2000
+
+
+def test_a_block_frees_the_rows_of_events_that_leave_together() -> None:
+    own = History()
+    own.load([StoredEvent(number, 0, event(number)) for number in range(400)], (), None)
+    own.events.remove_oldest(60)
+    assert b"<0>" not in own.events.portions()[0].data
+
+
+def test_blocks_that_lost_most_events_before_their_packing_are_joined(monkeypatch: pytest.MonkeyPatch) -> None:
+    use_tiny_blocks(monkeypatch, 8)
+    events = [StoredEvent(number, 0, event(number)) for number in range(160)]
+    own = History()
+    for start in range(0, len(events), 8):
+        own.load(events[start : start + 8], (), None)
+        for stored in events[max(0, start - 7) : start]:
+            own.drop(stored)
+    *packed, _, _ = own.events.portions()
+    assert [len(block) for block in packed] == [4, 4, 4, 4, 2]
+    assert not any(block.objects for block in packed)
 
 
 def test_topics_with_one_event_give_the_garbage_collector_no_work() -> None:

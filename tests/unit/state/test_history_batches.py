@@ -24,6 +24,7 @@ def contents(history: History) -> list[Any]:
     topics = {topic: (list(history.of_topic(topic)), history.count_of(topic)) for topic in history.topics}
     assert all(history.events.portions())
     keys = [history.events.publication_with(b"%d" % index) for index in range(30)]
+    assert history.large_bytes == sum(weight(stored.event) for stored in history.large)
     names = history.matching_topics("prefix", "", 100)
     counts = history.events.size, history.bytes, history.large_bytes, history.dropped, history.topic_cuts
     return [list(history.events), counts, topics, names, keys, list(history.large), losses]

@@ -332,6 +332,12 @@ def test_an_empty_history_has_no_events_between_two_places() -> None:
     assert not list(History().events.between(FIRST, LAST))
 
 
+def test_an_event_above_the_limit_leaves_no_empty_history() -> None:
+    log = filled(plain, 0)
+    write(log, EventToStore(REALM, event(1), False, (HistorySpec("prefix", "", 10, 100),)))
+    assert REALM not in log.machine.tables.kept.archives
+
+
 def test_the_newest_stored_event_may_be_a_queued_one() -> None:
     log = filled(posted, 300)
     assert newest_event_index(log.machine.tables) == log.index
@@ -476,6 +482,15 @@ def test_a_repeated_key_cannot_fill_its_bucket() -> None:
         own.load([StoredEvent(index, place, event(100 * index + place), b"k") for place in range(100)], (), None)
     assert own.events.publication_with(b"k") == event(1999).publication
     assert own.events.key_count <= 256
+
+
+def test_a_grown_key_index_has_each_entry_once() -> None:
+    index = key_index.KeyIndex()
+    for number in range(1000):
+        index.add_all([StoredEvent(number, 0, event(number), b"%d" % number)], [number])
+    buckets = {id(bucket): bucket for bucket in index._slots}  # several slots may have the same one
+    assert len(buckets) > 1
+    assert sum(map(len, buckets.values())) == 12 * 1000
 
 
 def test_a_key_leaves_the_dictionary_when_its_event_is_packed(monkeypatch: pytest.MonkeyPatch) -> None:

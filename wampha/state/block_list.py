@@ -63,7 +63,7 @@ class BlockList:
         return self._blocks[:]
 
     def copied_portions(self) -> list[Block]:
-        """Return the events like `portions`, but unaffected by later changes. The copy takes 20 bytes for each."""
+        """Return the events like `portions`, but unaffected by later changes."""
         return [block.copy() for block in self._blocks]
 
     def copied_after(self, event_id: int) -> Iterator[StoredEvent]:

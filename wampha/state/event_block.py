@@ -16,9 +16,7 @@ from wampha.state.stored_event import OVERHEAD_BYTES, Order, StoredEvent, order_
 
 PACKED_BYTES_MAX = OVERHEAD_BYTES + 1024  # the weight of an event; packing a heavier one would save little
 _REMAINS_BYTES: Final = 2000  # a block copies its rows if removed ones take this much, plus an eighth of the others
-_MARK_HEAD_BYTES: Final = (
-    10  # up to an id's end; Python rules that out up to three times as fast as an id with its topic
-)
+_MARK_HEAD_BYTES: Final = 10  # up to an id's end; ruling that out is up to three times as fast as with the topic
 _SCANNED_BYTES: Final = 400  # of an average row; in longer ones, it is faster to search only the beginning of each
 _ROW_HEAD_BYTES: Final = 19  # at most this many precede the `KeptEvent` in a row
 _NO_NUMBERS: Final = array("q")  # all blocks share it, so it must stay empty
@@ -57,6 +55,7 @@ class Block(msgspec.Struct, eq=False, gc=False):
     data: bytes = b""  # the rows, and remains of removed ones; copies of the block share it
     used: int = 0  # the sum of `lengths`
     is_open: bool = True
+    is_lent: bool = False  # a copy shares the sequences, so replace them before a change; only in a closed block
     # Bit n is set if the event at place n will stay an object, because it is heavy or another store has it too.
     pins: int = 0  # always 0 in a closed block
 
@@ -120,11 +119,25 @@ class Block(msgspec.Struct, eq=False, gc=False):
 
     def copy(self, start: int = 0, end: int | None = None) -> Block:
         """Return some or all events for reading, without their pins and notes. No later change affects the copy."""
+        if not self.is_open and start == 0 and end is None:
+            return self._lend()
         places = slice(start, end)
         lengths = self.lengths[places]
         used = self.used if len(lengths) == len(self.lengths) else sum(lengths)
         starts = self.starts[places]
         return Block(self.ids[places], self.objects[places], starts=starts, lengths=lengths, data=self.data, used=used)
+
+    def _lend(self) -> Block:
+        """Return a copy that shares the sequences. A snapshot begins with a copy of all blocks, in one step."""
+        self.is_lent = True
+        return Block(self.ids, self.objects, starts=self.starts, lengths=self.lengths, data=self.data, used=self.used)
+
+    def _end_lending(self) -> None:
+        self.is_lent = False
+        self.ids = self.ids[:]
+        self.objects = self.objects[:]
+        self.starts = self.starts[:]
+        self.lengths = self.lengths[:]
 
     def _rows(self) -> list[bytes]:
         """Return the rows, with b"" for an object. The result is empty if `starts` is."""
@@ -175,6 +188,8 @@ class Block(msgspec.Struct, eq=False, gc=False):
 
     def remove(self, places: Sequence[int]) -> None:
         """Remove the events at these places, which must rise. Some events must stay."""
+        if self.is_lent:
+            self._end_lending()
         if len(places) > 1 and places[-1] - places[0] < len(places):
             self._remove_range(places[0], places[-1] + 1)
         else:
@@ -238,6 +253,8 @@ class Block(msgspec.Struct, eq=False, gc=False):
         return objects
 
     def _unpack(self, place: int, stored: StoredEvent) -> None:
+        if self.is_lent:
+            self._end_lending()
         self.objects = self.objects or [None] * len(self.ids)
         self.objects[place] = stored
         self.used -= self.lengths[place]

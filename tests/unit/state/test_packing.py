@@ -298,6 +298,50 @@ def test_only_events_up_to_a_kilobyte_are_packed(specs: Any, batch: int, monkeyp
         assert [number for number in range(8) if b"<%d>" % number in data] == [0, 2, 4, 6]
 
 
+@pytest.mark.parametrize("request_of", [plain, job, posted])
+def test_a_copy_of_a_store_copies_nothing_for_each_event(request_of: Callable[[int], Any]) -> None:
+    count = 10_000
+    store = max(stores_of(filled(request_of, count).machine.tables), key=len)
+    assert allocated(store.copied_portions)[0] < 3 * count
+
+
+BLOCK_CHANGES: dict[str, Callable[[event_block.Block], object]] = {
+    "one leaves": lambda block: block.remove([2]),
+    "several leave": lambda block: block.remove([0, 1, 2]),
+    "one is shared": lambda block: block.share([(2, block[2])]),
+}
+
+
+@pytest.mark.parametrize("pins", [0, 0b10])
+@pytest.mark.parametrize("is_packed", [False, True])
+@pytest.mark.parametrize("change", BLOCK_CHANGES)
+def test_a_copy_of_a_block_outlasts_its_changes(change: str, is_packed: bool, pins: int) -> None:
+    events = [StoredEvent(number, 0, event(number)) for number in range(8)]
+    block = event_block.Block(array("q", range(8)), list(events), pins=pins)
+    if is_packed:
+        block.pack()
+    copy = block.copy()
+    BLOCK_CHANGES[change](block)
+    assert list(copy.ids) == list(range(8))
+    assert list(copy) == events
+    assert msgspec.msgpack.encode(list(copy.encodable())) == msgspec.msgpack.encode(events)
+
+
+def test_a_packed_block_is_copied_in_parts() -> None:
+    events = [StoredEvent(number, 0, event(number)) for number in range(8)]
+    block = event_block.Block(array("q", range(8)), list(events))
+    block.pack()
+    assert list(block.copy(0, 3)) == events[:3]
+    assert list(block.copy(3)) == events[3:]
+
+
+def test_a_copy_of_an_open_block_does_not_grow() -> None:
+    block = event_block.Block(array("q", [0]), [StoredEvent(0, 0, event(0))])
+    copy = block.copy()
+    block.ids.append(1)
+    assert list(copy.ids) == [0]
+
+
 @pytest.mark.parametrize("removed", [[1], [1, 2], [1, 3]])
 def test_a_removal_leaves_each_pin_with_its_event(removed: list[int]) -> None:
     events = [StoredEvent(number, 0, event(number)) for number in range(8)]

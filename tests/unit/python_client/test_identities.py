@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import asdict, dataclass
+from threading import Lock
 from typing import Any
 
 import msgspec
@@ -55,6 +56,14 @@ def test_a_program_can_decode_a_session_and_add_fields_to_it() -> None:
         tenant: str
 
     assert Login(1, "ann", "user", "ws://a/", None, "blue").tenant == "blue"
+
+
+def test_printing_a_session_copies_none_of_its_fields() -> None:
+    @dataclass(frozen=True, repr=False)
+    class Login(Session):
+        lock: object
+
+    assert "authid='ann'" in repr(Login(1, "ann", "user", "ws://a/", None, Lock()))
 
 
 def test_each_login_sends_the_authextra_that_the_client_was_given(network: Network) -> None:

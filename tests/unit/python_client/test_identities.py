@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict, dataclass
+import copy
+import pickle
+import weakref
+from dataclasses import asdict, dataclass, replace
 from threading import Lock
 from typing import Any
 
@@ -12,6 +15,7 @@ import pytest
 from tests.support.wampclient import EVENT, HELLO, INVOCATION, REGISTER, SUBSCRIBE
 from tests.unit.python_client.network import POSITION, Network
 from wampha_client import Call, Event, Session
+from wampha_client._values import set_extra
 from wampha_client.twisted import Client
 
 
@@ -87,3 +91,83 @@ def test_authextra_cannot_replace_the_keys_of_a_login_method(network: Network) -
 def test_unusable_authextra_fails_at_once(authextra: Any, message: str) -> None:
     with pytest.raises(TypeError, match=message):
         Client(["ws://a/"], realm="realm1", authextra=authextra)
+
+
+LOGIN = (1, "ann", "user", "ws://a/", None)
+
+
+@dataclass(frozen=True)
+class RequiredExtra(Session):
+    extra: str
+    tenant: str
+
+
+@dataclass(frozen=True)
+class OptionalExtra(Session):
+    extra: str = "plain"
+    _extra: str = "private"
+
+
+class Tagged:
+    __slots__ = ("tag",)
+    extra = "inherited"
+
+
+def copies(session: Session) -> list[Session]:
+    return [copy.copy(session), copy.deepcopy(session), pickle.loads(pickle.dumps(session)), replace(session)]
+
+
+@pytest.mark.parametrize("kind", [RequiredExtra, OptionalExtra])
+def test_a_subclass_of_session_keeps_its_own_field_extra(kind: type[Session]) -> None:
+    session = kind(*LOGIN, "own", "blue")
+    for each in [session, *copies(session)]:
+        assert each.extra == "own"
+        assert list(vars(each).values()) == list(asdict(each).values()) == [*LOGIN, "own", "blue"]
+
+
+def test_a_subclass_of_session_decides_if_its_field_extra_is_required() -> None:
+    assert OptionalExtra(*LOGIN).extra == "plain"
+    with pytest.raises(TypeError, match="'extra'"):
+        RequiredExtra(*LOGIN, tenant="blue")
+
+
+def test_a_subclass_of_session_can_set_an_attribute_extra() -> None:
+    class Login(Session):
+        pass
+
+    login = Login(*LOGIN)
+    assert not hasattr(login, "extra")
+    login.extra = "own"
+    assert copy.copy(login).extra == "own"
+
+
+def test_a_subclass_of_session_can_inherit_slots_and_extra_from_another_base() -> None:
+    class Login(Session, Tagged):
+        pass
+
+    assert Login.extra == Login(*LOGIN).extra == "inherited"
+
+
+def test_only_the_original_session_has_the_extra_and_frees_it() -> None:
+    class Secrets(dict):
+        """A dict that a weak reference can follow."""
+
+    session = Session(*LOGIN)
+    set_extra(session, Secrets(key="secret"))
+    assert [each.extra for each in copies(session)] == [{}] * 4
+    secrets = weakref.ref(session.extra)
+    assert secrets() == {"key": "secret"}
+    del session
+    assert secrets() is None
+
+
+@pytest.mark.parametrize(
+    ("base", "values"),
+    [(Event, ("news", [], {}, None, None, None, False, {})), (Call, ("add", [], {}, None, None, {}, False))],
+)
+def test_a_session_id_does_not_shift_the_parameters_of_a_subclass(base: type, values: tuple[object, ...]) -> None:
+    @dataclass(frozen=True)
+    class Routed(base):
+        tenant: str = ""
+
+    assert Routed(*values, "blue").tenant == "blue"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from wampha.state import block_list, key_index, topic_index
+from wampha.state import block_list, key_index, queued_events, topic_index
 
 
 def use_tiny_blocks(monkeypatch: pytest.MonkeyPatch, events: int = 4) -> None:
@@ -12,3 +12,4 @@ def use_tiny_blocks(monkeypatch: pytest.MonkeyPatch, events: int = 4) -> None:
     monkeypatch.setattr(topic_index, "ARRAY_IDS_MAX", 5)
     monkeypatch.setattr(topic_index, "FEW_TOPICS", 2)
     monkeypatch.setattr(key_index, "BUCKET_KEYS", 2)
+    monkeypatch.setattr(queued_events, "REMOVED_MAX", 2)

@@ -89,9 +89,8 @@ def first_with_key(archive: Archive | None, request: ExtendedEventToStore) -> in
     return 0
 
 
-def stored_event(context: ApplyContext, index: int, place: int, request: ExtendedEventToStore) -> StoredEvent:
-    """Return the event to store. If it enters an ordered history, number it, and make that history record losses."""
-    kept = context.tables.kept
+def record_losses(kept: EventTable, request: ExtendedEventToStore) -> bool:
+    """Make the ordered histories of a request record their losses. Return True if it has any."""
     is_ordered = False
     for spec in request.specs:
         if spec.ordered:
@@ -101,12 +100,15 @@ def stored_event(context: ApplyContext, index: int, place: int, request: Extende
             if history.losses is None:
                 history.losses = Losses(spec.bytes_max, kept.ordering.floor, kept.ordering.floor)
             history.losses.bytes_max = spec.bytes_max
-    if not is_ordered:
-        return StoredEvent(index, place, request.event, request.key if is_job(request) else b"")
+    return is_ordered
+
+
+def numbered(index: int, place: int, request: ExtendedEventToStore) -> StoredEvent:
+    """Return the event to store in an ordered history."""
     position = position_at(index, place)
     details = details_with(request.event, PUBLICATION, position)
-    numbered = msgspec.structs.replace(request.event, publication=position, details=details)
-    return StoredEvent(index, place, numbered, request.key)
+    event = msgspec.structs.replace(request.event, publication=position, details=details)
+    return StoredEvent(index, place, event, request.key)
 
 
 def is_job(request: EventToStore) -> bool:
@@ -130,8 +132,7 @@ def expire(context: ApplyContext, request: Expire) -> None:
     if history is None:
         return
     expired = history.expired(request.before_ms, min(request.events_max, DROPS_MAX))
-    for stored in expired:
-        history.drop(stored)
+    history.drop_all(expired)
     context.unreported += len(expired)
     context.counters.add("history_events_expired", len(expired))
     context.tables.kept.drop_empty(request.realm)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from typing import ClassVar, Final
 
@@ -45,7 +45,7 @@ class BlockList:
     @property
     def saved_bytes(self) -> int:
         """An estimate of how much less than their weight the events take. It counts all older ones as packed."""
-        return _SAVED_BYTES * max(0, self.size - 2 * BLOCK_EVENTS)
+        return _SAVED_BYTES * max(0, len(self) - 2 * BLOCK_EVENTS)
 
     def get(self, event_id: int) -> StoredEvent | None:
         if not self._blocks:
@@ -150,6 +150,25 @@ class BlockList:
         block.pack()
 
     # ---- removing
+
+    def remove_all(self, ids: Iterable[int], is_erased: bool = False) -> None:
+        """Remove events, which must be in the list."""
+        for number, places in self._locate(sorted(ids)):
+            self._remove(number, places, is_erased)
+
+    def _locate(self, ids: list[int]) -> Iterator[tuple[int, Sequence[int]]]:
+        """Yield (block number, places) for present events with rising ids. The caller may remove them meanwhile."""
+        start = 0
+        while start < len(ids):
+            number = bisect_right(self._firsts, ids[start]) - 1
+            block = self._blocks[number]
+            end = start + 1
+            if end == len(ids) or ids[end] > block.ids[-1]:  # a queue's events are mostly far apart
+                yield number, (bisect_left(block.ids, ids[start]),)
+            else:
+                end = bisect_right(ids, block.ids[-1], end)
+                yield number, block.places_of(ids[start:end])
+            start = end
 
     def _remove(self, number: int, places: Sequence[int], is_erased: bool = False) -> None:
         """Remove the events at some rising places of a block. Of erased events, the block keeps no byte."""

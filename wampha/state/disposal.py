@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
+from threading import current_thread, main_thread
 from typing import Any, Final
 
 _STEP_ITEMS: Final = 1000  # freed per step, in about 0.5 ms
@@ -42,8 +43,8 @@ class DeferredCleanup:
             self.trim_heap()
 
     def run(self, sweep: Iterator[None]) -> None:
-        """Run steps that free rows which no reader can see any more."""
-        if self.is_enabled:
+        """Run steps that free rows which no reader can see any more. A thread that loads a journal runs its own."""
+        if self.is_enabled and current_thread() is main_thread():
             self._sweeps.append(sweep)
         else:
             deque(sweep, maxlen=0)

@@ -15,7 +15,7 @@ from wampha.state.disposal import DISPOSAL
 from wampha.state.stored_event import OVERHEAD_BYTES, Order, StoredEvent, order_of, weights
 
 PACKED_BYTES_MAX = OVERHEAD_BYTES + 1024  # the weight of an event; packing a heavier one would save little
-_REMAINS_BYTES: Final = 2000  # a block copies its rows if removed ones take this much, plus an eighth of the others
+_REMAINS_BYTES: Final = 2000  # a block copies its rows if removed ones take this much, plus a fifth of the others
 _MARK_HEAD_BYTES: Final = 10  # up to an id's end; ruling that out is up to three times as fast as with the topic
 _SCANNED_BYTES: Final = 400  # of an average row; in longer ones, it is faster to search only the beginning of each
 _ROW_HEAD_BYTES: Final = 19  # at most this many precede the `KeptEvent` in a row
@@ -80,6 +80,15 @@ class Block(msgspec.Struct, eq=False, gc=False):
     def place_of(self, event_id: int) -> int | None:
         place = bisect_left(self.ids, event_id)
         return place if place < len(self.ids) and self.ids[place] == event_id else None
+
+    def places_of(self, ids: list[int]) -> Sequence[int]:
+        """Return the places of some of the block's ids, which must rise."""
+        own = self.ids
+        first = bisect_left(own, ids[0])
+        end = first + len(ids)
+        if own[end - 1] == ids[-1]:
+            return range(first, end)
+        return [bisect_left(own, event_id) for event_id in ids]
 
     def _has_bytes(self, mark: bytes) -> bool:
         """Return True if a row may contain `mark`."""
@@ -149,10 +158,12 @@ class Block(msgspec.Struct, eq=False, gc=False):
     def pack(self) -> None:
         """Close an open block, and pack its events that have no pin."""
         self.is_open = False
+        self.ids = self.ids[:]  # a copy has no room for growth
         if not self.pins:
             self._set_rows(list(map(_encode, self.objects)))
             self.objects = []
             return
+        self.objects = self.objects[:]
         rows = [b""] * len(self.ids)
         for place, stored in enumerate(self.objects):
             if not self._has_pin(place):
@@ -195,7 +206,7 @@ class Block(msgspec.Struct, eq=False, gc=False):
         else:
             for place in reversed(places):
                 self._remove_one(place)
-        if len(self.data) - self.used > _REMAINS_BYTES + self.used // 8:
+        if len(self.data) - self.used > _REMAINS_BYTES + self.used // 5:
             self._set_rows(self._rows())
 
     def _remove_one(self, place: int) -> None:

@@ -80,6 +80,12 @@ class KeyedEvents(SortedEvents):
         if self._recent_keys.get(key) == stored.event.publication:
             del self._recent_keys[key]
 
+    def remove_keys(self, events: list[StoredEvent], ids: list[int]) -> None:
+        """Call `remove_key` for each event that has a key."""
+        for stored, event_id in zip(events, ids, strict=True):
+            if stored.key:
+                self.remove_key(stored, event_id)
+
     def _pack(self, block: Block) -> None:
         self._move_keys(block)
         super()._pack(block)

@@ -52,11 +52,13 @@ class Losses:
 
     def add(self, topic: str, position: int) -> None:
         """Record that the history has dropped the event at `position`."""
-        self.newest = max(self.newest, position)
+        if position > self.newest:  # noqa: PLR1730 - faster than max()
+            self.newest = position
         by_topic = self.by_topic
         former = by_topic.pop(topic, None)
         if former is not None:
-            by_topic[former.topic] = Loss(former.topic, max(former.position, position), self.newest)
+            latest = position if position > former.position else former.position
+            by_topic[former.topic] = Loss(former.topic, latest, self.newest)
             return
         self.restore(Loss(topic, position, self.newest))
         if self._bytes > self.bytes_max or len(by_topic) > TOPICS_MAX:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import repeat
 from operator import itemgetter, length_hint
@@ -107,12 +108,20 @@ class TopicIndex(msgspec.Struct, eq=False, gc=False):
             place = 0 if own[0] == event_id else bisect_left(own, event_id)
             self.ids[topic] = _without(own, place, count)
 
-    def remove_oldest(self, topic: str, count: int) -> None:
-        own = self.ids[topic]
-        if isinstance(own, array) and count < len(own) <= ARRAY_IDS_MAX:
-            self.ids[topic] = own[count:]
-        else:
-            self.remove(topic, self.oldest(topic), count)
+    def remove_all(self, topics: list[str], ids: list[int]) -> None:
+        """Call `remove` for each topic and id."""
+        leaving: dict[str, list[int]] = defaultdict(list)
+        for topic, event_id in zip(topics, ids, strict=True):
+            leaving[topic].append(event_id)
+        for topic, gone in leaving.items():
+            own = self.ids[topic]
+            count = len(gone)
+            first = own.parts[0] if isinstance(own, _ManyIds) else own
+            if not isinstance(first, int) and count <= len(first) and first[count - 1] == max(gone):  # the oldest
+                self.remove(topic, first[0], count)
+            else:
+                for event_id in gone:
+                    self.remove(topic, event_id)
 
     def count(self, topic: str) -> int:
         """Return the number of a topic's events."""

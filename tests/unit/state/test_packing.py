@@ -368,8 +368,9 @@ def test_a_dropped_store_frees_its_blocks_in_steps(request_of: Callable[[int], A
     store = kept.inboxes[REALM] if request_of is posted else kept.archives[REALM].histories["prefix", ""]
     disposal = DeferredCleanup()
     disposal.is_enabled = True
+    assert len(store.events.portions()) == 8
     store.__del__(disposal)
-    assert len(list(disposal.steps())) >= len(store.events.portions()) == 8
+    assert len(list(disposal.steps())) >= 8
 
 
 def test_an_empty_history_has_no_events_between_two_places() -> None:
@@ -469,7 +470,7 @@ def test_deletions_in_the_middle_free_their_memory(kept_every: int, direction: i
 def test_a_block_frees_the_rows_of_events_that_leave_together() -> None:
     own = History()
     own.load([StoredEvent(number, 0, event(number)) for number in range(400)], (), None)
-    own.events.remove_oldest(60)
+    own.drop_all(list(islice(own.events, 60)))
     assert b"<0>" not in own.events.portions()[0].data
 
 

@@ -16,15 +16,19 @@ from wampha.base.metrics import Counters
 from wampha.ledger.disk.journal_file import COMMAND, END, PIECE, Frame, FrameReader, pack
 from wampha.ledger.disk.journal_replay import Replay
 from wampha.ledger.disk.stored_data import Position, StoredData, persistent_part
-from wampha.state import snapshot
+from wampha.state import apply_jobs, snapshot
 from wampha.state.commands import (
+    FAILED_JOBS,
+    JOB_KEYS,
     JOBS,
     Command,
     EventToStore,
     ExtendedEventToStore,
     ExtendedHistorySpec,
     ExtendedStoreBatch,
+    JobRow,
     KeptEvent,
+    MoveJobs,
     StoreBatch,
     encode,
 )
@@ -85,6 +89,39 @@ def test_a_replay_of_alternating_histories_keeps_their_order_and_keys(
         log(commands[-1][1])
         if number % 50 == 0:
             assert histories_of(replayed(journal_of(commands)).tables) == histories_of(log.machine.tables)
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_a_replay_of_finished_jobs_refuses_the_same_keys_and_jobs(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    use_tiny_blocks(monkeypatch)
+    monkeypatch.setattr(apply_jobs, "KEYS_MAX", 15)
+    chance = random.Random(seed)
+    mail = ExtendedHistorySpec(JOBS, "mail", 1 << 40, 12_000)
+    post = ExtendedHistorySpec(JOBS, "post", 1 << 40, 20_000 if seed % 2 else 1 << 20)
+    keys = [b"%d" % number for number in range(60 if seed < 4 else 6000)]
+    log = Log()
+    for command in FIRST_COMMANDS:
+        log(command)
+    commands: list[tuple[int, Command]] = []
+    rows: list[JobRow] = []
+    for number in range(1, 400):
+        event = KeptEvent(number, "a", 0, 1, False, b"", b"", 0, 1, bytes(chance.randrange(300)))
+        realm = chance.choice("rs")
+        (specs,) = chance.choices([(mail,), (post,), (mail, post)], weights=[30, 30, 1])
+        request = ExtendedEventToStore(realm, event, False, specs, chance.choice((b"", *chance.sample(keys, 3))))
+        commands.append((log.index + 1, ExtendedStoreBatch(A, number, 9, 1 << 20, (request,))))
+        log(commands[-1][1])
+        rows.append((log.index, 0, number, ""))
+        if chance.random() < 0.3:
+            (target,) = chance.choices((JOB_KEYS, FAILED_JOBS), weights=[50, 1])
+            jobs = tuple(chance.choices(rows[-80:], k=40))
+            commands.append((log.index + 1, MoveJobs(A, realm, specs[0].topic, JOBS, target, jobs)))
+            log(commands[-1][1])
+        if number % 50 == 0:
+            loaded = replayed(journal_of(commands)).tables
+            assert (
+                snapshot.encode(persistent_part(loaded))[1:] == snapshot.encode(persistent_part(log.machine.tables))[1:]
+            )
 
 
 def histories_of(tables: Tables) -> dict[object, object]:

@@ -28,7 +28,7 @@ def _load(journal: Path) -> None:
     with journal.open("rb") as file:
         file.readline()
         loaded = Replay(machine, 1).load(FrameReader(file))
-    assert loaded.tables.kept.archives and not loaded.damaged
+    assert (loaded.tables.kept.archives or loaded.tables.kept.inboxes) and not loaded.damaged
     print(time.process_time() - began_s, _memory_bytes() - before_bytes)
 
 

@@ -8,7 +8,7 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack
-from itertools import count
+from itertools import count, islice
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -30,12 +30,14 @@ from wampha.ledger.disk.journal_file import COMMAND, FILE, HEADS, Frame, pack
 from wampha.ledger.disk.stored_data import persistent_part
 from wampha.state import commands
 from wampha.state.commands import EventToStore, ExtendedEventToStore, ExtendedHistorySpec, KeptEvent
-from wampha.state.inbox_requests import Close, Filter, InboxLimits, Listen, Open
+from wampha.state.inbox_requests import Close, Filter, InboxLimits, Listen, Open, Save
 from wampha.state.machine import Machine
 
 RELEASE: Final = "0.14.0"  # the last one that packs no events
 _PAYLOAD: Final = b'["%s"]' % (b"x" * 96)
 _GIB: Final = 1 << 30
+_OWNER: Final = commands.Incarnation("a", 1)
+_BURST: Final = 100  # requests in one command
 _ROOMS: Final = {"uri": "room.*", "limit": 1_000_000, "bytes_max": _GIB}
 _SETTLED_CPU_S: Final = 0.03  # in a second; the dispatcher has then read all jobs
 _LOADS: Final = (Load("burst", STORED, 20_000, None), Load("1,000 a second", STORED, 1000, 1000))
@@ -88,24 +90,27 @@ def _event(number: int, topic: str) -> KeptEvent:
     return KeptEvent(2**51 + number, topic, int(time.time() * 1000), 2**51, False, b"", b"", 0, 1, _PAYLOAD)
 
 
-def _journal_with(requests: Iterable[Any], later: Iterable[EventToStore] = ()) -> Path:
-    """Return a data directory whose journal has a snapshot with the effect of `requests`, and then the `later` ones."""
+def _journal_with(requests: Iterable[Any], later: Iterable[commands.Command] = ()) -> Path:
+    """Return a data directory whose journal has a snapshot with the effect of `requests`, and then `later` commands."""
     machine = Machine(Counters())
-    owner = commands.Incarnation("a", 1)
     now_ms = int(time.time() * 1000)
-    machine.execute(1, commands.Up(owner, (), "", "", commands.VERSION))
+    machine.execute(1, commands.Up(_OWNER, (), "", "", commands.VERSION))
     number = 0
     for number, request in enumerate(requests, 1):
-        machine.execute(1 + number, commands.InboxStoreBatch(owner, number, 1, 1, (request,)))
+        machine.execute(1 + number, commands.InboxStoreBatch(_OWNER, number, 1, 1, (request,)))
         machine.take_changes()
     (directory := new_directory() / "data").mkdir(mode=0o700)
     with (directory / FILE).open("wb") as file:
         file.write(HEADS[1])
         file.writelines(snapshot_frames(persistent_part(machine.tables), 1 + number, now_ms))
-        for request in later:
-            batch = commands.ExtendedStoreBatch(owner, 1, 1, 1, (request,))
-            file.write(pack(Frame(COMMAND, now_ms, commands.encode(batch))))
+        file.writelines(pack(Frame(COMMAND, now_ms, commands.encode(command))) for command in later)
     return directory
+
+
+def _batches(requests: Iterable[Any], size: int) -> Iterator[commands.Command]:
+    remaining = iter(requests)
+    while batch := tuple(islice(remaining, size)):
+        yield commands.InboxStoreBatch(_OWNER, 1, 1, 1, batch)
 
 
 def _filling(store: _Store, events: int) -> Iterator[Any]:
@@ -197,6 +202,26 @@ def _chat(numbers: range) -> Iterator[EventToStore]:
         yield _keyed(spec)(_event(number, f"room.r{number % rooms}"), number.to_bytes(16))
 
 
+def _used_chat(messages: int, burst: int) -> Path:
+    return _journal_with(_chat(range(messages)), _batches(_chat(range(messages, 2 * messages)), burst))
+
+
+def _finished_jobs(jobs: int) -> Iterator[commands.Command]:
+    """Yield the commands that follow an empty snapshot, if each job is stored and finished alone."""
+    for number, batch in enumerate(_batches(_filling(_STORES["jobs with keys"], jobs), 1)):
+        yield batch
+        row = (2 + 2 * number, 0, _event(number, "").publication, "")
+        yield commands.MoveJobs(_OWNER, REALM, "mail", commands.JOBS, commands.JOB_KEYS, (row,))
+
+
+def _acknowledged(messages: int) -> Path:
+    """Return a directory whose offline devices have returned, and have acknowledged 20 messages at a time."""
+    devices = max(1, messages // 100)
+    ends = range(19 * devices + 1, messages, 20 * devices)  # the serials that the first device acknowledges
+    saves = (Save(REALM, f"d{number}", 1, end + number, b"") for end in ends for number in range(devices))
+    return _journal_with(_filling(_STORES["MQTT queues"], messages), _batches(saves, _BURST))
+
+
 class _Loaded(NamedTuple):
     cpu_s: float
     megabytes: float
@@ -217,7 +242,10 @@ def _compare_loading(checkout: Path, pairs: int, scale: float, report: Report) -
     messages = max(1, round(50_000 * scale))
     journals = {
         f"{realms:,} tiny histories": _journal_with(_tenants(realms)),
-        "a chat's used journal": _journal_with(_chat(range(messages)), _chat(range(messages, 2 * messages))),
+        "a chat's used journal": _used_chat(messages, 1),
+        "the same, from bursts": _used_chat(messages, _BURST),
+        "finished jobs": _journal_with((), _finished_jobs(messages)),
+        "acknowledged MQTT queues": _acknowledged(messages),
     }
     for case, data in journals.items():
         rounds = [(_load(REPOSITORY, data), _load(checkout, data)) for _ in range(2 * pairs + 1)]

@@ -127,6 +127,15 @@ def test_few_or_erased_events_leave_at_once(count: int, is_erased: bool, disposa
     assert not disposal
 
 
+def test_a_program_without_a_node_removes_a_long_queue_at_once(disposal: DeferredCleanup) -> None:
+    disposal.is_enabled = False
+    events = filled(3 * REMOVED_MAX)
+    before = in_blocks(events)
+    events.release(range(2 * REMOVED_MAX))
+    assert in_blocks(events) == before - 2 * REMOVED_MAX
+    assert not disposal
+
+
 def test_a_thread_that_loads_a_journal_leaves_no_steps_to_the_event_loop(disposal: DeferredCleanup) -> None:
     events = filled(3 * REMOVED_MAX)
     before = in_blocks(events)

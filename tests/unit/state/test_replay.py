@@ -22,6 +22,7 @@ from wampha.state.commands import (
     JOB_KEYS,
     JOBS,
     Command,
+    EndPeriod,
     EventToStore,
     ExtendedEventToStore,
     ExtendedHistorySpec,
@@ -122,6 +123,33 @@ def test_a_replay_of_finished_jobs_refuses_the_same_keys_and_jobs(seed: int, mon
             assert (
                 snapshot.encode(persistent_part(loaded))[1:] == snapshot.encode(persistent_part(log.machine.tables))[1:]
             )
+
+
+def test_a_replay_finishes_waiting_and_failed_jobs_in_their_own_histories() -> None:
+    mail = ExtendedHistorySpec(JOBS, "mail", 1 << 40, 1 << 20)
+    events = [KeptEvent(number, "a", 0, 1, False, b"", b"", 0, 1, b"") for number in (7, 8)]
+    requests = tuple(ExtendedEventToStore("r", event, False, (mail,), b"") for event in events)
+    commands = (
+        ExtendedStoreBatch(A, 1, 9, 1 << 20, requests),
+        MoveJobs(A, "r", "mail", JOBS, FAILED_JOBS, ((1, 0, 7, ""),)),
+        MoveJobs(A, "r", "mail", JOBS, JOB_KEYS, ((1, 1, 8, ""),)),
+        MoveJobs(A, "r", "mail", FAILED_JOBS, JOB_KEYS, ((2, 0, 7, ""),)),
+    )
+    assert replayed(journal_of(enumerate(commands[:-1], 1))).tables.kept.archives
+    assert not replayed(journal_of(enumerate(commands, 1))).tables.kept.archives
+
+
+def test_a_replay_records_the_version_of_a_command_that_finishes_jobs() -> None:
+    together = replayed(journal_of([(1, MoveJobs(A, "r", "mail", JOBS, JOB_KEYS, ()))]))
+    alone = replayed(journal_of([(1, MoveJobs(A, "r", "mail", JOBS, FAILED_JOBS, ()))]))
+    assert together.tables.newest == alone.tables.newest
+
+
+@pytest.mark.parametrize("target", [JOB_KEYS, FAILED_JOBS])
+def test_a_moved_job_counts_as_the_last_change_but_a_cookie_does_not(target: str) -> None:
+    replay = Replay(Machine(Counters()), 2)
+    replay.load(FrameReader(journal_of([(5, MoveJobs(A, "r", "mail", JOBS, target, ())), (6, EndPeriod(A, 1))])))
+    assert replay.last_change() == 5
 
 
 def histories_of(tables: Tables) -> dict[object, object]:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
-from threading import current_thread, main_thread
 from typing import Any, Final
 
 _STEP_ITEMS: Final = 1000  # freed per step, in about 0.5 ms
@@ -24,6 +23,7 @@ class DeferredCleanup:
         self._containers: Final[deque[Container]] = deque()
         self._sweeps: Final[deque[Iterator[None]]] = deque()
         self.is_enabled = False  # only a running node frees in steps; other programs free at once
+        self.is_in_main_thread: Callable[[], bool] = lambda: True  # a node also has a thread that loads its journal
         self.trim_heap: Callable[[], object] = int  # returns free pages to the operating system, if a node can
         self._freed_bytes = 0
 
@@ -44,7 +44,7 @@ class DeferredCleanup:
 
     def run(self, sweep: Iterator[None]) -> None:
         """Run steps that free rows which no reader can see any more. A thread that loads a journal runs its own."""
-        if self.is_enabled and current_thread() is main_thread():
+        if self.is_enabled and self.is_in_main_thread():
             self._sweeps.append(sweep)
         else:
             deque(sweep, maxlen=0)

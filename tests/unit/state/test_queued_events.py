@@ -17,6 +17,7 @@ from wampha.state.commands import KeptEvent
 from wampha.state.disposal import DeferredCleanup
 from wampha.state.queued_events import REMOVED_MAX, QueuedEvents
 from wampha.state.stored_event import StoredEvent, weight
+from wampha.system import memory
 
 
 def stored_at(serial: int, size: int = 100) -> StoredEvent:
@@ -48,8 +49,9 @@ def reloaded(events: QueuedEvents, copies: Counter[int]) -> QueuedEvents:
 def disposal(monkeypatch: pytest.MonkeyPatch) -> DeferredCleanup:
     """Let removals wait for their steps, as in a running node."""
     disposal = DeferredCleanup()
-    disposal.is_enabled = True
     monkeypatch.setattr(queued_events, "DISPOSAL", disposal)
+    monkeypatch.setattr(memory, "DISPOSAL", disposal)
+    memory.free_in_steps()
     return disposal
 
 
@@ -120,7 +122,7 @@ def test_a_removed_queue_leaves_no_memory_behind(disposal: DeferredCleanup) -> N
 
 @pytest.mark.parametrize(("count", "is_erased"), [(REMOVED_MAX, False), (2 * REMOVED_MAX, True)])
 def test_few_or_erased_events_leave_at_once(count: int, is_erased: bool, disposal: DeferredCleanup) -> None:
-    events = filled(3 * REMOVED_MAX)
+    events = filled(10 * REMOVED_MAX)
     before = in_blocks(events)
     events.release(range(count), is_erased)
     assert in_blocks(events) == before - count
@@ -129,7 +131,7 @@ def test_few_or_erased_events_leave_at_once(count: int, is_erased: bool, disposa
 
 def test_a_program_without_a_node_removes_a_long_queue_at_once(disposal: DeferredCleanup) -> None:
     disposal.is_enabled = False
-    events = filled(3 * REMOVED_MAX)
+    events = filled(10 * REMOVED_MAX)
     before = in_blocks(events)
     events.release(range(2 * REMOVED_MAX))
     assert in_blocks(events) == before - 2 * REMOVED_MAX
@@ -137,7 +139,7 @@ def test_a_program_without_a_node_removes_a_long_queue_at_once(disposal: Deferre
 
 
 def test_a_thread_that_loads_a_journal_leaves_no_steps_to_the_event_loop(disposal: DeferredCleanup) -> None:
-    events = filled(3 * REMOVED_MAX)
+    events = filled(10 * REMOVED_MAX)
     before = in_blocks(events)
     loader = Thread(target=events.release, args=(range(2 * REMOVED_MAX),))
     loader.start()

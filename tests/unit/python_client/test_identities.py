@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import copy
 import pickle
+import subprocess
+import sys
 import weakref
 from dataclasses import asdict, dataclass, replace
+from pathlib import Path
 from threading import Lock
 from typing import Any
 
 import msgspec
 import pytest
 
+import wampha_client
 from tests.support.wampclient import EVENT, HELLO, INVOCATION, REGISTER, SUBSCRIBE
 from tests.unit.python_client.network import POSITION, Network
 from wampha_client import Call, Event, Session
@@ -38,6 +42,22 @@ def test_an_event_has_the_session_id_of_a_disclosed_publisher(network: Network, 
     line.confirm(SUBSCRIBE, 5)
     line.send(EVENT, 5, 1, details)
     assert [event.publisher_session for event in events] == [details.get("publisher")]
+
+
+@pytest.mark.parametrize("details", [{}, {"retained": True}])
+def test_an_event_says_if_it_is_retained(network: Network, details: dict[str, bool]) -> None:
+    line = network.connect()
+    events: list[Event] = []
+    network.client.subscribe("news", events.append, get_retained=True)
+    line.answer(POSITION, {})
+    line.confirm(SUBSCRIBE, 5)
+    line.send(EVENT, 5, 1, details)
+    assert [event.retained for event in events] == [bool(details)]
+
+
+def test_a_comparison_ignores_the_session_id() -> None:
+    assert Event("news", [], {}, publisher_session=42) == Event("news", [], {})
+    assert Call("add", [], {}, caller_session=41) == Call("add", [], {})
 
 
 def test_a_session_has_the_extra_of_its_welcome_but_does_not_print_it(network: Network) -> None:
@@ -148,6 +168,18 @@ def test_a_subclass_of_session_can_inherit_slots_and_extra_from_another_base() -
     assert Login.extra == Login(*LOGIN).extra == "inherited"
 
 
+def test_a_subclass_of_session_can_inherit_a_property_extra() -> None:
+    class Greeter:
+        @property
+        def extra(self) -> str:
+            return f"Hello, {self.authid}"
+
+    class Login(Session, Greeter):
+        pass
+
+    assert Login(*LOGIN).extra == "Hello, ann"
+
+
 def test_only_the_original_session_has_the_extra_and_frees_it() -> None:
     class Secrets(dict):
         """A dict that a weak reference can follow."""
@@ -159,6 +191,30 @@ def test_only_the_original_session_has_the_extra_and_frees_it() -> None:
     assert secrets() == {"key": "secret"}
     del session
     assert secrets() is None
+
+
+def test_a_session_that_a_program_has_created_leaves_no_extra_behind() -> None:
+    session = Session(*LOGIN)
+    roles = weakref.ref(session.extra.setdefault("roles", {"admin"}))
+    del session
+    assert roles() is None
+
+
+# Exit handlers run in reverse order, so this one runs after that of `weakref`.
+READS_AT_EXIT = f"""
+import atexit
+atexit.register(lambda: print(session.extra))
+
+from wampha_client._values import Session, set_extra
+session = Session(*{LOGIN})
+set_extra(session, dict(key="secret"))
+"""
+
+
+def test_an_exit_handler_can_read_the_extra() -> None:
+    sources = Path(wampha_client.__file__).parents[1]
+    printed = subprocess.check_output([sys.executable, "-c", READS_AT_EXIT], cwd=sources, text=True)
+    assert printed == "{'key': 'secret'}\n"
 
 
 @pytest.mark.parametrize(

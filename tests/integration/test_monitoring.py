@@ -122,18 +122,20 @@ def test_metrics_reflect_client_activity(watched: Watched) -> None:
 def test_healthy_nodes_fire_no_alert(watched: Watched, tmp_path: Path) -> None:
     need_promtool()
     rules = yaml.safe_load(ALERTS.read_text())["groups"][0]["rules"]
-    # One scrape stands in for 15 minutes, so avoid a moment when the busy machine delays a node.
-    scraped = eventually(lambda: scrape_when_healthy(watched), 30.0, "three nodes that serve, none of them late")
-    check_alarms(scraped, {rule["alert"]: [] for rule in rules}, tmp_path)
+    failures: list[str] = []
 
+    def fires_none() -> bool:
+        scraped = {name: watched.metrics(name) for name in "abc"}
+        try:
+            check_alarms(scraped, {rule["alert"]: [] for rule in rules}, tmp_path)
+        except AssertionError as failure:
+            failures.append(str(failure))
+            return False
+        return True
 
-def scrape_when_healthy(watched: Watched) -> dict[str, str] | None:
-    """Return the metrics of all nodes, or None unless all are serving and none is late."""
-    scraped = {name: watched.metrics(name) for name in "abc"}
-    calm = all(
-        value(metrics, "wampha_serving") and not value(metrics, "wampha_raft_late") for metrics in scraped.values()
-    )
-    return scraped if calm else None
+    # One scrape stands in for 15 minutes. But a busy machine can delay a node for a moment, and a message that
+    # waited for the earlier test's paused nodes can show as a slow data link for ten seconds.
+    eventually(fires_none, 60.0, "a scrape that fires no alert", lambda: failures[-1], poll_s=1.0)
 
 
 def test_calls_are_timed_on_the_callers_node(watched: Watched) -> None:

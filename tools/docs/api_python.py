@@ -100,8 +100,9 @@ def _class_declaration(item: griffe.Class, name: str) -> str:
     if "dataclass" in item.labels or bases == "NamedTuple":
         decorators = [f"@{each.value}" for each in item.decorators]
         public = [each for each in item.attributes.values() if not each.name.startswith("_")]
-        fields = [f"    {_variable(each.name, each.annotation, each.value)}" for each in public]
-        return "\n".join([*decorators, f"{title}:", *fields])
+        fields = [each for each in public if "property" not in each.labels]
+        lines = [f"    {_variable(each.name, each.annotation, each.value)}" for each in fields]
+        return "\n".join([*decorators, f"{title}:", *lines])
     if "__init__" in item.members:
         return _signature(name, item.parameters)
     return title

@@ -7,7 +7,7 @@ import pickle
 import subprocess
 import sys
 import weakref
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, astuple, dataclass, replace
 from pathlib import Path
 from threading import Lock
 from typing import Any
@@ -19,17 +19,17 @@ import wampha_client
 from tests.support.wampclient import EVENT, HELLO, INVOCATION, REGISTER, SUBSCRIBE
 from tests.unit.python_client.network import POSITION, Network
 from wampha_client import Call, Event, Session
-from wampha_client._values import set_extra
+from wampha_client._added import set_added
 from wampha_client.twisted import Client
 
 
-@pytest.mark.parametrize("details", [{}, {"caller": 41}])
-def test_a_call_has_the_session_id_of_a_disclosed_caller(network: Network, details: dict[str, int]) -> None:
+@pytest.mark.parametrize("details", [{}, {"caller": 41}, {"caller": 41, "x_job": ["job", "run", "ticket"]}])
+def test_a_call_has_the_session_id_of_a_disclosed_caller(network: Network, details: dict[str, Any]) -> None:
     line = network.connect()
     calls: list[Call] = []
     network.client.register("work", calls.append)
     line.confirm(REGISTER, 5)
-    line.send(INVOCATION, 1, 5, details)
+    line.send(INVOCATION, 1, 5, details, [{"details": {}}])
     assert [call.caller_session for call in calls] == [details.get("caller")]
 
 
@@ -53,11 +53,6 @@ def test_an_event_says_if_it_is_retained(network: Network, details: dict[str, bo
     line.confirm(SUBSCRIBE, 5)
     line.send(EVENT, 5, 1, details)
     assert [event.retained for event in events] == [bool(details)]
-
-
-def test_a_comparison_ignores_the_session_id() -> None:
-    assert Event("news", [], {}, publisher_session=42) == Event("news", [], {})
-    assert Call("add", [], {}, caller_session=41) == Call("add", [], {})
 
 
 def test_a_session_has_the_extra_of_its_welcome_but_does_not_print_it(network: Network) -> None:
@@ -168,6 +163,40 @@ def test_a_subclass_of_session_can_inherit_slots_and_extra_from_another_base() -
     assert Login.extra == Login(*LOGIN).extra == "inherited"
 
 
+def test_a_subclass_of_session_can_inherit_a_slot_extra() -> None:
+    class Slotted:
+        __slots__ = ("extra",)
+
+    class Login(Session, Slotted):
+        pass
+
+    login = Login(*LOGIN)
+    login.extra = "own"
+    assert login.extra == "own"
+    assert "extra" not in vars(login)
+
+
+def test_a_subclass_of_session_can_inherit_a_fallback_for_missing_attributes() -> None:
+    class Lenient:
+        def __getattr__(self, name: str) -> str:
+            return f"no {name}"
+
+    class Login(Session, Lenient):
+        pass
+
+    assert (Login(*LOGIN).extra, Login(*LOGIN).tenant) == ("no extra", "no tenant")
+
+
+def test_a_misspelt_attribute_is_an_error() -> None:
+    with pytest.raises(AttributeError, match="'Session' object has no attribute 'extras'"):
+        _ = Session(*LOGIN).extras
+
+
+def test_each_name_that_dir_lists_can_be_read() -> None:
+    for each in (Session, Session(*LOGIN), type("Login", (Session,), {})(*LOGIN)):
+        assert [name for name in dir(each) if not hasattr(each, name)] == []
+
+
 def test_a_subclass_of_session_can_inherit_a_property_extra() -> None:
     class Greeter:
         @property
@@ -185,7 +214,7 @@ def test_only_the_original_session_has_the_extra_and_frees_it() -> None:
         """A dict that a weak reference can follow."""
 
     session = Session(*LOGIN)
-    set_extra(session, Secrets(key="secret"))
+    set_added(session, Secrets(key="secret"))
     assert [each.extra for each in copies(session)] == [{}] * 4
     secrets = weakref.ref(session.extra)
     assert secrets() == {"key": "secret"}
@@ -205,9 +234,10 @@ READS_AT_EXIT = f"""
 import atexit
 atexit.register(lambda: print(session.extra))
 
-from wampha_client._values import Session, set_extra
+from wampha_client import Session
+from wampha_client._added import set_added
 session = Session(*{LOGIN})
-set_extra(session, dict(key="secret"))
+set_added(session, dict(key="secret"))
 """
 
 
@@ -221,9 +251,13 @@ def test_an_exit_handler_can_read_the_extra() -> None:
     ("base", "values"),
     [(Event, ("news", [], {}, None, None, None, False, {})), (Call, ("add", [], {}, None, None, {}, False))],
 )
-def test_a_session_id_does_not_shift_the_parameters_of_a_subclass(base: type, values: tuple[object, ...]) -> None:
+def test_a_session_id_changes_no_fields_or_parameters(base: type, values: tuple[object, ...]) -> None:
     @dataclass(frozen=True)
     class Routed(base):
         tenant: str = ""
 
-    assert Routed(*values, "blue").tenant == "blue"
+    received = base(*values)
+    set_added(received, 41)
+    assert astuple(received) == tuple(vars(received).values()) == values
+    assert base(*astuple(received)) == received
+    assert Routed(*astuple(received), "blue").tenant == "blue"

@@ -44,6 +44,24 @@ def test_an_event_has_the_session_id_of_a_disclosed_publisher(network: Network, 
     assert [event.publisher_session for event in events] == [details.get("publisher")]
 
 
+def test_an_event_keeps_its_session_id_when_another_event_is_freed() -> None:
+    kept = Event("news", [], {})
+    freed = Event("news", [], {})
+    set_added(kept, 41)
+    set_added(freed, 42)
+    del freed
+    assert kept.publisher_session == 41
+
+
+def test_a_call_has_both_its_metadata_and_the_session_id(network: Network) -> None:
+    line = network.connect()
+    calls: list[Call] = []
+    network.client.register("work", calls.append)
+    line.confirm(REGISTER, 5)
+    line.send(INVOCATION, 1, 5, {"caller": 41, "_tenant": "blue"})
+    assert [(call.meta, call.caller_session) for call in calls] == [({"_tenant": "blue"}, 41)]
+
+
 @pytest.mark.parametrize("details", [{}, {"retained": True}])
 def test_an_event_says_if_it_is_retained(network: Network, details: dict[str, bool]) -> None:
     line = network.connect()
@@ -63,6 +81,12 @@ def test_a_session_has_the_extra_of_its_welcome_but_does_not_print_it(network: N
     assert list(asdict(network.client.session)) == ["id", "authid", "authrole", "url", "node"]
     network.fail_over(line)
     assert network.client.session.extra == {}
+
+
+def test_a_session_keeps_a_change_to_an_empty_extra(network: Network) -> None:
+    network.connect()
+    network.client.session.extra["room"] = 7
+    assert network.client.session.extra == {"room": 7}
 
 
 def test_a_program_can_decode_a_session_and_add_fields_to_it() -> None:

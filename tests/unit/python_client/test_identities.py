@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import gc
 import pickle
 import subprocess
 import sys
@@ -285,3 +286,33 @@ def test_a_session_id_changes_no_fields_or_parameters(base: type, values: tuple[
     assert astuple(received) == tuple(vars(received).values()) == values
     assert base(*astuple(received)) == received
     assert Routed(*astuple(received), "blue").tenant == "blue"
+
+
+def test_freeing_an_event_runs_no_python_code_that_could_swallow_a_signal() -> None:
+    events = [Event("news", [], {})]
+    set_added(events[0], 42)
+    steps: list[str] = []
+    gc.disable()  # a collection could run the finalizers of other objects
+    sys.setprofile(lambda _frame, step, _argument: steps.append(step))
+    events.clear()
+    sys.setprofile(None)
+    gc.enable()
+    assert "call" not in steps
+
+
+def test_equal_events_have_their_own_session_ids_beside_other_weak_references() -> None:
+    events = [Event("news", [], {}) for _ in range(3)]
+    references = [weakref.ref(event) for event in events]
+    for event, session in zip(events, (41, None, 43), strict=True):
+        set_added(event, session)
+    assert [reference().publisher_session for reference in references] == [41, None, 43]
+
+
+def test_a_failing_property_of_a_subclass_shows_its_own_error() -> None:
+    class Order(Event):
+        @property
+        def total(self) -> int:
+            return self.cursor.position
+
+    with pytest.raises(AttributeError, match="'NoneType' object has no attribute 'position'"):
+        _ = Order("orders", [], {}).total

@@ -1,4 +1,4 @@
-"""Adds an attribute to a released dataclass, in a way that no existing program can notice.
+"""Adds an attribute to a released dataclass, and leaves its fields and its subclasses as they were.
 
 A new field would change the result of `astuple` and `vars`, and shift the parameters of subclasses. A property would
 take its name from subclasses, and a slot would conflict with the slots of their other bases.
@@ -10,7 +10,16 @@ import weakref
 from collections.abc import Callable
 from typing import Any, Final
 
-_VALUES: Final[dict[int, object]] = {}  # `id` of a live object -> the value of its added attribute
+
+class _Reference(weakref.ref[object]):
+    """A weak reference that can be a key even if its object has no hash."""
+
+    __slots__ = ()
+    __hash__ = object.__hash__
+
+
+_VALUES: Final[dict[_Reference, object]] = {}  # a live object -> the value of its added attribute
+_forget: Final = _VALUES.pop  # a callback in Python, as that of `weakref.finalize`, could swallow a Ctrl-C
 
 
 def add_attribute(kind: Any, name: str, default: Callable[[], object]) -> None:
@@ -18,10 +27,11 @@ def add_attribute(kind: Any, name: str, default: Callable[[], object]) -> None:
 
     def find_missing(self: object, wanted: str) -> object:
         if wanted == name and type(self) is kind:
-            return _VALUES.get(id(self), default())
+            own = [each for each in weakref.getweakrefs(self) if type(each) is _Reference]
+            return _VALUES[own[0]] if own else default()
         if of_other_base := getattr(super(kind, self), "__getattr__", None):
             return of_other_base(wanted)
-        raise AttributeError(f"{type(self).__name__!r} object has no attribute {wanted!r}")
+        return self.__getattribute__(wanted)  # raises the original error, which may be that of a property
 
     kind.__getattr__ = find_missing
 
@@ -29,5 +39,4 @@ def add_attribute(kind: Any, name: str, default: Callable[[], object]) -> None:
 def set_added(target: object, value: object) -> None:
     """Set the added attribute of a new object, unless the value is None."""
     if value is not None:
-        _VALUES[id(target)] = value
-        weakref.finalize(target, _VALUES.pop, id(target)).atexit = False  # an exit handler may still read it
+        _VALUES[_Reference(target, _forget)] = value

@@ -308,6 +308,15 @@ def test_equal_events_have_their_own_session_ids_beside_other_weak_references() 
     assert [reference().publisher_session for reference in references] == [41, None, 43]
 
 
+def test_an_event_keeps_its_session_id_in_a_weak_cache_and_behind_a_proxy() -> None:
+    event = Event("news", [], {})
+    older = weakref.WeakValueDictionary(latest=event)
+    set_added(event, 41)
+    newer = weakref.WeakValueDictionary(latest=event)
+    proxy = weakref.proxy(event)
+    assert [each.publisher_session for each in (older["latest"], newer["latest"], proxy)] == [41, 41, 41]
+
+
 def test_a_failing_property_of_a_subclass_shows_its_own_error() -> None:
     class Order(Event):
         @property

@@ -317,11 +317,12 @@ def test_an_event_keeps_its_session_id_in_a_weak_cache_and_behind_a_proxy() -> N
     assert [each.publisher_session for each in (older["latest"], newer["latest"], proxy)] == [41, 41, 41]
 
 
-def test_a_failing_property_of_a_subclass_shows_its_own_error() -> None:
+def test_a_failing_property_of_a_subclass_runs_once() -> None:
     class Order(Event):
         @property
         def total(self) -> int:
-            return self.cursor.position
+            return self.args.pop().total
 
-    with pytest.raises(AttributeError, match="'NoneType' object has no attribute 'position'"):
-        _ = Order("orders", [], {}).total
+    order = Order("orders", [None, None], {})
+    assert not hasattr(order, "total")
+    assert order.args == [None]

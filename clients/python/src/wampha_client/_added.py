@@ -31,7 +31,7 @@ def add_attribute(kind: Any, name: str, default: Callable[[], object]) -> None:
             return _VALUES[own[0]] if own else default()
         if of_other_base := getattr(super(kind, self), "__getattr__", None):
             return of_other_base(wanted)
-        return self.__getattribute__(wanted)  # raises the original error, which may be that of a property
+        raise AttributeError(f"{type(self).__name__!r} object has no attribute {wanted!r}")
 
     kind.__getattr__ = find_missing
 

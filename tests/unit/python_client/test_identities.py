@@ -217,6 +217,12 @@ def test_a_misspelt_attribute_is_an_error() -> None:
         _ = Session(*LOGIN).extras
 
 
+def test_dir_lists_the_added_attributes_beside_the_fields() -> None:
+    assert {"authid", "extra"} <= set(dir(Session(*LOGIN)))
+    assert {"topic", "publisher_session"} <= set(dir(Event("news", [], {})))
+    assert {"procedure", "caller_session"} <= set(dir(Call("add", [], {})))
+
+
 def test_each_name_that_dir_lists_can_be_read() -> None:
     for each in (Session, Session(*LOGIN), type("Login", (Session,), {})(*LOGIN)):
         assert [name for name in dir(each) if not hasattr(each, name)] == []

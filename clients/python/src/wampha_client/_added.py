@@ -7,7 +7,7 @@ take its name from subclasses, and a slot would conflict with the slots of their
 from __future__ import annotations
 
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 
@@ -33,7 +33,12 @@ def add_attribute(kind: Any, name: str, default: Callable[[], object]) -> None:
             return of_other_base(wanted)
         raise AttributeError(f"{type(self).__name__!r} object has no attribute {wanted!r}")
 
+    def list_names(self: object) -> Iterable[str]:
+        names: Iterable[str] = super(kind, self).__dir__()
+        return [*names, name] if type(self) is kind else names
+
     kind.__getattr__ = find_missing
+    kind.__dir__ = list_names
 
 
 def set_added(target: object, value: object) -> None:

@@ -223,6 +223,23 @@ def test_dir_lists_the_added_attributes_beside_the_fields() -> None:
     assert {"procedure", "caller_session"} <= set(dir(Call("add", [], {})))
 
 
+def test_dir_lists_a_name_once_even_if_a_program_has_set_it() -> None:
+    session = Session(*LOGIN)
+    object.__setattr__(session, "extra", "own")
+    assert dir(session).count("extra") == 1
+
+
+def test_a_subclass_of_session_can_inherit_further_names_for_dir() -> None:
+    class Listing:
+        def __dir__(self) -> list[str]:
+            return [*super().__dir__(), "tenant"]
+
+    class Login(Session, Listing):
+        pass
+
+    assert {"authid", "tenant"} <= set(dir(Login(*LOGIN)))
+
+
 def test_each_name_that_dir_lists_can_be_read() -> None:
     for each in (Session, Session(*LOGIN), type("Login", (Session,), {})(*LOGIN)):
         assert [name for name in dir(each) if not hasattr(each, name)] == []

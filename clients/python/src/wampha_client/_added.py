@@ -35,7 +35,7 @@ def add_attribute(kind: Any, name: str, default: Callable[[], object]) -> None:
 
     def list_names(self: object) -> Iterable[str]:
         names: Iterable[str] = super(kind, self).__dir__()
-        return [*names, name] if type(self) is kind else names
+        return {*names, name} if type(self) is kind else names
 
     kind.__getattr__ = find_missing
     kind.__dir__ = list_names

@@ -26,7 +26,6 @@ SETTINGS = Settings.model_validate(BEFORE)
 PRINCIPALS = ("listeners", 0, "auth", "ticket", "principals")
 # Reason -> the keys in which nodes may differ, with all keys below them.
 MAY_DIFFER = {
-    "nodes compare the values that it selects": "defaults",
     "it describes one node's processes": "node",
     "each node chooses the programs that it runs": "components",
     "it affects only the node's own log": "log listeners.access_log",

@@ -1,6 +1,5 @@
 # A standalone node for WAMP and MQTT clients. Try it with: wampha run -c config/mqtt.yaml
 # yaml-language-server: $schema=../wampha/config/schema.json
-defaults: "0.15"
 
 realms:
   - name: realm1

@@ -1,6 +1,5 @@
 # A three-node cluster on this machine. Start node-0.yaml, node-1.yaml and node-2.yaml, each with `wampha run -c FILE`.
 # yaml-language-server: $schema=../wampha/config/schema.json
-defaults: "0.15"
 
 node:
   name: node-0

@@ -1,6 +1,5 @@
 # Roles and permissions. Anything that is not allowed is denied, and the most specific permission wins.
 # yaml-language-server: $schema=../wampha/config/schema.json
-defaults: "0.15"
 
 realms:
   - name: factory

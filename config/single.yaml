@@ -1,6 +1,5 @@
 # A standalone node. Try it with: wampha run -c config/single.yaml
 # yaml-language-server: $schema=../wampha/config/schema.json
-defaults: "0.15"
 
 realms:
   - name: realm1

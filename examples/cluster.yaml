@@ -1,5 +1,4 @@
 # The configuration of `make cluster` and `make run`. It has an open realm for your own clients, and the example chat.
-defaults: "0.15"
 
 realms:
   - name: realm1

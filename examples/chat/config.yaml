@@ -1,5 +1,3 @@
-defaults: "0.15"
-
 realms:
   - name: chat
     roles:                                  # a role may do only what it lists

@@ -1,5 +1,3 @@
-defaults: "0.15"
-
 tokens:
   users:
     issuer: http://127.0.0.1:8090           # the development provider; the nodes get its keys by discovery

@@ -1,7 +1,3 @@
-defaults: "0.15"
-
-node: {data_dir: config.data}               # so that unfinished jobs also survive the end of `wampha dev`
-
 realms:
   - name: shop
     # Ordered histories and queues recognize a repeated key.

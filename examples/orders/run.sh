@@ -4,6 +4,7 @@ set -e
 cd "$(dirname "$0")"
 secret() { od -An -N16 -tx1 /dev/urandom | tr -d ' '; }
 export BACKEND_TICKET="$(secret)" DJANGO_SECRET_KEY="$(secret)" DJANGO_SETTINGS_MODULE=shop.settings
+export SHOP_DATABASE="${SHOP_DATABASE:-$(mktemp -d)/db.sqlite3}"  # empty, like the nodes of `wampha dev`
 export PYTHONPATH="$PWD/../../clients/python/src"
 python=../../.venv-frameworks/bin/python
 address="127.0.0.1:${SHOP_PORT:-8000}"

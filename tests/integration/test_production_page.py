@@ -47,7 +47,6 @@ def create_files() -> None:
 def settings_of(name: str, ports: dict[str, dict[str, int]]) -> Any:
     text = "".join(re.findall(r"^```yaml\n(.*?)^```$", PAGE, flags=re.MULTILINE | re.DOTALL))
     text = re.sub(r"node-0(?=.*# per node)", name, text)
-    text = text.replace("/var/lib/wampha", f"{name}.data")
     text = re.sub(r"(node-\d)\.example\.net:(\d+)", lambda found: f"127.0.0.1:{ports[found[1]][found[2]]}", text)
     text = re.sub(r"tcp:(\d+)", lambda found: f"tcp:{ports[name][found[1]]}:interface=127.0.0.1", text)
     return yaml.safe_load(text)

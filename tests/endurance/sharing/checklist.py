@@ -35,7 +35,6 @@ def apply(cluster: FeatureCluster) -> None:
     _create_files(cluster)
     for node in cluster:
         page = _checklist()
-        del page["defaults"]  # the page names a profile only after its release
         _place(cluster, node, page)
         (realm,) = page["realms"]
         _add_rooms(realm)

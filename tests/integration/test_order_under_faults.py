@@ -108,13 +108,12 @@ def test_a_backend_that_registers_again_after_a_kill_keeps_answering_and_publish
     fresh_cluster: Callable[[], Cluster], victim: str
 ) -> None:
     """The REGISTER waits until the cluster declares the old node dead. The backend's other messages don't."""
-    cluster = fresh_cluster()
-    for node in cluster:
-        node.settings["cluster"]["lifelines"] = False  # they would end that wait at once
-    cluster.start()
+    cluster = fresh_cluster().start()
     leader = cluster.leader()
     nodes = sorted(cluster, key=lambda node: (node is leader) != (victim == "leader"))
     with nodes[0].session() as old, nodes[1].session() as backend, nodes[2].session() as client:
+        old.call("wamp.session.add_testament", ["test.gone", [], {}])
+        old.subscribe("test.gone")  # so a lifeline does not end that wait at once (protocol rule 464)
         old.register("test.moved")
         backend.register("test.other")
         client.subscribe("test.news")

@@ -1,17 +1,22 @@
-"""Draw `cluster.lifelines` for the processes of a run."""
+"""Let some processes of a run lack lifelines, as nodes of release 0.15.0 can."""
 
 from __future__ import annotations
 
 import random
+from collections.abc import Container
+from contextlib import AbstractContextManager
 from typing import Final
+from unittest.mock import patch
 
+from tests.simulation.defaults import profile_sets
 from tests.simulation.silences import FIRST_SEED
+from wampha.links.handshake import Handshake
 
 
 class LifelineChoice:
-    """A run's choice: no process has the setting, all have it, or each draws anew when it starts.
+    """A run's choice: no process has lifelines, all have them, or each draws anew when it starts.
 
-    A draw never turns off the lifelines of a profile.
+    All processes have them in a run with the default settings.
     """
 
     def __init__(self, seed: int) -> None:
@@ -22,7 +27,21 @@ class LifelineChoice:
         if seed >= FIRST_SEED:
             self.share = self._draw.choice([0.0, 0.8, 1.0, 1.0])
             self.ignores_watchers = self._draw.random() < 0.75
+        if profile_sets("node.run_dir"):
+            self.share = 1.0
 
     def draw(self) -> bool:
-        """Return the setting of a new process."""
+        """Return True if a new process has lifelines."""
         return self._draw.random() < self.share
+
+
+def empty_routes(names: Container[str]) -> AbstractContextManager[object]:
+    """Let the hellos of these nodes say that they have no lifelines, during the `with` block."""
+
+    def get_route(handshake: Handshake) -> str:
+        return "" if handshake._membership.name in names else vars(handshake)["route"]
+
+    def set_route(handshake: Handshake, route: str) -> None:
+        vars(handshake)["route"] = route
+
+    return patch.object(Handshake, "route", property(get_route, set_route), create=True)

@@ -16,7 +16,6 @@ from tests.simulation.marks import RECORDED, slow
 from tests.simulation.nodes.run import Setting, run
 from tests.simulation.nodes.sockets import Socket
 from tests.support.wampclient import CALL, EVENT, INVOCATION, PUBLISH, ConnectionEndedError
-from wampha.config.schema import Settings
 from wampha.extensions.jobs.queue_locks import MAIN_LOCK
 from wampha.links.lifelines import Lifeline
 from wampha.node import crash_forecast
@@ -46,18 +45,14 @@ class Site(FileSite):
     """Three voters. `x` and `y` follow the leader `z`."""
 
     def __init__(self, without: tuple[str, ...] = (), **cluster: float) -> None:
-        self._cluster = cluster
         self._without = without
-        super().__init__(3, realms=[REALM], listeners=LISTENERS)
+        super().__init__(3, realms=[REALM], listeners=LISTENERS, cluster=cluster)
         self.run(1.5)
         self.x, self.y = self.followers
         self.z = self.leader.name
 
-    def settings(self, name: str, certified: bool) -> Settings:
-        self._sections["cluster"] = dict(self._cluster)
-        if name in self._without:
-            self._sections["cluster"]["lifelines"] = False
-        return super().settings(name, certified)
+    def draw_lifelines(self, name: str) -> bool:
+        return name not in self._without
 
     def time_until(self, holds: Condition) -> float:
         began = self.timeline.time
@@ -226,10 +221,9 @@ def test_a_false_proof_fails_the_run_and_a_handshake_withdraws_it(site: Site) ->
 # ---- without a proof
 
 
-def test_one_node_without_the_setting_keeps_the_usual_wait() -> None:
+def test_one_node_without_lifelines_keeps_the_usual_wait() -> None:
     with Site(without=("v1",)) as site:
-        assert site.obstacles("v1") == {"cluster.lifelines is off"}
-        assert site.obstacles("v0") == {"v1 has cluster.lifelines off, or runs a release before 0.13"}
+        assert site.obstacles("v0") == {"v1 runs release 0.15.0 without cluster.lifelines"}
         assert not site.lifelines_of("v1")
         assert site.crash("v2") > USUAL_S
 

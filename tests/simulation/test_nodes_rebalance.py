@@ -113,15 +113,6 @@ def test_a_node_with_an_obstacle_gets_no_session(start: Start, obstacle: str) ->
     assert world.spread() == [2, 2, 0]
 
 
-@pytest.mark.slow
-def test_a_node_without_move_sessions_makes_no_offer(start: Start) -> None:
-    world = start(v0={"node": {"drain": {"move_sessions": False}}})
-    world.connect(2, "v0")
-    report = world.rebalance()
-    assert (report.outcome, report.offers, report.processes[0].stayed) == ("uneven", 0, {"moves_off": 2})
-    assert [world.hosts[name].node.status()["move_sessions"] for name in world.names] == [False, True, True]
-
-
 def test_a_node_that_has_not_joined_reports_no_even_spread(start: Start) -> None:
     world = start()
     for name in world.names:

@@ -45,20 +45,6 @@ def test_a_majority_with_intact_journals_serves_soon(voters: int, down: int, lea
         assert not any(map(cluster.problems, cluster.voters))
 
 
-@pytest.mark.limit("trust_survivors")
-def test_without_the_setting_the_voters_wait_until_a_reload_turns_it_on() -> None:
-    with Cluster(storage=SYNCED, trusts=False) as cluster:
-        take_down(cluster, "v2")
-        assert cluster.put("v0", 1)
-        cluster.restart("v1")
-        assert_waits(cluster, "v0", "limits.trust_survivors")
-        cluster.limits["trust_survivors"] = True
-        host = cluster.hosts["v0"]
-        host.process.enter(host.node.reload)
-        cluster.until_ready(["v0", "v1"], 8)
-        assert cluster.read("v1") == ({1}, {1})
-
-
 @pytest.mark.slow
 def test_a_survivors_memory_repairs_a_shortened_journal() -> None:
     with Cluster(storage=SYNCED) as cluster:
@@ -173,16 +159,6 @@ def test_a_survivor_keeps_its_copy_after_clean_stops(voters: int, stopped: str, 
         keys = set(range(voters // 2 + 1))
         assert cluster.read("v1") == (keys, keys)
         assert not any(map(cluster.problems, cluster.voters))
-
-
-def test_without_the_setting_clean_stops_prove_nothing() -> None:
-    with Cluster(trusts=False) as cluster:
-        assert cluster.put("v0", 1)
-        for name in ("v2", "v1"):
-            cluster.shut_down(name)
-            cluster.run(10)
-        cluster.serve()
-        assert cluster.read("v0") == (set(), set())
 
 
 @pytest.mark.slow

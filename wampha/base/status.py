@@ -9,9 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache, partial
-from typing import Annotated, Any, Final, NotRequired, TypedDict, TypeVar, cast, get_type_hints
-
-LIFELINES_OFF: Final = "cluster.lifelines is off"  # a value of `LinkStatus.no_lifeline`
+from typing import Annotated, Any, NotRequired, TypedDict, TypeVar, cast, get_type_hints
 
 _Type = TypeVar("_Type")
 _Fields = TypeVar("_Fields", bound=Mapping[str, object])
@@ -224,7 +222,7 @@ class NodeStatus(TypedDict, total=False):
     sessions: Sum[int]
     detached: SumByKey
     moves: SumByKey
-    move_sessions: First[bool]
+    move_sessions: First[bool]  # only release 0.15.0 reads it, for its advice on `wampha rebalance`
     slow: Annotated[SlowStatus, partial(merged, SlowStatus)]
     call_bytes: Sum[int]  # of the large payloads that are kept for pending calls
     counters: SumByKey

@@ -249,7 +249,7 @@ def _section_name(outer: PathInFile, place: str) -> str:
 
 
 def _undotted(path: PathInFile) -> str | None:
-    """Say how to write a key that has the manual's dotted form, such as `limits.trust_survivors`. Else return None."""
+    """Say how to write a key that has the manual's dotted form, such as `limits.connections_max`. Else return None."""
     *sections, key = re.sub(r"\[\d*\]", "", str(path[-1])).split(".")
     if not sections:
         return None

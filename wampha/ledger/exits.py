@@ -1,7 +1,7 @@
 """Let the leader declare a member dead as soon as its process has provably exited (protocol rules 461-464).
 
 The leader usually waits for a member's lease to end, because the member may still serve clients. An exited process
-serves none. With `cluster.lifelines`, `links/lifelines.py` proves such an exit.
+serves none. `links/lifelines.py` proves such an exit.
 
 * Each surviving member must first report that it has handled the last messages of that process. A slow member would
   otherwise drop them (rule 462).
@@ -33,7 +33,7 @@ def workers_of(member: Incarnation, tables: Tables) -> set[Incarnation]:
 
 
 class Exits:
-    """This node's knowledge of members whose process may have exited. It stays empty without `cluster.lifelines`."""
+    """This node's knowledge of members whose process may have exited."""
 
     def __init__(self, context: LedgerContext, events: LedgerEvents, on_news: Callable[[], None]) -> None:
         self.unlinked: Final[set[Incarnation]] = set()  # members whose links to this node have closed
@@ -45,7 +45,7 @@ class Exits:
         self._on_news: Final = on_news
         self._grace_from: float | None = None
 
-    # ---- cluster.lifelines.ExitEvents
+    # ---- links.lifelines.ExitEvents
 
     def on_handshake(self, peer: Incarnation) -> None:
         self.proven.discard(peer)

@@ -92,8 +92,8 @@ class Lifelines:
     _membership: Membership
     _current: Mapping[tuple[str, Channel], Link]  # a live view of the open link for each peer and channel
     _contacts: Contacts
-    _events: ExitEvents
     _counters: Counters
+    events: ExitEvents = attrs.field(init=False)  # set later, because the ledger needs the links first
     _lines: dict[str, Lifeline] = attrs.field(init=False, factory=dict)  # by peer name
     _missing: dict[str, int] = attrs.field(init=False, factory=dict)  # linked peer -> ticks without a lifeline
     _doubtful: dict[Lifeline, int] = attrs.field(init=False, factory=dict)  # lifeline -> ticks without use
@@ -103,7 +103,7 @@ class Lifelines:
 
     def on_open(self, link: Link) -> None:
         """Handle a complete handshake on any channel."""
-        self._events.on_handshake(link.peer)
+        self.events.on_handshake(link.peer)
         name = link.peer.name
         if link.channel is Channel.LIFELINE:
             self._adopt(link)
@@ -117,7 +117,7 @@ class Lifelines:
         if link.channel is Channel.CONTROL and name in self._lines:
             self._doubtful.setdefault(self._lines[name], 0)
         if not any((name, channel) in self._current for channel in CHANNELS):
-            self._events.on_unlinked(link.peer)
+            self.events.on_unlinked(link.peer)
 
     def on_voters_changed(self) -> None:
         for name, _ in self._current:
@@ -192,7 +192,7 @@ class Lifelines:
         if line.proves_exit:
             self._counters.add("exits_proven")
             _log.info("the process of {name} has exited", name=line.peer.name)
-            self._events.on_exited(line.peer)
+            self.events.on_exited(line.peer)
 
     # ---- status
 
@@ -209,7 +209,7 @@ class Lifelines:
             return "the nodes have no direct link"
         for link in self._current.values():  # each member must take part (rule 462)
             if not link.handshake.peer_route:
-                return f"{node_of(link.peer.name)} has cluster.lifelines off, or runs a release before 0.13"
+                return f"{node_of(link.peer.name)} runs release 0.15.0 without cluster.lifelines"
         if self._works(name):
             return None
         return self._describe_missing(self._current[name, Channel.CONTROL])

@@ -37,7 +37,7 @@ class CrashForecast:
 
     def reason_to_wait(self, cluster: ClusterSettings | None) -> str | None:
         """Return the reason, or None if there is none. The result of a long search serves a later call."""
-        if cluster is None or not cluster.lifelines:
+        if cluster is None:
             return None
         ports = self._ports
         if self not in ports.work and ports.clock.now() >= self._reused_until:

@@ -116,17 +116,16 @@ class Shutdown:
         self._log.info("{name} has stopped", name=self._name)
 
     def _await_running_calls(self, done: Callable[[], None]) -> None:
-        until = self._clock.now() + self._drain.calls_s - self._drain.step_s
+        until = self._clock.now() + self._drain.calls_s - self._drain.answer_s
         await_running_calls(self._clock, self._router.session_manager.sessions.values(), until, done)
 
     def _drain_sessions(self, elapsed_s: float, done: Callable[[], None]) -> None:
         drain = self._drain  # components may have used a part of its deadline
-        spread_s = min(drain.spread_s, max(0.0, drain.deadline_s - elapsed_s - DRAIN_END_S - drain.step_s))
+        spread_s = min(drain.spread_s, max(0.0, drain.deadline_s - elapsed_s - DRAIN_END_S - drain.answer_s))
         self._router.drain(
             spread_s=spread_s,
-            answer_s=drain.step_s,
+            answer_s=drain.answer_s,
             calls_s=drain.calls_s - elapsed_s,
-            moves=drain.move_sessions,
             done=done,
         )
 

@@ -341,7 +341,7 @@ GAUGES: Final[tuple[Family, ...]] = (
     ),
     Family(
         "wampha_link_lifeline",
-        "1 if an idle connection would prove a crash of the peer; see `cluster.lifelines`",
+        "1 if an idle connection would prove a crash of the peer",
         _from_links("lifeline"),
         ("peer",),
     ),

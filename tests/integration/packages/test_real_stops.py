@@ -101,7 +101,7 @@ def test_sessions_move_twice(tmp_path: Path, workers: int) -> None:
     with ExitStack() as stack:
         users = Users(tmp_path, stack)
         for node in cluster:
-            node.settings["node"].update(workers=workers, drain={"move_sessions": True})
+            node.settings["node"]["workers"] = workers
             node.settings["cluster"] = cluster.cluster_settings(node.name)
             users.add_listener(node)
         stack.callback(cluster.tear_down)

@@ -51,8 +51,8 @@ class Oracle:
     def on_clean_stop(self, name: str) -> None:
         cluster = self._cluster
         ready = set(filter(cluster.is_ready, cluster.hosts))
-        self._has_stops = cluster.trusts
-        if cluster.trusts and name in ready and self._is_majority(ready) and self._is_calm:
+        self._has_stops = True
+        if name in ready and self._is_majority(ready) and self._is_calm:
             self._stops[name] = {cluster.hosts[each] for each in ready}
         self.on_crash(name)
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import random
 from itertools import count
 
-from tests.simulation.defaults import profile_sets
 from tests.simulation.durability.cluster import DISK, MEMORY, MIXED, SYNCED, TWIN, Cluster
 from tests.simulation.durability.oracle import Oracle
 
@@ -19,8 +18,7 @@ def run_durability(seed: int) -> Cluster:
     """Run a seed, and return its closed cluster with the violations. The seed also draws the voters and their disks."""
     draw = random.Random(f"durability {seed}")
     storage = draw.choice((MEMORY, MEMORY, MEMORY, MIXED, DISK, SYNCED, SYNCED))
-    trusts = profile_sets("limits.trust_survivors") or random.Random(f"trust {seed}").random() < 0.7
-    with Cluster(seed, draw.choice((3, 3, 5)), storage, trusts=trusts) as cluster:
+    with Cluster(seed, draw.choice((3, 3, 5)), storage) as cluster:
         cluster.note(f"{len(cluster.voters)} voters, {storage}, with disks: {sorted(cluster.disks)}")
         try:
             Schedule(cluster, draw).run()
@@ -140,7 +138,7 @@ class Schedule:
             cluster.run(draw.uniform(8, 12))
         for name in draw.sample(names, draw.randint(1, len(names))):
             cluster.start(name)
-            if cluster.trusts and cluster.storage == SYNCED and name == names[-1]:
+            if cluster.storage == SYNCED and name == names[-1]:
                 cluster.until_ready([name], 8)  # G7h
             cluster.run(draw.choice(SHORT_S))
         self._write()

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, TypeVar
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 from twisted.internet.defer import Deferred
 from twisted.logger import LogLevel, formatEvent, globalLogPublisher
@@ -25,7 +25,7 @@ from twisted.logger import LogLevel, formatEvent, globalLogPublisher
 from tests.checkers import history as h
 from tests.simulation.defaults import profile_sets
 from tests.simulation.disks import Disk, SimulatedDirectory
-from tests.simulation.lifelines import LifelineChoice
+from tests.simulation.lifelines import LifelineChoice, empty_routes
 from tests.simulation.nodes.client import Client
 from tests.simulation.nodes.disks import FastDirectory
 from tests.simulation.nodes.editions import PLAIN, Edition
@@ -45,7 +45,8 @@ from wampha.config.schema import Settings
 from wampha.ledger.consensus.pysyncobj_adapter import Options
 from wampha.ledger.disk import incarnation_lock, voter_list_file
 from wampha.ledger.timing import RHO
-from wampha.links.lifelines import Lifeline
+from wampha.links.lifelines import ExitEvents, Lifeline
+from wampha.links.links import Links
 from wampha.node import cluster as cluster_layer
 from wampha.node.node import Node
 from wampha.routing.meta import death_notices
@@ -88,8 +89,10 @@ class Host:
         self.gone = False  # stopped, with everything closed
         settings = world.settings(name, certified)
         self.dead_after_s = world.silences.draw(settings.cluster.election_timeout_s) if settings.cluster else None
-        drawn = {"dead_after_s": self.dead_after_s, "lifelines": world.lifelines.draw()}
-        self._drawn = {key: value for key, value in drawn.items() if value}
+        world.without_lifelines.discard(name)
+        if not world.draw_lifelines(name):
+            world.without_lifelines.add(name)
+            world.note(f"{name} has no lifelines")
         self.node = Node(
             settings=self._with_drawn(settings),
             reactor=self.reactor,
@@ -107,10 +110,10 @@ class Host:
             self.node.work._clock = StepClock(self.node.work._clock, world.step_s)
 
     def _with_drawn(self, settings: Settings) -> Settings:
-        if not self._drawn or settings.cluster is None:
+        if not self.dead_after_s or settings.cluster is None:
             return settings
-        self.world.note(f"{self.name} has {self._drawn}")
-        cluster = settings.cluster.model_copy(update=self._drawn)
+        self.world.note(f"{self.name} has dead_after_s {self.dead_after_s}")
+        cluster = settings.cluster.model_copy(update={"dead_after_s": self.dead_after_s})
         return settings.model_copy(update={"cluster": cluster})
 
     @property
@@ -175,6 +178,7 @@ class World:
         self.chance = random.Random(seed)
         self.silences = Silences(seed if self.draws_silences else 0)
         self.lifelines = LifelineChoice(seed if self.draws_silences else 0)
+        self.without_lifelines: set[str] = set()  # the nodes whose current process has none
         self.timeline = Timeline()
         self.network = self.network_kind(self.timeline, self.chance)
         self.history = h.History()
@@ -212,9 +216,18 @@ class World:
             self.network.boot(name)
         self.timeline.after(LOOK_S, self._look)
 
+    def draw_lifelines(self, name: str) -> bool:
+        """Return True if the node's new process has lifelines."""
+        return self.lifelines.draw()
+
     def _simulate_lifelines(self) -> None:
         """Replace the kernel's part, and fail the run if a lifeline proves the exit of a running process."""
         on_lost = Lifeline.connectionLost
+        report_exits_to = Links.report_exits_to
+
+        def report_exits(links: Links, events: ExitEvents) -> None:
+            is_ignored = links._membership.name in self.without_lifelines
+            report_exits_to(links, Mock(ExitEvents) if is_ignored else events)
 
         def check_proof(line: Lifeline, reason: Any) -> None:
             if line.proves_exit and line.transport.peer.process.alive:
@@ -223,6 +236,8 @@ class World:
 
         self._systems.enter_context(patch.multiple(sealed_sockets, route=Socket.route, seal=Socket.seal))
         self._systems.enter_context(patch.object(Lifeline, "connectionLost", check_proof))
+        self._systems.enter_context(patch.object(Links, "report_exits_to", report_exits))
+        self._systems.enter_context(empty_routes(self.without_lifelines))
         if self.lifelines.ignores_watchers:
             self._systems.enter_context(patch.object(death_notices, "would_be_missed", lambda *_: False))
             self._systems.enter_context(patch.object(absent_callees, "would_miss_calls", lambda *_, **__: False))

@@ -145,7 +145,7 @@ def test_no_constructor_caches_a_live_limit() -> None:
 
 
 def test_an_omitted_key_does_not_become_a_stated_one() -> None:
-    """A restarted worker uses the result, and a stated `repeat_max_s` drops messages during an outage."""
+    """A restarted worker uses the result, and some warnings concern only stated keys."""
     data = copy.deepcopy(BEFORE)
     data["listeners"][0] |= {"protocols": ["mqtt"], "mqtt": {"realm": data["realms"][0]["name"]}}
     before = Settings.model_validate(data)

@@ -13,10 +13,10 @@ from click.testing import CliRunner
 from wampha.cli.configure.check import check
 from wampha.config.load import Loaded, examine
 from wampha.config.reload_plan import plan_reload
-from wampha.config.retired import RETIRED
+from wampha.config.retired import RETIRED, Retired
 from wampha.errors import ConfigError
 
-SWITCHES = [key for key, accepted in RETIRED.items() if accepted is True]
+SWITCHES = [key for key, retired in RETIRED.items() if retired is Retired.SWITCH]
 ENVIRONMENT = {"ON": "true", "OFF": "false", "RELEASE": "0.15"}
 REALM = {"name": "app", "roles": [{"name": "guest", "permissions": [{"uri": "com.*", "allow": {"subscribe": True}}]}]}
 PLAIN = {
@@ -77,6 +77,11 @@ def test_a_switch_that_is_not_on_is_refused(file: Path, key: str, value: object)
         loaded(file, {key: value})
     (line,) = str(raised.value).splitlines()
     assert line.endswith(f" {key.replace('.*', '[0]')}: is always on now, so remove this setting")
+
+
+@pytest.mark.parametrize(("value", "seconds"), [(None, 2), ("null", 2), (0, 0), ("3", 3)])
+def test_only_null_selects_the_default_time_for_answers(file: Path, value: object, seconds: float) -> None:
+    assert loaded(file, {"node.drain.answer_s": value}).settings.node.drain.answer_s == seconds
 
 
 def test_a_reload_that_removes_the_keys_changes_nothing(file: Path) -> None:

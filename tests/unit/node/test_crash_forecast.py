@@ -11,7 +11,7 @@ from wampha.limits import Limits
 from wampha.node.crash_forecast import LONG_SEARCH, SUBSCRIBER, CrashForecast
 from wampha.routing.runtime.work import Work
 
-SETTINGS = Mock(lifelines=True, election_timeout_s=0.5)
+SETTINGS = Mock(election_timeout_s=0.5)
 
 
 class SlowNode:

@@ -95,7 +95,7 @@ class Router(Part):
     def sessions(self) -> int:
         return 3
 
-    def drain(self, *, spread_s: float, answer_s: float, calls_s: float, moves: bool, done: Callable[[], None]) -> None:
+    def drain(self, *, spread_s: float, answer_s: float, calls_s: float, done: Callable[[], None]) -> None:
         self.world.calls.append("drain sessions")
         self.world.drain_times = (spread_s, calls_s)
         self.world.waiting["drain sessions"] = done

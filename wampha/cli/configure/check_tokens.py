@@ -6,12 +6,11 @@ from wampha.config.schema import Settings
 
 
 def key_notes(settings: Settings) -> list[str]:
-    """Return a note for each issuer whose secret is no list, if sessions can migrate.
+    """Return a note for each issuer whose secret is no list, if the node is in a cluster.
 
     One file cannot show if its keys differ from those of the running nodes.
     """
-    can_resume = any(realm.resumable_sessions for realm in (*settings.realms, *settings.realm_templates))
-    if settings.cluster is None or not (settings.node.drain.move_sessions or can_resume):
+    if settings.cluster is None:
         return []
     return [
         f"note: for security, sessions cannot move here from a node with another tokens.{name}.secret, and must log "

@@ -151,8 +151,6 @@ def _survey_lines(report: Report) -> Iterator[str]:
         yield report.message
     elif not report.hosts:
         yield "No session can move, because none uses Wampha's client libraries with moves."
-    elif not report.planned and any("moves_off" in each.stayed for each in report.processes):
-        yield "A run would move no session. First set `node.drain.move_sessions: true` on each node, and reload."
     else:
         yield f"Nothing has moved. A run would move up to {report.planned} session(s)."
         yield "Name only the hosts whose clients may use any node. For a list of URLs, add the empty nodes' hosts:"

@@ -24,7 +24,7 @@ def check_drain(data: Any) -> Iterator[Problem]:
     With a shorter deadline, a stopping node would disconnect its last clients all at once.
     """
     drain = Drain(**{name: _valid(data, Drain, "node", "drain", name) for name in Drain.model_fields})
-    needed = drain.spread_s + drain.step_s + DRAIN_END_S
+    needed = drain.spread_s + drain.answer_s + DRAIN_END_S
     if drain.deadline_s < needed:
         yield ("node", "drain", "deadline_s"), f"should be at least spread_s + answer_s + {DRAIN_END_S:g} ({needed:g})"
 

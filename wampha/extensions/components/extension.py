@@ -123,7 +123,7 @@ class ComponentsExtension(Extension):
         finished.addTimeout(limit_s, self.host.reactor, onTimeoutCancel=lambda *_: None)
         sessions = self.host.router.session_manager
         calls_s = min(drain.calls_s, limit_s)  # so that the components give up their procedures before SIGTERM
-        sessions.drain_components(answer_s=drain.step_s, calls_s=calls_s, done=lambda: finished.callback(None))
+        sessions.drain_components(answer_s=drain.answer_s, calls_s=calls_s, done=lambda: finished.callback(None))
         return defer.DeferredList([finished, self._other_invocations()]).addCallback(lambda _: components.stop())
 
     @defer.inlineCallbacks
@@ -137,7 +137,7 @@ class ComponentsExtension(Extension):
             return
         reactor = self.host.reactor
         sessions = self.host.router.session_manager.sessions.values()
-        until = reactor.seconds() + self._settings.node.drain.step_s
+        until = reactor.seconds() + self._settings.node.drain.answer_s
         pending = [(each, set(each.invocations)) for each in sessions if each.invocations]
         while reactor.seconds() < until and any(not ids.isdisjoint(each.invocations) for each, ids in pending):
             yield task.deferLater(reactor, _POLL_S)

@@ -26,7 +26,7 @@ class _Refusals(NamedTuple):
 class Repeats:
     """The messages that have ended connections of one listener. A key names a client and its message."""
 
-    def __init__(self, clock: Clock, repeat_max_s: float) -> None:
+    def __init__(self, clock: Clock, repeat_max_s: float | None) -> None:
         self._refused: Final[dict[int, _Refusals]] = {}  # hash of a key -> its refusals; the latest one is last
         self._clock: Final = clock
         self._repeat_max_s: Final = repeat_max_s
@@ -41,6 +41,8 @@ class Repeats:
 
     def is_overdue(self, key: Hashable) -> bool:
         """Count a refusal with a temporary cause. Return True if the message was repeated for `repeat_max_s`."""
+        if self._repeat_max_s is None:
+            return False
         refusals = self._add(hash(key))
         if refusals.times < _TRIES or refusals.repeated_s < self._repeat_max_s:
             return False

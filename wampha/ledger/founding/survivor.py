@@ -1,7 +1,7 @@
 """Decide whether a voter that kept running may have missed changes to the stored data (rules 66, 415-417).
 
 A *survivor* is a voter that still has its vote when its cluster stops. A journal can lose its end unnoticed, but a
-survivor's memory cannot. Its knowledge can shorten the wait for missing voters, with `limits.trust_survivors`.
+survivor's memory cannot. Its knowledge can shorten the wait for missing voters.
 
 * A voter is *absent* if the survivor has served without it. Only time with a lease counts, because a survivor without
   one may be the partitioned node (rule 415).
@@ -70,11 +70,7 @@ class AbsentVoterEvidence:
             return f"{', '.join(sorted(unsynced))} did not report both node.data_dir and limits.acknowledge_on_disk"
         if recent := self.missing - self.absent:
             return f"this node has not served without {', '.join(sorted(recent))}"
-        if doubt := self._doubt_about_journals(member, own):
-            return doubt
-        if not context.limits.trust_survivors:
-            return "a missing voter may have returned unseen; limits.trust_survivors accepts that risk"
-        return None
+        return self._doubt_about_journals(member, own)
 
     def _doubt_about_journals(self, member: RaftMember, own: State) -> str | None:
         """Return the reason why the linked voters' journals do not confirm this voter's log, or None."""
@@ -107,8 +103,7 @@ def may_undo_deletions(context: LedgerContext, storage: Storage, others: States,
     if not is_majority([voter for voter, state in recovering.items() if position_of(state) == NO_DATA], voters):
         return False
     grace_s = context.timing.grace_s
-    stopped = storage.stopped_voters if context.limits.trust_survivors else set()
-    could_elect = is_majority(set(voters) - {context.name, *stopped}, voters)
+    could_elect = is_majority(set(voters) - {context.name, *storage.stopped_voters}, voters)
     trusted_s = grace_s if could_elect else max(grace_s, wait_s - grace_s)
     unknown_s = now - storage.current_until - trusted_s
     idle = [voter for voter, state in recovering.items() if state.uptime > unknown_s]

@@ -12,6 +12,7 @@ _CONNECTIONS_MIN: Final = 50  # fewer are no load, and may share a node by chanc
 _UNEVEN_SHARE: Final = 0.8  # a rolling restart leaves about 63 % on one of three nodes
 _EMPTY_SHARE: Final = 0.25  # of a node's even share; an operator may give a smaller node half of it on purpose
 _EVEN_SHARE_MIN: Final = 20  # chance leaves a node with under a quarter of so many once in 50,000 times
+_REBALANCE: Final = "run `wampha rebalance` to move connected clients"
 
 
 def uneven_spread(nodes: Iterable[NodeStatus]) -> list[tuple[str, Problem]]:
@@ -30,7 +31,7 @@ def _crowded_node(nodes: Sequence[NodeStatus], total: int) -> list[tuple[str, Pr
         return []
     message = (
         f"has {count} of {total} client connections, so its failure hits nearly all clients; "
-        f"pass `shuffle` to the client libraries, or use a load balancer; {_rebalance_advice(fullest)}"
+        f"pass `shuffle` to the client libraries, or use a load balancer; {_REBALANCE}"
     )
     return [(fullest["name"], Problem("clients_uneven", message))]
 
@@ -47,17 +48,9 @@ def _nearly_empty_node(nodes: Sequence[NodeStatus], total: int) -> list[tuple[st
         return []
     message = (
         f"has only {count} of {total} client connections, because connected clients stay on their nodes; "
-        f"check that clients can reach it; {_rebalance_advice(max(nodes, key=_connections))}"
+        f"check that clients can reach it; {_REBALANCE}"
     )
     return [(emptiest["name"], Problem("node_nearly_empty", message))]
-
-
-def _rebalance_advice(fullest: NodeStatus) -> str:
-    if "move_sessions" not in fullest:
-        return f"`wampha rebalance` can move connected clients once {fullest['name']} is upgraded"
-    if not fullest["move_sessions"]:
-        return f"`wampha rebalance` can move connected clients once {fullest['name']} has `node.drain.move_sessions`"
-    return "run `wampha rebalance` to move connected clients"
 
 
 def _shares_clients(node: NodeStatus) -> bool:

@@ -176,9 +176,10 @@ def test_there_are_no_shared_subscriptions_without_durable_sessions():
     assert node.connect(version=4).subscribe("$share/group/x") == (0x80,)
 
 
-@pytest.mark.parametrize(("error", "is_dropped"), [("app.error", True), ("wamp.error.timeout", False)])
-def test_by_default_only_an_authorizers_own_error_ends_the_repetitions(error, is_dropped):
-    node = MqttNode(roles={"asked": Authorizer("authorize", 60)})
+@pytest.mark.parametrize("error", ["app.error", "wamp.error.timeout"])
+@pytest.mark.parametrize(("options", "is_dropped"), [({}, False), ({"repeat_max_s": 600}, True)])
+def test_by_default_an_authorizers_error_drops_no_message(error, options, is_dropped):
+    node = MqttNode(options=options, roles={"asked": Authorizer("authorize", 60)})
     node.service.listener_auth = auth_for("asked")
     backend = node.core.join()
     backend.register("authorize")

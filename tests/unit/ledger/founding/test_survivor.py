@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from tests.simulation.clock import VirtualClock
 from tests.unit.ledger.harness import VOTERS, make_context
-from wampha.ledger.context import LedgerContext
 from wampha.ledger.disk.lineage import Lineage
 from wampha.ledger.disk.storage import Storage
 from wampha.ledger.disk.stored_data import Position, cluster_id
@@ -31,15 +30,11 @@ VOTING: Final = replace(RESTARTED, recovering=False, cluster=CLUSTER)
 LEASE_END: Final = 10.0
 
 
-def context_of(voters: tuple[str, ...] = VOTERS, *, trusts: bool) -> LedgerContext:
-    return attrs.evolve(make_context(VirtualClock(), "a", voters), limits=Limits(trust_survivors=trusts))
-
-
 class Voter:
     """The voter a. It has served with b and without the others, and its log ends at index 50."""
 
-    def __init__(self, voters: tuple[str, ...] = VOTERS, *, trusts: bool = True) -> None:
-        context = context_of(voters, trusts=trusts)
+    def __init__(self, voters: tuple[str, ...] = VOTERS) -> None:
+        context = make_context(VirtualClock(), "a", voters)
         engine = SimpleNamespace(log_end=(2, 50))
         self.member: Final = SimpleNamespace(lease_end=LEASE_END, tables=Tables(), cluster=CLUSTER, engine=engine)
         self.reports: Final = VoterReports(context, Mock())
@@ -80,13 +75,10 @@ def test_after_the_lease_a_voter_stays_absent_until_it_reports_a_vote() -> None:
     assert voter.absent_at(LEASE_END) == set()
 
 
-def test_a_restarted_voters_journal_confirms_the_log_only_with_trust_survivors() -> None:
-    trusting = Voter()
-    trusting.hear("b", RESTARTED)
-    assert trusting.doubt() is None
-    wary = Voter(trusts=False)
-    wary.hear("b", RESTARTED)
-    assert "limits.trust_survivors" in wary.doubt()
+def test_a_restarted_voters_journal_confirms_the_log() -> None:
+    voter = Voter()
+    voter.hear("b", RESTARTED)
+    assert voter.doubt() is None
 
 
 @pytest.mark.parametrize(
@@ -130,9 +122,9 @@ def test_a_voter_reports_again_after_a_reload_changes_its_wait_for_the_disk() ->
     assert reports.outdated(replace(VOTING, acknowledges_on_disk=False)) == ["b"]
 
 
-@pytest.mark.parametrize(("trusts", "stopped", "trusted_s"), [(True, "", 5), (True, "b", 55), (False, "bc", 5)])
-def test_clean_stops_prolong_the_trust_in_data_in_memory(trusts: bool, stopped: str, trusted_s: float) -> None:
-    context = context_of(trusts=trusts)
+@pytest.mark.parametrize(("stopped", "trusted_s"), [("", 5), ("b", 55)])
+def test_clean_stops_prolong_the_trust_in_data_in_memory(stopped: str, trusted_s: float) -> None:
+    context = make_context(VirtualClock(), "a", VOTERS)
     storage = Storage(None)
     storage.current_until = 100
     storage.stopped_voters = set(stopped)
@@ -164,8 +156,8 @@ def test_clean_stops_count_until_another_majority_has_formed(sender: str, state:
 class Running:
     """The voter a, with a journal and its vote. Its last lease ends at `LEASE_END`, and c is down."""
 
-    def __init__(self, *, trusts: bool = True, on_disk: bool = True) -> None:
-        limits = Limits(trust_survivors=trusts, acknowledge_on_disk=on_disk)
+    def __init__(self, *, on_disk: bool = True) -> None:
+        limits = Limits(acknowledge_on_disk=on_disk)
         context = attrs.evolve(make_context(VirtualClock()), limits=limits)
         self.host: Final = Mock(member=Voter().member)
         self.host.member.served_until = LEASE_END
@@ -195,9 +187,8 @@ def test_a_survivor_excuses_the_absent_voter_once_no_session_can_be_saved(restar
     assert running.bootstrap.state.excused == ("c",)
 
 
-@pytest.mark.parametrize("setting", ["trusts", "on_disk"])
-def test_a_survivor_needs_both_settings_to_excuse_a_voter(setting: str) -> None:
-    assert Running(**{setting: False}).gives_up_after(1) is None
+def test_a_survivor_excuses_no_voter_unless_publishers_wait_for_the_disks() -> None:
+    assert Running(on_disk=False).gives_up_after(1) is None
 
 
 @pytest.mark.parametrize("on_disk", [False, True])

@@ -65,16 +65,7 @@ def test_a_nearly_empty_node_is_a_note(counts: list[int], last: dict[str, Any], 
 
 
 @pytest.mark.parametrize("counts", [[90, 80, 0], [90, 0, 0]])
-@pytest.mark.parametrize(
-    ("fullest", "advice"),
-    [
-        ({"move_sessions": True}, "run `wampha rebalance`"),
-        ({"move_sessions": False}, "once n0 has `node.drain.move_sessions`"),
-        ({}, "once n0 is upgraded"),
-    ],
-)
-def test_a_note_says_what_a_rebalance_needs(counts: list[int], fullest: dict[str, Any], advice: str) -> None:
+def test_a_note_advises_a_rebalance(counts: list[int]) -> None:
     nodes = [{"name": f"n{at}", "ready": True, "connections": each} for at, each in enumerate(counts)]
-    nodes[0] |= fullest
     status: Any = {"nodes": nodes}
-    assert any(advice in note["message"] for note in cluster_notes(status))
+    assert any("run `wampha rebalance`" in note["message"] for note in cluster_notes(status))

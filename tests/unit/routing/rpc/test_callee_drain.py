@@ -32,7 +32,7 @@ def busy_backend(scene: Scene, home: str = "b") -> tuple[Peer, Any]:
 
 def stop(node: Node, **settings: float) -> None:
     drain = Drain(**settings)
-    node.drain(spread_s=drain.spread_s, answer_s=drain.step_s, calls_s=drain.calls_s, done=lambda: None)
+    node.drain(spread_s=drain.spread_s, answer_s=drain.answer_s, calls_s=drain.calls_s, done=lambda: None)
 
 
 @pytest.mark.parametrize("home", ["a", "b"])
@@ -124,7 +124,9 @@ def test_a_stopping_node_lets_a_long_call_finish(scene: Scene, stopped: str) -> 
     assert not scene[stopped].router.sessions()
 
 
-@pytest.mark.parametrize(("settings", "limit_s"), [({}, 15), ({"answer_s": 2}, 2), ({"deadline_s": 30}, 20)])
+@pytest.mark.parametrize(
+    ("settings", "limit_s"), [({}, 15), ({"answer_s": 1}, 15), ({"deadline_s": 30}, 20), ({"deadline_s": 8}, 2)]
+)
 def test_an_endless_call_delays_a_stop_while_new_calls_wait(scene: Scene, settings: Any, limit_s: float) -> None:
     busy_backend(scene)
     stop(scene["b"], **settings)
@@ -136,11 +138,6 @@ def test_an_endless_call_delays_a_stop_while_new_calls_wait(scene: Scene, settin
     successor = scene.backend("c", "p")
     scene.run()
     assert invoked(successor) == [2]
-
-
-def test_the_stated_defaults_act_like_omitted_ones() -> None:
-    stated = Drain(**{name: key["default"] for name, key in Drain.model_json_schema()["properties"].items()})
-    assert (stated.step_s, stated.calls_s) == (2, 15)
 
 
 def test_a_stopping_node_drains_callees_first(scene: Scene) -> None:

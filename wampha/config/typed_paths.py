@@ -32,7 +32,7 @@ def report(document: Document) -> None:
 
 def _messages(document: Document) -> Iterator[tuple[PathInFile, str]]:
     for path, text in document.typed_paths.items():
-        is_stated = path in document.values  # otherwise it comes from `defaults`
+        is_stated = path in document.values  # otherwise it is a default
         if is_stated and (message := _home(text) or _variable(text)):
             yield path, message
     for steps in _UNRESOLVED:  # `lookalikes` finds their variables

@@ -24,6 +24,11 @@ def worker_name(node: str, number: int) -> str:
     return node if number == 1 else f"worker-{number}.{node}"
 
 
+def worker_directory(number: int) -> str:
+    """Return the name of the directory in `node.data_dir` with the journal of a standalone node's worker 2 or 3."""
+    return f"worker-{number}"
+
+
 def node_of(name: str) -> str:
     """Return the name of the node that a member belongs to. The member may be a worker or the node itself."""
     found = _WORKER_NAME.fullmatch(name)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import os
 from contextlib import suppress
@@ -13,6 +14,8 @@ from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.journal_file import FILE
 from wampha.ledger.disk.journal_load import read_format
 from wampha.ledger.disk.voter_files import VoterRecord, read_voter
+from wampha.node.worker_journals import worker_directories
+from wampha.system.directories import can_write
 
 
 def check_directory(settings: Settings, config: Path) -> list[str]:
@@ -25,8 +28,11 @@ def check_directory(settings: Settings, config: Path) -> list[str]:
     if not node.data_dir or (cluster and node.name not in (voter.name for voter in cluster.voters)):
         return []
     directory = DataDirectory(Path(node.data_dir))
+    voter = None
+    if cluster and not worker_directories(directory.path):  # the node merges the journals of its former workers
+        voter = VoterRecord(cluster.name, node.name)
     try:
-        _read(directory, VoterRecord(cluster.name, node.name) if cluster else None)
+        _read(directory, voter)
     except StartError as error:
         if not _is_in_use(directory):
             raise ConfigError([f"{config}: {error}"]) from None
@@ -46,6 +52,8 @@ def _read(directory: DataDirectory, voter: VoterRecord | None) -> None:
     if os.path.lexists(directory.path):
         directory.names()  # fails unless it is a directory
         directory.check_writable()
+    elif not can_write(directory.path):
+        raise OSError(errno.EACCES, "it does not exist, and cannot be created")
 
 
 def _is_in_use(directory: DataDirectory) -> bool:

@@ -1,0 +1,90 @@
+"""Turn the journals of a standalone node's workers into the journal of a node with one process (protocol rule 560).
+
+Any two of the three journals have each acknowledged event, so the first alone may lack some. The newest has all.
+"""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Sequence
+from contextlib import ExitStack
+from typing import Final
+
+from wampha.base.metrics import Counters
+from wampha.errors import StartError
+from wampha.ledger.disk.backup_file import frames_of
+from wampha.ledger.disk.data_directory import DataDirectory
+from wampha.ledger.disk.journal_file import FILE, HEADS
+from wampha.ledger.disk.journal_load import JournalLoad, LoadedJournal, opening
+from wampha.ledger.disk.kept_journals import FORMER, kept_journals
+from wampha.ledger.disk.stored_data import NO_DATA, StoredData, persistent_part
+from wampha.ledger.disk.voter_files import INCOMPLETE, LINEAGE_FILE, VOTER_FILE, VoterRecord
+from wampha.state.machine import Machine
+
+_NEW: Final = f"{FILE}.new"  # a starting node removes it
+
+
+def merge_journals(first: DataDirectory, others: Sequence[DataDirectory]) -> None:
+    """Write the newest data to `first` as a standalone node's journal, and delete `others`. Raises StartError.
+
+    After a crash, the next call completes the work: a standalone node's journal in `first` is newer than all others.
+    The same holds for a restored backup.
+    """
+    with ExitStack() as locked:
+        for directory in (first, *others):
+            with opening(directory):
+                locked.callback(directory.unlock)
+        try:
+            _write_newest(first, others)
+            for name in (VOTER_FILE, LINEAGE_FILE, INCOMPLETE, FORMER):
+                first.remove(name)
+            for directory in others:
+                _move_kept_journals(directory, first)
+                shutil.rmtree(directory.place)
+        except OSError as error:
+            raise StartError(
+                f"node.data_dir: cannot merge the journals of the former workers in {first.place}: {error.strerror}; "
+                "check the disk and its free space"
+            ) from None
+
+
+def _write_newest(first: DataDirectory, others: Sequence[DataDirectory]) -> None:
+    newest = _load(first)
+    if newest.generation is None and newest.data.position > NO_DATA:
+        return
+    place = first.place
+    for directory in others:
+        loaded = _load(directory)
+        if _rank(loaded.data) > _rank(newest.data):
+            newest = loaded
+            place = directory.place
+    newest.report(place / FILE)
+    data = newest.data
+    with first.open(_NEW, "wb") as file:
+        file.write(HEADS[1])
+        file.writelines(frames_of(persistent_part(data.tables), max(1, data.last_index), data.time_ms))
+        first.sync(file)
+    first.rename(_NEW, FILE)
+    first.sync_names()
+
+
+def _load(directory: DataDirectory) -> LoadedJournal:
+    """Read a journal as its voter would, which also sets a damaged one aside."""
+    load = JournalLoad(directory, Machine(Counters()), VoterRecord("", ""))
+    load.run()
+    if isinstance(load.result, StartError):
+        raise load.result
+    assert load.result is not None
+    return load.result
+
+
+def _rank(data: StoredData) -> tuple[int, int, bool]:
+    return (*data.position, not data.damaged)
+
+
+def _move_kept_journals(source: DataDirectory, target: DataDirectory) -> None:
+    """Move the journals that only the operator may delete, so that the status still reports them."""
+    for name in kept_journals(source):
+        if name != FORMER:
+            (source.place / name).rename(target.place / f"{name}-{source.path.name}")
+    target.sync_names()

@@ -1,9 +1,9 @@
 # Values for a new production release. Pass this file as it is to `helm install` and to each `helm upgrade`, and your own
-# values in a second file. Later charts keep these values, and put newer recommendations into a file with another number.
+# values in a second file.
 #
 # Don't switch a running release to this file before you have read "Production values" in the README.
 
-# Stored data survives a stop of all pods.
+# Stored data survives a stop of all pods. Unlike `auto`, this value also works with `helm template`.
 persistence: {enabled: true}
 
 # Voters never share a machine, so each needs its own. The same holds for observers.
@@ -18,7 +18,6 @@ observers:
   resources: {requests: {memory: 2Gi}, limits: {memory: 2Gi}}
 
 config:
-  defaults: "0.15"
   # Without these limits, one message can block a node (docs/operate/production.md#check-your-settings).
   limits:
     message_bytes_max: 1100000

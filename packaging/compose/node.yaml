@@ -1,6 +1,5 @@
 # Configuration for all three nodes. Each node's name and address come from the environment (docker-compose.yml).
 # yaml-language-server: $schema=../../wampha/config/schema.json
-# An upgrade replaces this file, so it must keep its behavior. Begin your own file with: defaults: "0.15"
 node:
   name: {env: NODE}
   run_dir: /run/wampha
@@ -15,9 +14,6 @@ cluster:
     - {name: node-0, address: "node-0:8071"}
     - {name: node-1, address: "node-1:8071"}
     - {name: node-2, address: "node-2:8071"}
-
-# This avoids the status's note `defaults_missing`. It is a merge key, so your own line `defaults` overrides it.
-<<: {defaults: null}
 
 monitoring:
   endpoint: tcp:9180

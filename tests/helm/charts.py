@@ -6,6 +6,7 @@ import copy
 import functools
 import json
 import shutil
+import subprocess
 from pathlib import Path
 from typing import Any, Final
 
@@ -13,11 +14,14 @@ import helm_python
 import yaml
 
 from tests.helm.pods import Object
+from tests.support.releases import LAST, ROOT, require_history
 
 CHART: Final = Path(__file__).parents[2] / "helm" / "wampha"
 GUIDE: Final = CHART.parents[1] / "docs" / "operate" / "kubernetes.md"
 PRODUCTION: Final = CHART / "values-production-0.15.yaml"  # the values for a new release
 RELEASE, NAMESPACE = "router", "infra"
+WITH_VOLUMES: Final = {"persistence": {"enabled": True}}  # `helm template` needs this for a new release
+WITHOUT_VOLUMES: Final = {"persistence": {"enabled": False}}
 
 
 class Refused(Exception):
@@ -40,6 +44,14 @@ def production_values(own: dict[str, Any]) -> dict[str, Any]:
     return merged(yaml.safe_load(PRODUCTION.read_text()), own)
 
 
+def earlier_chart(directory: Path) -> Path:
+    """Unpack the last release's chart below `directory`, and return its path."""
+    require_history()
+    archive = subprocess.check_output(["git", "-C", ROOT, "archive", LAST, "helm/wampha"])
+    subprocess.run(["tar", "-x", "-C", directory], input=archive, check=True)
+    return directory / "helm" / "wampha"
+
+
 def lint(values: dict[str, Any]) -> list[str]:
     """Return the findings of `helm lint --strict`, except the advice to add an icon."""
     report = helm_python.lint(CHART, values, strict=True, namespace=NAMESPACE)
@@ -50,19 +62,20 @@ def lint(values: dict[str, Any]) -> list[str]:
 def render(values: dict[str, Any], *, url: str | None = None) -> list[Object]:
     """Render the chart like `helm template`, or against the cluster at `url`. Raises Refused.
 
-    Without `url`, Helm runs once for each chart and equal values, so their random keys and secrets are equal too.
+    Without `url`, the values get `WITH_VOLUMES`, unless they set `persistence.enabled`. Helm then runs once for each
+    chart and equal values, so their random keys and secrets are equal too.
     """
     return _objects(_manifests(values, url) if url else _cached_manifests(CHART, json.dumps(values)))
 
 
 def render_file(chart: Path, values: dict[str, Any]) -> list[Object]:
     """Render a packaged chart like `helm template`."""
-    return _objects(_manifests(values, None, chart))
+    return _objects(_manifests(merged(WITH_VOLUMES, values), None, chart))
 
 
 def render_again(values: dict[str, Any]) -> list[Object]:
     """Render the chart like `helm template`, with new random keys and secrets."""
-    return _objects(_manifests(values, None))
+    return _objects(_manifests(merged(WITH_VOLUMES, values), None))
 
 
 def _objects(manifests: dict[str, str]) -> list[Object]:
@@ -81,7 +94,7 @@ def render_within(folder: Path, values: dict[str, Any], *aliases: str) -> list[O
     about = {"apiVersion": "v2", "name": "parent", "version": "1.0.0", "dependencies": needs}
     (folder / "Chart.yaml").write_text(yaml.safe_dump(about))
     (folder / "values.yaml").write_text(yaml.safe_dump(values))
-    return _objects(_manifests({}, None, folder))
+    return _objects(_manifests(dict.fromkeys(aliases, WITH_VOLUMES), None, folder))
 
 
 def notes(values: dict[str, Any]) -> str:
@@ -94,7 +107,7 @@ def notes(values: dict[str, Any]) -> str:
 
 @functools.cache
 def _cached_manifests(folder: Path, values_json: str) -> dict[str, str]:
-    return _manifests(json.loads(values_json), None, folder)
+    return _manifests(merged(WITH_VOLUMES, json.loads(values_json)), None, folder)
 
 
 def _manifests(values: dict[str, Any], url: str | None, folder: Path | None = None) -> dict[str, str]:

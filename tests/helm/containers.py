@@ -104,7 +104,7 @@ def alone() -> Iterator[None]:
         fcntl.flock(lock, fcntl.LOCK_EX)
         left = podman("ps", "--all", "--quiet", "--filter", f"label={LABEL}").split()
         if left:
-            podman("rm", "--force", "--time", "0", *left)
+            podman("rm", "--force", "--time", "0", "--volumes", *left)
         for name in podman("network", "ls", "--quiet", "--filter", f"name={PREFIX}").split():
             podman("network", "rm", "--force", name)
         clear_away()

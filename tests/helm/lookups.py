@@ -10,6 +10,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Final
 from urllib.parse import urlsplit
 
+from tests.helm.charts import NAMESPACE, RELEASE, render
 from tests.helm.pods import Object
 
 OLDEST: Final = "v1.30.0"  # oldest version that the chart allows
@@ -17,6 +18,7 @@ OLDEST: Final = "v1.30.0"  # oldest version that the chart allows
 RESOURCES: Final[dict[str, list[tuple[str, str]]]] = {
     "v1": [
         ("pods", "Pod"),
+        ("persistentvolumeclaims", "PersistentVolumeClaim"),
         ("services", "Service"),
         ("configmaps", "ConfigMap"),
         ("secrets", "Secret"),
@@ -27,6 +29,16 @@ RESOURCES: Final[dict[str, list[tuple[str, str]]]] = {
     "policy/v1": [("poddisruptionbudgets", "PodDisruptionBudget")],
     "networking.k8s.io/v1": [("networkpolicies", "NetworkPolicy"), ("ingresses", "Ingress")],
 }
+ACCOUNT: Final[Object] = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}}
+
+
+def upgrade(values: dict[str, Any], found: list[Object], version: str = OLDEST) -> list[Object]:
+    """Render an upgrade for a cluster in which the release already has the objects `found`."""
+    owned = {"meta.helm.sh/release-name": RELEASE, "meta.helm.sh/release-namespace": NAMESPACE}
+    for each in found:
+        each["metadata"]["annotations"] = {**each["metadata"].get("annotations", {}), **owned}
+    with cluster([ACCOUNT, *found], NAMESPACE, version) as url:
+        return render(values, url=url)
 
 
 @contextmanager
@@ -39,6 +51,9 @@ def cluster(
         f"{_root(each['apiVersion'])}/namespaces/{namespace}/{plurals[each['kind']]}/{each['metadata']['name']}": each
         for each in objects
     }
+    sets = [each for each in objects if each["kind"] == "StatefulSet"]
+    listed = {"apiVersion": "apps/v1", "kind": "StatefulSetList", "items": sets}
+    found[f"/apis/apps/v1/namespaces/{namespace}/statefulsets"] = listed
 
     class Handler(_Handler):
         answers: Final = {**_discovery(kubernetes, {**RESOURCES, **{version: [] for version in further}}), **found}

@@ -57,9 +57,9 @@ def _files(objects: list[Object], volume: Object, foreign: dict[str, dict[str, b
         name = volume["secret"]["secretName"]
         if name in foreign:
             return foreign[name]
-        paths = {each["key"]: each["path"] for each in volume["secret"].get("items", ())}
         data = find(objects, "Secret", name)["data"]
-        return {paths.get(key, key): base64.b64decode(value) for key, value in data.items()}
+        items = volume["secret"].get("items", [{"key": key, "path": key} for key in data])
+        return {item["path"]: base64.b64decode(data[item["key"]]) for item in items}
     return {}
 
 

@@ -43,6 +43,7 @@ def test_the_configuration_fits_each_of_three_nodes() -> None:
         voters = {voter.name: voter.address for voter in settings.cluster.voters}
         assert voters[name] == settings.cluster.advertise
         assert set(voters) == set(found)
+        assert settings.limits.acknowledge_on_disk and settings.cluster.require_intact_majority
 
 
 def test_every_mounted_file_is_there() -> None:
@@ -122,9 +123,9 @@ def haproxy() -> str:
 
 @pytest.fixture(scope="module")
 def nodes(image: str, network: Network, tmp_path_factory: Any) -> Iterator[dict[str, Container]]:
-    """The three nodes as the file describes them, but with lifelines."""
+    """The three nodes as the file describes them."""
     file = tmp_path_factory.mktemp("compose") / "node.yaml"
-    file.write_text((FOLDER / "node.yaml").read_text().replace("\ncluster:\n", "\ncluster:\n  lifelines: true\n"))
+    shutil.copy(FOLDER / "node.yaml", file)
     file.chmod(0o644)
     running = {}
     for name, service in NODES.items():

@@ -18,7 +18,6 @@ from tests.helm.charts import render
 from tests.helm.containers import START_S, Container, Network, podman, run_once
 from tests.helm.images import build, compressed_bytes
 from tests.support.nodes import ALL_RIGHTS, error_lines, eventually
-from tests.support.profiles import with_profile
 from tests.support.wampclient import EVENT, SUBSCRIBE, ConnectionEndedError
 from wampha import __version__
 
@@ -49,6 +48,7 @@ def test_the_image_has_its_labels_and_run_settings(image: str) -> None:
     config = told["Config"]
     assert config["User"] == "10001:10001"
     assert config["StopSignal"] == "SIGTERM"
+    assert list(config["Volumes"]) == ["/var/lib/wampha"]
     assert config["Entrypoint"] == ["/opt/wampha/bin/twistd", "-n", "--pidfile=", "wampha"]
     assert config["Cmd"] == ["-c", "/etc/wampha/config.yaml"]
     assert config["Labels"]["org.opencontainers.image.version"] == __version__
@@ -161,6 +161,16 @@ def test_sigterm_drains_clients_and_exits_cleanly(alone: Container, clients: Way
     assert "has stopped" in alone.logs()
 
 
+def test_the_default_configuration_keeps_its_data_through_a_kill(alone: Container, clients: Ways) -> None:
+    with joins(clients(alone), alone) as session:
+        session.publish("test.state", ["saved"], retain=True)
+    alone.kill()
+    alone.start()
+    with joins(clients(alone), alone) as session:
+        session.subscribe("test.state", get_retained=True)
+        assert session.next(EVENT)[4] == ["saved"]
+
+
 def test_a_start_writes_nothing(image: str, network: Network, clients: Ways) -> None:
     """It writes no plugin cache and no bytecode, even on a writable file system."""
     container = network.run("writable", image, "--user", "0:0")
@@ -240,7 +250,7 @@ def three(image: str, network: Network, tmp_path_factory: pytest.TempPathFactory
     for name in NAMES:
         folder = tmp_path_factory.mktemp(name)
         folder.chmod(0o755)
-        (folder / "config.yaml").write_text(json.dumps(with_profile(settings(name))))
+        (folder / "config.yaml").write_text(json.dumps(settings(name)))
         data = tmp_path_factory.mktemp("data")
         data.chmod(0o777)
         nodes[name] = network.run(

@@ -28,7 +28,6 @@ from tests.support import mqtt
 from tests.support.longpoll import LongPollClient
 from tests.support.nodes import ALL_RIGHTS, error_lines, eventually
 from tests.support.plugins import rules
-from tests.support.profiles import with_profile
 from tests.support.wampclient import (
     CALL,
     EVENT,
@@ -197,7 +196,7 @@ def node(containers: None, network: Network, tmp_path_factory: pytest.TempPathFa
     (folder / "www" / "index.html").write_bytes(PAGE)
     with ExitStack() as stack:
         plain, secure = (stack.enter_context(serving(network, each)) for each in (None, context))
-        (folder / "config.yaml").write_text(json.dumps(with_profile(settings(plain, secure))))
+        (folder / "config.yaml").write_text(json.dumps(settings(plain, secure)))
         for path in (folder, *folder.rglob("*")):
             shutil.chown(path, 10001)
         container = network.run(

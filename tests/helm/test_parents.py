@@ -1,25 +1,16 @@
-"""Values from a parent chart, a GitOps tool or an earlier release."""
+"""Values from a parent chart or a GitOps tool."""
 
 from __future__ import annotations
 
-import shutil
 from pathlib import Path
 from typing import Any, Final
 
 import pytest
-import yaml
 
-from tests.helm import charts
-from tests.helm.charts import CHART, Refused, notes, render, render_within
+from tests.helm.charts import Refused, notes, render, render_within
 from tests.helm.pods import Object, configuration, of_kind
 
 TICKET: Final = {"principals": {"joe": {"ticket": "a", "role": "anonymous"}}}
-# Keys added to values.yaml since 0.1.0. `helm upgrade --reuse-values` uses the running release's defaults.
-NEWER: Final = (
-    "nameOverride", "config.monitoring", "service.ipFamilyPolicy", "ingress.pathType", "httpRoute.backendTls",
-    "httpRoute.pathType", "httpRoute.timeout", "networkPolicy.extraIngress", "tls.certManager.serviceNames",
-    "updateStrategy",
-)  # fmt: skip
 
 
 def auth(objects: list[Object]) -> Any:
@@ -56,25 +47,6 @@ def test_two_clusters_of_one_parent_keep_their_clients_apart(tmp_path: Path) -> 
         selector = service["spec"]["selector"].items()
         found = [name for name, pod in pods.items() if selector <= pod["metadata"]["labels"].items()]
         assert len(found) == 1 and service["metadata"]["name"].startswith(found[0])
-
-
-@pytest.mark.parametrize("case", sorted((CHART / "ci").glob("*.yaml")), ids=lambda path: path.stem)
-def test_an_upgrade_with_reused_values_works_without_newer_values(
-    case: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    values = yaml.safe_load(case.read_text())
-    expected = [each for each in render(values) if each["kind"] != "Secret"]  # Secrets differ on each render
-    old = shutil.copytree(CHART, tmp_path / "wampha")
-    defaults = yaml.safe_load((old / "values.yaml").read_text())
-    for path in NEWER:
-        *above, name = path.split(".")
-        section = defaults
-        for step in above:
-            section = section[step]
-        del section[name]
-    (old / "values.yaml").write_text(yaml.safe_dump(defaults))
-    monkeypatch.setattr(charts, "CHART", old)
-    assert [each for each in render(values) if each["kind"] != "Secret"] == expected
 
 
 @pytest.mark.parametrize("section", ["topologySpread", "podSecurityContext", "securityContext"])

@@ -7,25 +7,13 @@ import datetime
 from typing import Any, Final
 
 import pytest
-import yaml
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from tests.helm.charts import NAMESPACE, RELEASE, Refused, render
-from tests.helm.lookups import OLDEST, cluster
+from tests.helm.charts import Refused, render
+from tests.helm.lookups import upgrade
 from tests.helm.pods import Object, configuration, find, of_kind
 from wampha.cli.configure.certs import Authority
-
-ACCOUNT: Final[Object] = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}}
-
-
-def upgrade(values: dict[str, Any], found: list[Object], version: str = OLDEST) -> list[Object]:
-    """Render an upgrade for a cluster in which the release already has the objects `found`."""
-    owned = {"meta.helm.sh/release-name": RELEASE, "meta.helm.sh/release-namespace": NAMESPACE}
-    for each in found:
-        each["metadata"]["annotations"] = {**each["metadata"].get("annotations", {}), **owned}
-    with cluster([ACCOUNT, *found], NAMESPACE, version) as url:
-        return render(values, url=url)
 
 
 def with_voters(count: int, **values: Any) -> dict[str, Any]:
@@ -59,22 +47,6 @@ def test_an_unsafe_change_of_the_voters_is_refused(
 ) -> None:
     with pytest.raises(Refused, match=message):
         upgrade(after, running(with_voters(before), ready))
-
-
-@pytest.mark.parametrize(("has_volumes", "data_dir"), [(True, "/var/lib/wampha"), (False, None)])
-def test_only_the_values_turn_on_the_recommended_defaults(has_volumes: bool, data_dir: str | None) -> None:
-    values = {"persistence": {"enabled": has_volumes}}
-    before = render(values)
-    after = render(values | {"config": {"defaults": "0.12"}})
-    assert "defaults" not in configuration(before)
-    assert (configuration(after)["defaults"], configuration(after)["node"]["data_dir"]) == ("0.12", data_dir)
-    old, new = (find(each, "StatefulSet", "router-wampha")["spec"]["template"]["metadata"] for each in (before, after))
-    assert old != new, "the pods must restart"
-
-
-def test_newer_defaults_restart_the_pods() -> None:
-    old, new = (of_kind(render({"config": {"defaults": each}}), "StatefulSet")[0] for each in ("0.12", "0.13"))
-    assert old["spec"]["template"] != new["spec"]["template"]
 
 
 def test_a_single_voter_restarts_if_the_checks_are_skipped() -> None:
@@ -271,8 +243,7 @@ def cluster_secrets(objects: list[Object]) -> list[str]:
     """Return the values of the cluster secrets that a voter's configuration names, from the generated Secret."""
     (voters,) = of_kind(objects, "StatefulSet")
     variables = {each["name"]: each for each in voters["spec"]["template"]["spec"]["containers"][0]["env"]}
-    (text,) = find(objects, "Secret", "router-wampha-node-config")["data"].values()
-    given = yaml.safe_load(base64.b64decode(text))["cluster"]["secret"]
+    given = configuration(objects)["cluster"]["secret"]
     names = [each["env"] for each in (given if isinstance(given, list) else [given])]
     data = find(objects, "Secret", "router-wampha-cluster")["data"]
     return [data[variables[name]["valueFrom"]["secretKeyRef"]["key"]] for name in names]
@@ -312,32 +283,3 @@ def test_pre_stop_replaces_min_ready_seconds_on_older_kubernetes(version: str, w
 def test_a_newer_kubernetes_replaces_no_pod_that_has_the_defaults() -> None:
     old, new = (of_kind(upgrade({}, [], version), "StatefulSet") for version in ("v1.33.0", "v1.34.0"))
     assert old[0]["spec"]["template"] == new[0]["spec"]["template"]
-
-
-STORED: Final[dict[str, Any]] = {"persistence": {"enabled": True}}
-
-
-@pytest.mark.parametrize(
-    ("before", "after"), [({}, STORED), (STORED, {}), (STORED, {"persistence": {"enabled": True, "size": "5Gi"}})]
-)
-def test_a_change_of_the_volumes_is_refused_while_the_stateful_set_exists(
-    before: dict[str, Any], after: dict[str, Any]
-) -> None:
-    with pytest.raises(Refused, match=r"kubectl delete statefulset router-wampha --namespace infra --cascade=orphan"):
-        upgrade(after, of_kind(render(before), "StatefulSet"))
-
-
-def test_forgotten_values_are_named_before_the_steps_that_remove_the_volumes() -> None:
-    with pytest.raises(Refused, match=r"--reuse-values.*kubectl delete"):
-        upgrade({"image": {"tag": "2"}}, of_kind(render(STORED), "StatefulSet"))
-
-
-def test_only_voters_get_persistent_volumes_and_an_upgrade_keeps_them() -> None:
-    before = find(render(STORED), "StatefulSet", "router-wampha")
-    after = upgrade({**STORED, "commonLabels": {"team": "a"}, "observers": {"replicas": 1}}, [before])
-    voters, observers = (find(after, "StatefulSet", f"router-wampha{end}")["spec"] for end in ("", "-observer"))
-    (claim,) = voters["volumeClaimTemplates"]
-    assert [claim] == before["spec"]["volumeClaimTemplates"] and "volumeClaimTemplates" not in observers
-    mount = {"name": claim["metadata"]["name"], "mountPath": configuration(after)["node"]["data_dir"]}
-    assert all(mount in each["template"]["spec"]["containers"][0]["volumeMounts"] for each in (voters, observers))
-    assert {"name": mount["name"], "emptyDir": {}} in observers["template"]["spec"]["volumes"]

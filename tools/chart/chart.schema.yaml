@@ -53,7 +53,7 @@ properties:
       resources: *resources
   persistence:
     properties:
-      enabled: *flag
+      enabled: {enum: [true, false, auto]}
       size: {type: string, pattern: "^[1-9][0-9]*(\\.[0-9]+)?[MGT]i?$"}
       storageClass: *secret
   observers:

@@ -21,6 +21,7 @@ import yaml
 from tools.chart.dashboard import dashboard
 from wampha.config.difference import LIVE
 from wampha.config.json_schema import json_schema
+from wampha.config.retired import RETIRED
 
 FOLDER: Final = Path(__file__).parent
 ROOT: Final = FOLDER.parents[1]
@@ -64,6 +65,8 @@ _ANONYMOUS: Final = {
     "type": "boolean",
     "description": "false disables anonymous access; unlike null, it also works from a parent chart",
 }
+# The chart's Job checks the value, because the node's message says what to do.
+_RETIRED: Final = {"description": "removed; accepted for an upgrade from the last release"}
 
 
 @dataclass(frozen=True)
@@ -166,17 +169,38 @@ def _describe(properties: dict[str, Any], value: Value) -> None:
 
 
 def _passed_through() -> dict[str, dict[str, Any]]:
-    """Return wampha's schema definitions, without the settings that the chart sets itself."""
+    """Return wampha's schema definitions, with the retired keys, and without those that the chart sets itself."""
     whole = json_schema()
     definitions: dict[str, dict[str, Any]] = whole.pop("$defs")
     whole.pop("$schema")
     definitions["Settings"] = whole
+    for key in RETIRED:
+        *steps, name = key.split(".")
+        for section in _sections(whole, steps, definitions):
+            section["properties"][name] = _RETIRED
     for name, keys in SET_BY_CHART.items():
         section = definitions[name]
         section["properties"] = {key: value for key, value in section["properties"].items() if key not in keys}
         section["required"] = [key for key in section.get("required", ()) if key not in keys]
     definitions["Settings"]["properties"]["cluster"] = {"$ref": "#/$defs/ClusterSettings"}
     return definitions
+
+
+def _sections(schema: dict[str, Any], steps: list[str], definitions: dict[str, Any]) -> Iterator[dict[str, Any]]:
+    """Yield the schemas of the mappings at a path of the configuration. The step `*` selects a list's entries."""
+    if "$ref" in schema:
+        yield from _sections(definitions[schema["$ref"].removeprefix("#/$defs/")], steps, definitions)
+    elif "anyOf" in schema:
+        for choice in schema["anyOf"]:
+            yield from _sections(choice, steps, definitions)
+    elif schema["type"] == "null":
+        return
+    elif not steps:
+        yield schema
+    elif steps[0] == "*":
+        yield from _sections(schema["items"], steps[1:], definitions)
+    else:
+        yield from _sections(schema["properties"][steps[0]], steps[1:], definitions)
 
 
 def _reachable(schema: dict[str, Any], definitions: dict[str, Any]) -> dict[str, Any]:

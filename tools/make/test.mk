@@ -10,7 +10,7 @@ RUN_FIRST_TIER = $(BIN)/python -m pytest --skipped=$(SKIPPED) --tier 1 --quiet \
 
 # In the second tier, PURE tests start no cluster. They run with low priority, beside the others.
 PURE := tests/unit tests/model tests/simulation tests/fuzz tests/manual tests/project tests/chaos/test_report.py \
-	tests/endurance/test_checks.py $(addprefix tests/helm/test_,chart.py check.py upgrades.py)
+	tests/endurance/test_checks.py $(addprefix tests/helm/test_,chart.py check.py last_release.py persistence.py upgrades.py)
 OTHERS := $(addprefix --ignore=,$(PURE))
 
 # A test with real nodes needs about a third of a core. With more than two for each core, nodes would lose their leases.

@@ -1,6 +1,6 @@
 """Run `wampha check` on the configuration that Helm is about to install. Exit with 1 if a node could not start.
 
-The argument is a JSON object from templates/check.yaml. This runs in the nodes' image, which may be an earlier release.
+The argument is a JSON object from templates/check.yaml. This runs in the nodes' image.
 """
 
 from __future__ import annotations

@@ -124,7 +124,7 @@ These return "true" or nothing for (dict "root" $ "listener" l): the listener is
 {{- end -}}
 {{/* Not empty if the nodes have a shared secret. A generated one stays when TLS is turned on, or old and new pods would refuse each other. */}}
 {{- define "wampha.hasClusterSecret" -}}
-{{- $onlyTls := and .Values.peerTls.enabled (eq (.Values.peerTls.mode | default "require") "require") -}}
+{{- $onlyTls := and .Values.peerTls.enabled (eq .Values.peerTls.mode "require") -}}
 {{- if or (not $onlyTls) .Values.clusterSecret.existingSecret (lookup "v1" "Secret" .Release.Namespace (include "wampha.clusterSecret" .)) }}true{{ end -}}
 {{- end -}}
 {{- define "wampha.clusterSecret" -}}

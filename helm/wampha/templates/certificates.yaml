@@ -34,7 +34,7 @@ spec:
   privateKey: {algorithm: ECDSA, size: 256, rotationPolicy: Always}
   usages: [digital signature, server auth]
   dnsNames:
-    {{- if or (not (hasKey . "serviceNames")) .serviceNames }}
+    {{- if .serviceNames }}
     - {{ $full | quote }}
     - {{ $full }}.{{ $.Release.Namespace }}
     - {{ $full }}.{{ $.Release.Namespace }}.svc

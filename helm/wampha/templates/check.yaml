@@ -1,5 +1,4 @@
-{{- /* `helm upgrade --reuse-values` may lack `configCheck`. */ -}}
-{{- if dig "enabled" true (.Values.configCheck | default dict) -}}
+{{- if .Values.configCheck.enabled -}}
 {{- $name := printf "%s-check" (include "wampha.fullname" .) -}}
 {{- $config := printf "%s\n" (include "wampha.config" .) -}}
 {{- $pod := include "wampha.checkPod" . -}}

@@ -15,8 +15,8 @@ spec:
   {{- end }}
   rules:
     - matches:
-        - path: {type: {{ .pathType | default "Exact" }}, value: {{ .path | quote }}}
-      {{- with hasKey . "timeout" | ternary .timeout "0s" }}
+        - path: {type: {{ .pathType }}, value: {{ .path | quote }}}
+      {{- with .timeout }}
       timeouts: {request: {{ . }}, backendRequest: {{ . }}}
       {{- end }}
       backendRefs:

@@ -25,7 +25,7 @@ spec:
       http:
         paths:
           - path: {{ $.Values.ingress.path | quote }}
-            pathType: {{ $.Values.ingress.pathType | default "Exact" }}
+            pathType: {{ $.Values.ingress.pathType }}
             backend:
               service:
                 name: {{ include "wampha.fullname" $ | quote }}

@@ -17,7 +17,7 @@ spec:
   {{- end }}
   serviceName: {{ include "wampha.fullname" . }}-peers
   podManagementPolicy: Parallel
-  updateStrategy: {type: {{ .Values.updateStrategy | default "RollingUpdate" }}}
+  updateStrategy: {type: {{ .Values.updateStrategy }}}
   minReadySeconds: {{ int .Values.minReadySeconds }}
   selector:
     matchLabels: {{- include "wampha.selector" . | nindent 6 }}

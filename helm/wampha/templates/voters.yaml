@@ -16,7 +16,7 @@ spec:
   serviceName: {{ include "wampha.fullname" . }}-peers
   # Start all voters at once, because none becomes ready without a majority.
   podManagementPolicy: Parallel
-  updateStrategy: {type: {{ .Values.updateStrategy | default "RollingUpdate" }}}
+  updateStrategy: {type: {{ .Values.updateStrategy }}}
   minReadySeconds: {{ int .Values.minReadySeconds }}
   selector:
     matchLabels: {{- include "wampha.selector" . | nindent 6 }}

@@ -21,10 +21,10 @@ from tests.helm.images import build
 from tests.helm.kubernetes.release import SCRIPTS
 from tests.support.releases import LAST
 
-FILES: Final = [
-    str(Path(__file__).with_name(f"test_{name}.py"))
-    for name in ("production", "operations", "capacity", "features", "volumes", "lost_volumes", "sidecar")
-]
+SUBJECTS: Final = (
+    "production", "operations", "capacity", "features", "volumes", "without_volumes", "lost_volumes", "sidecar",
+)  # fmt: skip
+FILES: Final = [str(Path(__file__).with_name(f"test_{name}.py")) for name in SUBJECTS]
 IMAGE: Final = "localhost/wampha-kubernetes:test"
 
 

@@ -21,7 +21,6 @@ import pytest
 
 from tests.helm.charts import CHART, GUIDE, RELEASE
 from tests.support.nodes import error_lines, eventually
-from tests.support.releases import LAST, ROOT
 from tests.support.wampclient import ConnectionEndedError, Session
 
 SCRIPTS: Final = Path(__file__).with_name("cluster")
@@ -32,7 +31,7 @@ FULL: Final = f"{RELEASE}-wampha"
 VOTERS: Final = tuple(f"{FULL}-{ordinal}" for ordinal in range(3))
 WAIT_S: Final = 300
 ANONYMOUS: Final = {"anonymous": {"role": "anonymous"}}
-# The manual's value for voters that do not wait for direct links, and so are ready while DNS is outdated.
+# Without `defaults`, voters of the last release do not wait for direct links, and so are ready while DNS is outdated.
 SLOWER_THAN_DNS: Final = {"minReadySeconds": 20}
 
 own_cluster_only: Final = pytest.mark.skipif(
@@ -43,12 +42,6 @@ own_cluster_only: Final = pytest.mark.skipif(
 def image(suffix: str = "") -> dict[str, Any]:
     repository, tag = f"{IMAGE}{suffix}".rsplit(":", 1)
     return {"image": {"repository": repository, "tag": tag}}
-
-
-def earlier_chart(directory: Path) -> Path:
-    archive = subprocess.check_output(["git", "-C", ROOT, "archive", LAST, "helm/wampha"])
-    subprocess.run(["tar", "-x", "-C", directory], input=archive, check=True)
-    return directory / "helm" / "wampha"
 
 
 def realm(*uris: str, **settings: Any) -> dict[str, Any]:
@@ -130,6 +123,15 @@ class Release:
         assert ran.returncode, ran.stdout
         return (ran.stdout + ran.stderr).decode()
 
+    def kill_all_pods(self) -> None:
+        """Delete all pods at once, without time to drain, and wait for the new ones."""
+        before = self.uids()
+        self.kubectl("delete", "pods", "--selector=wampha/node", "--grace-period=1")
+        self.kubectl("wait", "--for=create", "--timeout=1m", *(f"pod/{name}" for name in VOTERS))
+        self.kubectl("wait", "--for=condition=Ready", "--timeout=5m", *(f"pod/{name}" for name in VOTERS))
+        assert not before & self.uids()
+        self.report("all pods are new")
+
     # ---- observations
 
     def pods(self) -> dict[str, Any]:
@@ -142,6 +144,15 @@ class Release:
         """Return the machine of each voter, or an empty string for one that has none."""
         pods = self.pods()
         return [pods.get(name, {}).get("spec", {}).get("nodeName", "") for name in VOTERS]
+
+    def process_of(self, pod: str) -> int:
+        """Return the host's id for a pod's process. This needs the own cluster."""
+        address = f"WAMPHA_ADVERTISE={pod}.{FULL}-peers.{self.namespace}.".encode()
+        for file in Path("/proc").glob("[0-9]*/environ"):
+            with suppress(OSError):
+                if address in file.read_bytes():
+                    return int(file.parent.name)
+        raise AssertionError(f"{pod} has no process")
 
     def status(self, pod: str = VOTERS[0]) -> Any:
         """Return the cluster's status as one pod sees it, or {} if it does not answer."""

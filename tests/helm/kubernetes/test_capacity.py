@@ -76,7 +76,7 @@ async def publish_through_the_steps(release: Release, host: str) -> None:
 
 
 def test_the_steps_fill_a_new_observer_and_remove_it(release: Release) -> None:
-    release.apply({"config": {"defaults": "0.15", "realms": [realm("*")]}})
+    release.apply({"config": {"realms": [realm("*")]}})
     release.settle("installed")
     address, port = release.addresses()[0]
     asyncio.run(publish_through_the_steps(release, f"{address}:{port}"))

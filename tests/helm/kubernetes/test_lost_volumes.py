@@ -16,7 +16,7 @@ from tests.helm.kubernetes.retained_event import retain, retained
 pytestmark = [pytest.mark.long("make test-kubernetes"), own_cluster_only]
 
 EMPTIED, LAST_COPY = VOTERS[:2], VOTERS[2]
-# Longer than the minute after which older profiles stop waiting, and than the startup and liveness probes together.
+# Longer than the wait without `require_intact_majority`, and than the startup and liveness probes together.
 PATIENCE_S: Final = 100
 
 

@@ -8,16 +8,16 @@ import os
 import signal
 import socket
 import subprocess
-from collections.abc import Iterator
-from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
+from collections.abc import Callable, Iterator
+from contextlib import AsyncExitStack, ExitStack, contextmanager
 from itertools import cycle
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import pytest
 import yaml
 
-from tests.helm.charts import CHART, PRODUCTION, RELEASE
+from tests.helm.charts import CHART, PRODUCTION, RELEASE, WITH_VOLUMES, WITHOUT_VOLUMES, earlier_chart, merged
 from tests.helm.kubernetes import majority, traffic
 from tests.helm.kubernetes.release import (
     FULL,
@@ -25,7 +25,6 @@ from tests.helm.kubernetes.release import (
     SLOWER_THAN_DNS,
     VOTERS,
     Release,
-    earlier_chart,
     helm3,
     image,
     own_cluster_only,
@@ -65,9 +64,25 @@ def out_of_service(release: Release, machine: str) -> Iterator[None]:
         release.documented("out-of-service-", MACHINE=machine)
 
 
-def test_upgrade_from_the_last_release_and_rollback(release: Release) -> None:
-    values = {**traffic.values(), **SLOWER_THAN_DNS}
-    release.apply({**values, **image("-earlier")}, earlier_chart(release.directory))
+def in_memory(_: Path) -> dict[str, Any]:
+    return {**traffic.values(), **SLOWER_THAN_DNS, **WITHOUT_VOLUMES}
+
+
+def in_production(chart: Path) -> dict[str, Any]:
+    """Return the production values of this chart, with the role of the tests' clients."""
+    auth = {"anonymous": {"enabled": True}, "ticket": {"principals": {"backend": {"role": "anonymous"}}}}
+    own = merged(traffic.values(), {"listeners": {"wamp": {"auth": auth}}})
+    return merged(yaml.safe_load((chart / PRODUCTION.name).read_text()), own)
+
+
+@pytest.mark.parametrize("values_for", [in_memory, pytest.param(in_production, marks=own_cluster_only)])
+def test_upgrade_from_the_last_release_and_rollback(
+    release: Release, values_for: Callable[[Path], dict[str, Any]]
+) -> None:
+    earlier = earlier_chart(release.directory)
+    values = values_for(CHART)
+    release.put("secret generic", "tickets", {"backend": b"the ticket of the backend"})
+    release.apply({**values_for(earlier), **image("-earlier")}, earlier)
     release.settle("the last release is installed")
     with traffic.running(release):
         release.apply(values)
@@ -122,7 +137,8 @@ def test_a_wrong_configuration_reaches_no_pod(release: Release) -> None:
         assert b"is not a valid URI" in release.documented("logs --tail")
     assert (release.uids(), release.get("secret", f"{FULL}-node-config")["data"]) == before
     for outcome, values in (("Failed", traffic.values("other.#")), ("Complete", traffic.values())):
-        check = release.output("helm", "template", *release.arguments(values), "--show-only=templates/check.yaml")
+        arguments = release.arguments(values | WITH_VOLUMES)
+        check = release.output("helm", "template", *arguments, "--show-only=templates/check.yaml")
         release.documented("delete job")
         release.kubectl("apply", "--filename=-", given=check)
         release.documented("wait job", **{"--for=condition=Complete": f"--for=condition={outcome}"})
@@ -130,9 +146,7 @@ def test_a_wrong_configuration_reaches_no_pod(release: Release) -> None:
 
 @own_cluster_only
 def test_drains_and_a_power_failure_leave_the_voters_apart(release: Release) -> None:
-    values = {**traffic.values(durable_sessions=True), **APART}
-    values["config"]["node"] = {"drain": {"move_sessions": True}}
-    release.apply(values)
+    release.apply({**traffic.values(), **APART})
     release.settle("installed")
     machines = release.machines()
     assert len(set(machines)) == len(VOTERS)
@@ -235,7 +249,7 @@ def test_by_default_a_drain_joins_two_voters_and_the_taint_ends_their_failure(re
     def problems() -> str:
         return str(release.status(survivor).get("problems"))
 
-    release.apply({})
+    release.apply(WITHOUT_VOLUMES)  # a local volume would tie each voter to its machine
     drained = release.machines()[0]
     try:
         release.documented("drain", MACHINE=drained)
@@ -265,7 +279,7 @@ def test_voters_on_a_single_machine_are_healthy_and_two_of_three_are_not(release
         return "\nwampha_machine_has_majority 1" in release.kubectl("get", path)
 
     release.kubectl("label", "node", "node1", "--overwrite", f"pool={release.namespace}")
-    release.apply({"nodeSelector": {"pool": release.namespace}, **APART}, helm=helm3())
+    release.apply({"nodeSelector": {"pool": release.namespace}, **APART, **WITHOUT_VOLUMES}, helm=helm3())
     release.settle("installed on one machine")
     assert "note: the machine node1 runs 3 of 3 voters" in release.documented("wampha status").decode()
     release.until(has_alert, "the metric is set")
@@ -279,25 +293,13 @@ def test_voters_on_a_single_machine_are_healthy_and_two_of_three_are_not(release
     release.until(lambda: not has_alert(), "the metric is cleared")
 
 
-def process_of(release: Release, pod: str) -> int:
-    """Return the host's id for the process of one of this release's pods."""
-    address = f"WAMPHA_ADVERTISE={pod}.{FULL}-peers.{release.namespace}.".encode()
-    for file in Path("/proc").glob("[0-9]*/environ"):
-        with suppress(OSError):
-            if address in file.read_bytes():
-                return int(file.parent.name)
-    raise AssertionError(f"{pod} has no process")
-
-
 @own_cluster_only
 def test_a_leader_that_hangs_is_restarted(release: Release) -> None:
-    values = traffic.values(durable_sessions=True)
-    values["config"]["cluster"] = {"lifelines": True}
-    release.apply(values)
+    release.apply(traffic.values())
     release.settle("installed")
     leader = release.status()["leader"]
     with traffic.running(release) as clients, clients.repeating_calls():
-        os.kill(process_of(release, leader), signal.SIGSTOP)
+        os.kill(release.process_of(leader), signal.SIGSTOP)
         release.until(lambda: release.pods()[leader]["status"]["containerStatuses"][0]["restartCount"], "restarted")
         release.settle("all is well")
     check_that_a_crash_is_noticed_at_once(release)
@@ -311,14 +313,15 @@ def check_that_a_crash_is_noticed_at_once(release: Release) -> None:
         return sum(node["counters"].get("early_deaths", 0) for node in release.status().get("nodes", ()))
 
     release.until(lambda: lifelines() == 6, "all voters have their lifelines")
-    os.kill(process_of(release, VOTERS[-1]), signal.SIGKILL)
+    os.kill(release.process_of(VOTERS[-1]), signal.SIGKILL)
     release.until(early_deaths, "the crash was noticed at once")
     release.settle("the crashed voter is back")
 
 
 def test_the_values_of_the_last_release_pass_the_api_server_and_the_check(release: Release) -> None:
     for file in sorted((earlier_chart(release.directory) / "ci").glob("*.yaml")):
-        objects = yaml.safe_load_all(release.output("helm", "template", RELEASE, CHART, "--values", file))
+        values = "--values", file, "--set=persistence.enabled=true"
+        objects = yaml.safe_load_all(release.output("helm", "template", RELEASE, CHART, *values))
         custom = ("cert-manager.io", "monitoring.coreos.com", "gateway.networking.k8s.io")
         known = [
             each for each in objects if each and each["kind"] != "Pod" and not each["apiVersion"].startswith(custom)
@@ -326,7 +329,7 @@ def test_the_values_of_the_last_release_pass_the_api_server_and_the_check(releas
         text = yaml.safe_dump_all(known).encode()
         release.kubectl("create", "--dry-run=server", "--warnings-as-errors", "--filename=-", given=text)
         here = {"image": {**image()["image"], "digest": ""}, "affinity": None, "nodeSelector": None}
-        options = "--values", file, "--values=-", "--show-only=templates/check.yaml"
+        options = *values, "--values=-", "--show-only=templates/check.yaml"
         check = release.output("helm", "template", RELEASE, CHART, *options, given=json.dumps(here).encode())
         release.kubectl("apply", "--filename=-", given=check)
         release.documented("wait job")

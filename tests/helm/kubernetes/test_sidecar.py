@@ -13,7 +13,8 @@ from typing import Final
 import pytest
 import yaml
 
-from tests.helm.kubernetes.release import IMAGE, SLOWER_THAN_DNS, Release, earlier_chart, image
+from tests.helm.charts import WITH_VOLUMES, earlier_chart
+from tests.helm.kubernetes.release import IMAGE, SLOWER_THAN_DNS, Release, image
 from tests.support.manual import blocks
 from tests.support.releases import ROOT
 from tests.support.wampclient import ConnectionEndedError
@@ -96,7 +97,7 @@ def unnoticed(release: Release) -> Iterator[None]:
 
 
 def test_an_application_beside_a_sidecar_notices_no_upgrade(release: Release) -> None:
-    values = yaml.safe_load((EXAMPLE / "values.yaml").read_text()) | {"persistence": {"enabled": True}}
+    values = yaml.safe_load((EXAMPLE / "values.yaml").read_text()) | WITH_VOLUMES
     values |= SLOWER_THAN_DNS
     deploy_application(release, f"{IMAGE}-earlier")
     release.apply(values | image("-earlier"), earlier_chart(release.directory))

@@ -29,10 +29,10 @@ RULES: Final[dict[str, Any]] = {
 }
 
 
-def values(*uris: str, **mqtt: Any) -> dict[str, Any]:
-    """Return the chart's values for these clients. `uris` are further permissions, and `mqtt` has settings."""
+def values(*uris: str) -> dict[str, Any]:
+    """Return the chart's values for these clients. `uris` are further permissions."""
     login = {"ticket": {"principals": {"shop": {"ticket": TICKET, "role": "anonymous"}}}}
-    devices = {"port": 1883, "protocols": ["mqtt"], "auth": {**ANONYMOUS, **login}, "mqtt": mqtt}
+    devices = {"port": 1883, "protocols": ["mqtt"], "auth": {**ANONYMOUS, **login}}
     return {"config": {"realms": [realm("*", *uris, **RULES)]}, "listeners": {"wamp": {"auth": login}, "mqtt": devices}}
 
 

@@ -68,12 +68,12 @@ for number in $(seq "$nodes"); do start_node "$number"; done
 for number in $(seq "$nodes"); do retry 300 on control kubectl wait --for=condition=Ready "node/node$number"; done
 retry 120 on control kubectl get serviceaccount default
 
-# Thirty volumes per node. They keep their data when their claim is deleted.
+# Fifty volumes per node. They keep their data when their claim is deleted.
 {
     echo '{apiVersion: storage.k8s.io/v1, kind: StorageClass, provisioner: kubernetes.io/no-provisioner,
         volumeBindingMode: WaitForFirstConsumer,
         metadata: {name: local, annotations: {storageclass.kubernetes.io/is-default-class: "true"}}}'
-    for number in $(seq "$nodes"); do for volume in $(seq 30); do
+    for number in $(seq "$nodes"); do for volume in $(seq 50); do
         mkdir -p "$STATE/node$number/lib/volumes/$volume"
         echo "---
 {apiVersion: v1, kind: PersistentVolume, metadata: {name: node$number-$volume}, spec: {storageClassName: local,

@@ -12,7 +12,7 @@ from tests.helm.charts import PRODUCTION, WITHOUT_VOLUMES, earlier_chart, merged
 from tests.helm.check_job import check
 from tests.helm.lookups import upgrade
 from tests.helm.pods import configuration, of_kind
-from wampha.config.retired import RETIRED
+from wampha.config.retired import RETIRED, Retired
 
 ROLES: Final = [{"name": "anonymous"}]
 # Values that have each section in which a key can be retired.
@@ -48,7 +48,9 @@ def with_retired(keys: dict[str, object]) -> dict[str, Any]:
 
 
 def test_each_retired_key_passes_the_schema_and_the_check(tmp_path: Path) -> None:
-    status, output = check(render(with_retired({**RETIRED, "defaults": "0.15"})), tmp_path)
+    accepted = {Retired.KEY: "0.15", Retired.SWITCH: True, Retired.NULL: None}
+    values = with_retired({key: accepted[retired] for key, retired in RETIRED.items()})
+    status, output = check(render(values), tmp_path)
     assert status == 0, output
 
 

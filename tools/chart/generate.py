@@ -21,7 +21,7 @@ import yaml
 from tools.chart.dashboard import dashboard
 from wampha.config.difference import LIVE
 from wampha.config.json_schema import json_schema
-from wampha.config.retired import RETIRED
+from wampha.config.retired import RETIRED, Retired
 
 FOLDER: Final = Path(__file__).parent
 ROOT: Final = FOLDER.parents[1]
@@ -174,16 +174,23 @@ def _passed_through() -> dict[str, dict[str, Any]]:
     definitions: dict[str, dict[str, Any]] = whole.pop("$defs")
     whole.pop("$schema")
     definitions["Settings"] = whole
-    for key in RETIRED:
-        *steps, name = key.split(".")
-        for section in _sections(whole, steps, definitions):
-            section["properties"][name] = _RETIRED
+    _accept_retired(definitions)
     for name, keys in SET_BY_CHART.items():
         section = definitions[name]
         section["properties"] = {key: value for key, value in section["properties"].items() if key not in keys}
         section["required"] = [key for key in section.get("required", ()) if key not in keys]
     definitions["Settings"]["properties"]["cluster"] = {"$ref": "#/$defs/ClusterSettings"}
     return definitions
+
+
+def _accept_retired(definitions: dict[str, Any]) -> None:
+    for key, retired in RETIRED.items():
+        *steps, name = key.split(".")
+        for section in _sections(definitions["Settings"], steps, definitions):
+            if retired is Retired.NULL:
+                section["properties"][name]["anyOf"].append({"type": "null"})
+            else:
+                section["properties"][name] = _RETIRED
 
 
 def _sections(schema: dict[str, Any], steps: list[str], definitions: dict[str, Any]) -> Iterator[dict[str, Any]]:

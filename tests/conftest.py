@@ -28,7 +28,7 @@ pytest.register_assert_rewrite(
 from hypothesis import HealthCheck, is_hypothesis_test, settings  # noqa: E402 - txaio comes first
 from twisted.logger import LogEvent, LogLevel, globalLogPublisher  # noqa: E402
 
-from tests.support import huge_pages, profile_marker, schedule, seed_search, skips, tiers, tiny_blocks, tls_errors  # noqa: E402
+from tests.support import huge_pages, schedule, seed_search, skips, tiers, tiny_blocks, tls_errors  # noqa: E402
 from tests.support.cpu_time import CpuTime  # noqa: E402
 from tests.support.early_failures import EarlyFailures  # noqa: E402
 from tests.support.interrupts import Interrupts  # noqa: E402
@@ -82,7 +82,6 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(TimeLimit(config))
     config.pluginmanager.register(Interrupts(config))
     config.pluginmanager.register(tiers.Tiers(config))
-    config.pluginmanager.register(profile_marker)
     if not hasattr(config, "workerinput"):
         config.pluginmanager.register(EarlyFailures(config))
     if config.option.tiny_blocks:

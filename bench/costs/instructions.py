@@ -14,8 +14,7 @@ from bench.rig import load
 from bench.rig.command import new_parser, run_program
 from bench.rig.errors import BenchError
 from bench.rig.process import Server, running
-from bench.rig.routers import REPOSITORY, Wampha, output, shared_profile
-from tests.support import profiles
+from bench.rig.routers import REPOSITORY, Wampha, output
 
 SHORT_S, LONG_S = 1.0, 8.0  # the difference between the two runs excludes a run's fixed costs
 _TOTALS = re.compile(r"^(?:totals|summary): (\d+)", re.MULTILINE)
@@ -57,8 +56,7 @@ def run(argv: Sequence[str]) -> int:
         raise BenchError("This needs Valgrind (Debian and Ubuntu: apt install valgrind).")
     rows = chosen(options.cases, options.transports, SHARED)
     print("| case | transport | instructions per operation | this / other |\n| --- | --- | --- | --- |")
-    with profiles.using(shared_profile(options.other)):
-        nodes = [counted(Wampha(options.other)), counted(Wampha())]
+    nodes = [counted(Wampha(options.other)), counted(Wampha())]
     with running(nodes):
         for case, transport in rows:
             before, now = (per_operation(node, case, transport) for node in nodes)

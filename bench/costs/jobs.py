@@ -13,7 +13,7 @@ from bench.peers.stored_load import IN_FLIGHT, PADDING, STORED, WAIT_S, Load
 from bench.rig.command import Report
 from bench.rig.errors import BenchError
 from bench.rig.process import Server, start
-from bench.rig.routers import Wampha
+from bench.rig.routers import REPOSITORY, Wampha
 from tests.support.wampclient import PUBLISH
 from tests.support.web import ask
 
@@ -28,7 +28,7 @@ _FINISHED: Final = re.compile(r"^wampha_jobs_finished_total\S* [1-9]", re.MULTIL
 
 def compare_versions(checkout: Path, pairs: int, seconds: float, report: Report) -> None:
     """Measure a cluster of this version and one of `checkout`, in alternating order, after a pair that warms up."""
-    versions = (Wampha(monitored=True, log="text"), Wampha(checkout, monitored=True, log="text"))
+    versions = [Wampha(each, monitored=True, in_memory=True, log="text") for each in (REPOSITORY, checkout)]
     with ExitStack() as stack:
         groups = [wampha_group(stack, each.cluster(queues=[QUEUE]), jobs=True) for each in versions]
         for load in _LOADS:

@@ -1,7 +1,7 @@
 """Compare the CPU time of this version with another checkout.
 
 One process of each version runs throughout, on the same CPU. They are measured in pairs, in alternating order, and each
-pair gives a ratio. Machine noise therefore affects both equally. Both get the newest `defaults` that both know.
+pair gives a ratio. Machine noise therefore affects both equally.
 """
 
 import argparse
@@ -66,23 +66,21 @@ def run(argv: Sequence[str], report: Report) -> int:
     add("--stored-speed", type=Path, nargs="+", metavar="CHECKOUT", help="time stored events beside these checkouts")
     options = parser.parse_args(argv)
     if options.stored_speed:
-        with report.beside(*options.stored_speed):
-            stored.compare_speed(options.stored_speed, options.pairs, options.seconds, report)
+        stored.compare_speed(options.stored_speed, options.pairs, options.seconds, report)
         return 0
     other = _other_checkout(options)
-    with report.beside(other):
-        if options.stored:
-            stored.CASES[options.stored](other, options.pairs, options.seconds, report)
-        elif options.packed:
-            packed.compare(other, options.pairs, options.seconds, report)
-        elif options.busy:
-            busy.compare(other, options.pairs, options.seconds, report)
-        elif options.jobs:
-            jobs.compare_versions(other, options.pairs, options.seconds, report)
-        elif options.starts:
-            starts.compare(other, options.pairs, report)
-        else:
-            _compare_cases(Wampha(other), options)
+    if options.stored:
+        stored.CASES[options.stored](other, options.pairs, options.seconds, report)
+    elif options.packed:
+        packed.compare(other, options.pairs, options.seconds, report)
+    elif options.busy:
+        busy.compare(other, options.pairs, options.seconds, report)
+    elif options.jobs:
+        jobs.compare_versions(other, options.pairs, options.seconds, report)
+    elif options.starts:
+        starts.compare(other, options.pairs, report)
+    else:
+        _compare_cases(Wampha(other), options)
     return 0
 
 

@@ -1,6 +1,6 @@
 """Measure a backend that stores an event for each post and then answers, on disks with a given time for a sync.
 
-This is a part of `bench.costs.kept --defaults`. The same backend also answers reads, which store nothing.
+This is a part of `bench.costs.kept --operations`. The same backend also answers reads, which store nothing.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class Turn(NamedTuple):
 
 
 def compare_backends(turns: int, seconds: float, report: Report) -> None:
-    """Compare the recommended defaults with the same settings without `limits.acknowledge_on_disk`."""
+    """Compare the defaults with the same settings without `limits.acknowledge_on_disk`."""
     sync_time = new_directory() / "sync_s"
     sync_time.touch()
     for size, name in ((1, "one node"), (3, "three nodes")):

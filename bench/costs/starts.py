@@ -10,7 +10,7 @@ from typing import Final
 from bench.rig.command import Report
 from bench.rig.errors import BenchError
 from bench.rig.process import Server, new_directory, running
-from bench.rig.routers import Wampha
+from bench.rig.routers import REPOSITORY, Wampha
 from tests.support import releases
 from tests.support.nodes import REALM
 
@@ -58,7 +58,7 @@ def _round(version: Wampha) -> dict[str, float]:
 
 def compare(checkout: Path, pairs: int, report: Report) -> None:
     """Measure this version and the one in `checkout`, in alternating order. An extra first pair compiles bytecode."""
-    versions = (Wampha(monitored=True), Wampha(checkout, monitored=True))
+    versions = [Wampha(each, monitored=True, in_memory=True) for each in (REPOSITORY, checkout)]
     rounds: list[list[dict[str, float]]] = [[], []]
     for number in range(pairs + 1):
         for which in (0, 1) if number % 2 else (1, 0):

@@ -35,7 +35,7 @@ _LOADS_OF_A_SECOND: Final = (Load("1,000 a second", STORED, 1000, 1000), Load("b
 
 def _cluster(checkout: Path | None, **realm: Any) -> list[Server]:
     """Return three voters of `checkout` or of this version, with the settings for distant nodes."""
-    router = Wampha(checkout, monitored=True) if checkout else Wampha(monitored=True)
+    router = Wampha(checkout or REPOSITORY, monitored=True, in_memory=True)
     return [
         node.configure(cluster={"election_timeout_s": 2}, limits={"order_wait_s": 4})
         for node in router.cluster(**realm)

@@ -45,7 +45,7 @@ class Run(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True, frozen
     machine: str = ""
     software: tuple[str, ...] = ()
     conditions: str = ""  # such as a busy machine
-    defaults: str = ""  # the profile of Wampha's nodes, or `NO_DEFAULTS`; empty if it is unknown
+    defaults: str = ""  # only before 0.16.0: that key's value, or `NO_DEFAULTS`
 
     def describe_defaults(self) -> str:
         if self.defaults == NO_DEFAULTS:

@@ -49,7 +49,7 @@ class Part(msgspec.Struct, forbid_unknown_fields=True):
 
     def table(self, figures: Sequence[Figure]) -> str:
         recorded = self.sources(figures)
-        parts = (str(Tables(self._shown(figures))), _profile_sentence(recorded), warning(recorded))
+        parts = (str(Tables(self._shown(figures))), warning(recorded))
         return "\n\n".join(filter(None, parts))
 
     def draw(self, figures: Sequence[Figure]) -> str:
@@ -89,11 +89,6 @@ def warning(figures: Sequence[Figure]) -> str:
     """Return a sentence for each run of these figures that had bad conditions, such as a busy machine."""
     runs = dict.fromkeys(each.run for each in figures if each.run and each.run.conditions)
     return "\n".join(f"The figures of `{run.command}` are less reliable: {run.conditions}." for run in runs)
-
-
-def _profile_sentence(figures: Sequence[Figure]) -> str:
-    phrases = dict.fromkeys(each.run.describe_defaults() for each in figures if each.run and each.run.defaults)
-    return f"These figures were recorded {', or '.join(phrases)}." if phrases else ""
 
 
 def paragraphs(figures: Sequence[Figure]) -> list[str]:

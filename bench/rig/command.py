@@ -12,19 +12,17 @@ import re
 import signal
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, NoReturn
 
 from bench.figures import page, results
-from bench.figures.results import NO_DEFAULTS, Figure, Peer, Run, Value
+from bench.figures.results import Figure, Peer, Run, Value
 from bench.figures.tables import Tables, text
 from bench.rig.errors import BenchError
-from bench.rig.routers import describe_python, shared_profile
+from bench.rig.routers import describe_python
 from tests.chaos.results import circumstances
-from tests.support import profiles
 from wampha.transport.connection_limits import raise_descriptor_limit
 
 SHORT: Final = "only check that the program works"  # the help for `--short`
@@ -48,16 +46,6 @@ class Report:
         self.software: Final[list[str]] = []  # the peers, with their versions
         self.conditions: Final[list[str]] = []  # reasons to distrust the figures
         self.faults: Final[list[str]] = []
-        self.defaults = profiles.current() or NO_DEFAULTS
-
-    @contextmanager
-    def beside(self, *checkouts: Path) -> Iterator[None]:
-        """Give all nodes of the `with` block the newest profile that this version and the checkouts know."""
-        profile = shared_profile(*checkouts)
-        self.defaults = profile or NO_DEFAULTS
-        print(f"defaults of all versions: {self.defaults}", file=sys.stderr, flush=True)
-        with profiles.using(profile):
-            yield
 
     def add(
         self,
@@ -117,7 +105,6 @@ def _origin(benchmark: str, report: Report, busy: float) -> Run:
         machine=f"{found['cores']} cores ({models[0]}), {found['memory_gib']} GiB",
         software=(f"Python {found['python']}", *dict.fromkeys(report.software)),
         conditions="; ".join([*conditions, *report.conditions]),
-        defaults=report.defaults,
     )
 
 

@@ -8,7 +8,7 @@ get in at 80 % of the rate that 12 clients at a time reach before and afterwards
 Otherwise the exit status is 1.
 
 With `--crash`, the leader has 5,000 clients, and is killed. They log in and subscribe on the other nodes. This checkout
-and another one take turns, with the newest `defaults` that both know.
+and another one take turns.
 """
 
 from __future__ import annotations
@@ -129,10 +129,9 @@ def back_after_crash_s(router: Wampha, total: int, report: Report) -> float:
 def compare_crashes(other: Path, total: int, rounds: int, report: Report) -> None:
     ours = []
     theirs = []
-    with report.beside(other):
-        for _ in range(rounds):
-            theirs.append(back_after_crash_s(Wampha(other), total, report))
-            ours.append(back_after_crash_s(Wampha(), total, report))
+    for _ in range(rounds):
+        theirs.append(back_after_crash_s(Wampha(other), total, report))
+        ours.append(back_after_crash_s(Wampha(), total, report))
     report.add(f"{total:,} clients are back after a crash, s", ours, str(other), theirs)
 
 

@@ -1,7 +1,7 @@
 """Measure what a node keeps of the tenants that have come and gone.
 
 Each tenant gets a realm from a template, stores an event with `age_s`, retains and clears another one, and runs a job.
-The job's key expires, as a client package's does with the recommended defaults.
+The job's key expires, as a client package's does.
 The node runs in this process, on a clock that skips the waits: 250 tenants come in each hour.
 """
 

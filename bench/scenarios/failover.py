@@ -22,7 +22,7 @@ from bench.rig import brokers
 from bench.rig.command import Report
 from bench.rig.errors import BenchError
 from bench.rig.process import new_directory
-from bench.rig.routers import REPOSITORY
+from bench.rig.routers import REPOSITORY, safe_defaults
 from bench.scenarios.failover_backend import BusyBackend
 from bench.scenarios.failover_clients import (
     CALL,
@@ -50,7 +50,7 @@ from bench.scenarios.setup import Setup
 from tests.chaos.mass import run_on_clients_host
 from tests.chaos.namespaces import why_impossible
 from tests.chaos.nodes import HostCluster
-from tests.support import profiles, releases
+from tests.support import releases
 
 FAILURES: Final = {"restart": RESTART, "crash": CRASH, "power": POWER}  # by the name of their case
 ROUNDS: Final = 3
@@ -146,11 +146,12 @@ def _bystander_round(checkout: Path, role: str) -> _BystanderRound:
     with HostCluster(new_directory()) as cluster:
         for node in cluster:
             node.environment["PYTHONPATH"] = str(checkout)
+            node.settings.update(safe_defaults(checkout))
         return run_on_clients_host(cluster, _bystander_trial(WamphaServers(cluster), role))
 
 
 def _measure_bystanders(record: Recorder, rounds: int) -> None:
-    """Let this version and the last release take turns. Each has its own newest defaults."""
+    """Let this version and the last release take turns."""
     if releases.short_id(releases.LAST) is None:
         raise BenchError("The case `bystanders` needs the last release: run `git fetch --unshallow`.")
     release = releases.unpacked(releases.LAST, new_directory() / "release")
@@ -161,8 +162,7 @@ def _measure_bystanders(record: Recorder, rounds: int) -> None:
         for number in range(rounds):
             record.tell(f"bystanders of a {role}, round {number + 1}")
             ours.append(_bystander_round(REPOSITORY, role))
-            with profiles.using(releases.newest_profile(releases.LAST)):
-                theirs.append(_bystander_round(release, role))
+            theirs.append(_bystander_round(release, role))
         add = partial(record.report.add, f"Power failure of a busy {role}")
         # Only a failure between an event's proposal and its marker stalls others, so a median could hide the stall.
         add([max(each.slowest_s for each in ours)], case="Bystanders' slowest stored event, s", goal=BYSTANDER_GOAL_S)

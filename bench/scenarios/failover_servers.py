@@ -68,7 +68,7 @@ class Servers(ABC):
 
 
 class WamphaServers(Servers):
-    """Three voters with the newest defaults, an ordered history and repeatable procedures. The leader fails."""
+    """Three voters with an ordered history and repeatable procedures. The leader fails."""
 
     def __init__(self, cluster: HostCluster) -> None:
         super().__init__(cluster.network, cluster.nodes)

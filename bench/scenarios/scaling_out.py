@@ -4,7 +4,7 @@ Clients and work grow with the nodes. A cluster is full when its busiest node is
 CPU second of that node. All nodes share one core here, which changes their caches and the size of their batches.
 The figures are for one core per node, although a NATS server can use several.
 
-The release has no `defaults`, and NATS stores only in memory. So a cluster without that key is compared with them.
+The release and NATS store only in memory here. So a cluster without `node.data_dir` is compared with them.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import ExitStack
+from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
 from bench.costs.starts import RELEASE, release_checkout
@@ -23,7 +24,6 @@ from bench.rig.routers import Wampha
 from bench.scenarios.recorder import Recorder
 from bench.scenarios.scaling_load import Kind, Load, NatsLoad, WampLoad
 from bench.scenarios.setup import Setup, part
-from tests.support import profiles
 
 
 class Plan(NamedTuple):
@@ -51,7 +51,7 @@ _GOALS_IN_SINGLE_NODES: Final = {(Kind.LOCAL, 3): 2.4, (Kind.LOCAL, 9): 7.0}
 _GOAL_BESIDE_CONTROL: Final = 0.85
 _VOTERS: Final = 3
 _OURS: Final = "ours"
-_WITHOUT_DEFAULTS: Final = "without defaults"
+_IN_MEMORY: Final = "in memory"
 _STANDALONE: Final = "standalone"
 _NATS: Final = "NATS"
 Samples = dict[tuple[str, Kind], list[float]]  # (cluster, kind) -> its capacity in each turn
@@ -68,11 +68,12 @@ def measure(setup: Setup, record: Recorder) -> None:
             if size > 1:  # a new one, because full histories would slow it down
                 loads[_STANDALONE] = _wampha_load(stack, setup.wampha, 1, plan, has_local=True)
             has_peers = size == 1 or not setup.short
-            with profiles.using(None):
-                if has_peers:
-                    loads[_WITHOUT_DEFAULTS] = _wampha_load(stack, setup.wampha, size, plan, has_local=True)
-                if release and has_peers:
-                    loads[RELEASE] = _wampha_load(stack, release, size, plan, has_local=False)
+            if has_peers:
+                loads[_IN_MEMORY] = _wampha_load(
+                    stack, replace(setup.wampha, in_memory=True), size, plan, has_local=True
+                )
+            if release and has_peers:
+                loads[RELEASE] = _wampha_load(stack, release, size, plan, has_local=False)
             if nats and has_peers:
                 loads[_NATS] = _nats_load(stack, nats, size, plan)
             setup.settle()
@@ -131,12 +132,12 @@ def _report(record: Recorder, size: int, samples: Samples) -> None:
     case = "1 node" if size == 1 else f"{size} nodes"
     for kind, name in NAMES.items():
         record.report.add(f"{name}: calculated capacity, /s", samples[_OURS, kind], case=case)
-        ours = samples[_WITHOUT_DEFAULTS, kind]
+        ours = samples[_IN_MEMORY, kind]
         if not ours:
             continue
         old = samples[RELEASE, kind]
         goal = _GOALS_BESIDE_RELEASE.get((kind, size)) if old else None
-        title = f"{name}: calculated capacity without `defaults`, /s"
+        title = f"{name}: calculated capacity in memory, /s"
         figure = record.report.add(title, ours, RELEASE, old, case=case, goal=goal, least=True)
         if samples[_NATS, kind]:
             figure.peers.append(peer := Peer(name=_NATS))

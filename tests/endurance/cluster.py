@@ -19,9 +19,7 @@ from tests.chaos.proxy import Proxy
 from tests.endurance.feature import Config, Feature
 from tests.endurance.load import TOKEN_SECRET
 from tests.endurance.scenario import Setup
-from tests.support import profiles
 from tests.support.nodes import MEANT
-from wampha.base.problems import ADVICE
 from wampha.cli.configure import certs
 from wampha.ledger.timing import Timing
 
@@ -63,9 +61,10 @@ class FeatureCluster(HostCluster):
         return super().cluster_settings(name) | ({"election_timeout_s": timeout_s} if timeout_s else {})
 
     def _node(self, name: str) -> HostNode:
-        with profiles.using(self.setup.defaults):
-            node = super()._node(name)
+        node = super()._node(name)
         node.settings["node"]["run_dir"] = str(self.folder / f"{name}.run") if self.setup.run_dir else None
+        if not self.setup.waits_for_disks:
+            node.settings.setdefault("limits", {})["acknowledge_on_disk"] = False
         return node
 
     def prepare(self) -> None:
@@ -161,7 +160,6 @@ class FeatureCluster(HostCluster):
         ready = {node["name"] for node in report.get("nodes", ()) if node["ready"]}
         expected = {*_OF_FLOODS, "jobs_failed"}  # the load has jobs that must fail
         problems = [each for each in report.get("problems", ()) if each["kind"] not in expected]
-        problems += [each for each in report.get("notes", ()) if each["kind"] in ADVICE]  # notes without `defaults`
         return [
             *(f"{name} is not ready in the status" for name in self.nodes if name not in ready),
             *(f"{each['node']}: {each['kind']}: {each['message']}" for each in problems),

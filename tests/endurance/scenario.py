@@ -6,8 +6,6 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
-from tests.support import profiles
-
 if TYPE_CHECKING:
     from tests.endurance.feature import Feature
 
@@ -33,7 +31,7 @@ class Setup:
     # The nodes have `run_dir`, `data_dir`, TLS, monitoring and token logins, and the load's clients have a realm.
     # Faults then hit all processes of a host, and the status and the logs may show no problem without a cause.
     full: bool = False
-    defaults: str | None = field(default_factory=profiles.current)  # None omits that key
+    waits_for_disks: bool = True  # `limits.acknowledge_on_disk`
     distant: bool = False  # the clients' host has a round trip of 50 ms, as it always has in a full cluster
 
 

@@ -18,7 +18,7 @@ from twisted.internet.task import Clock
 from tests.fuzz.grammar import ROLES
 from tests.fuzz.seats import Seat, Socket
 from tests.support.core import ALL, MEANT, Log, Node, Trusting
-from tests.support.profile_rules import rules_with
+from tests.support.default_rules import rules_with
 from tests.support.scram import verifier
 from tests.support.transports import websocket_request
 from tests.support.wire import FAMILIES, Wire

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 from typing import Any, Final
 
-from tests.support import profiles, warm
+from tests.support import warm
 
 HERE: Final = Path(__file__).parent
 LIMIT_S: Final = 90.0  # two cores may be shared by a whole test run
@@ -80,7 +80,7 @@ def check_shared(client: tuple[str, ...], transport: str, serializer: str, *port
         "conflict": "wamp.error.procedure_exists_with_different_invocation_policy",
         "forced": "three",
         "goes_on": True,
-        "full": "queued" if profiles.current() else "crossbar.error.max_concurrency_reached",
+        "full": "queued",
         "done": "done",
     }
 

@@ -14,7 +14,6 @@ from typing import Final
 import pytest
 
 from tests.integration.logins import prove, ticket
-from tests.support import profiles
 from tests.support.commands import LIMIT_S, environment
 from tests.support.manual import blocks
 from tests.support.nodes import eventually
@@ -36,7 +35,7 @@ listeners:
 def application(tmp_path_factory: pytest.TempPathFactory) -> Path:
     directory = tmp_path_factory.mktemp("my application")
     for name, content in (
-        ("config.yaml", CONFIG + f'defaults: "{profiles.current()}"\n' + "node: {data_dir: data}"),
+        ("config.yaml", CONFIG + "node: {data_dir: data}"),
         ("secret.txt", "first" * 8),
         ("public.txt", "public"),
     ):

@@ -63,7 +63,7 @@ def test_it_counts_the_sessions_of_all_workers_and_changes_nothing(cluster: Clus
     del changed["realms"][1]
     changed["node"]["data_dir"] = "data"
     changed.setdefault("limits", {})["acknowledge_on_disk"] = True
-    changed["cluster"]["require_intact_majority"] = False  # with a data directory, the profile would turn it on
+    changed["cluster"]["require_intact_majority"] = False  # with a data directory, it would be on
     with ExitStack() as stack:
         staying = stack.enter_context(node.session())
         ending = [stack.enter_context(node.session(realm="other")) for _ in range(SESSIONS)]

@@ -27,7 +27,6 @@ from tests.support.nodes import (
     serves,
     twistd,
 )
-from tests.support.profiles import with_profile
 from tests.support.wampclient import HELLO, ROLES, Session, connect
 
 SECRET, PAYLOAD = "a-ticket-nobody-reads", "a-payload-nobody-reads"
@@ -95,7 +94,7 @@ def test_a_node_keeps_serving_while_its_log_reader_hangs(tmp_path: Path, workers
     (port,) = free_ports(1)
     config = tmp_path / "node.yaml"
     node = {"workers": workers, "data_dir": None}
-    settings = with_profile({**client_settings(port), "node": node, "monitoring": None})
+    settings = {**client_settings(port), "node": node, "monitoring": None}
     config.write_text(json.dumps(settings))
     read, write = os.pipe()
     fcntl.fcntl(write, fcntl.F_SETPIPE_SZ, 4096)
@@ -122,7 +121,7 @@ def test_a_node_reports_lost_log_lines(tmp_path: Path, workers: int) -> None:
     config = tmp_path / "node.yaml"
     monitoring = {"endpoint": f"tcp:{page}:interface=127.0.0.1"}
     node = {"workers": workers, "data_dir": None}
-    settings = with_profile({**client_settings(port), "node": node, "monitoring": monitoring})
+    settings = {**client_settings(port), "node": node, "monitoring": monitoring}
     config.write_text(json.dumps(settings))
 
     def lost() -> int:

@@ -12,7 +12,6 @@ from typing import Final
 import pytest
 
 from tests.support.nodes import ALL_RIGHTS, eventually, free_ports
-from tests.support.profiles import with_profile
 
 SOFT: Final = 500
 PROGRAM: Final = """
@@ -42,7 +41,7 @@ def test_python_programs_get_the_raised_limit_and_commands_the_original_one(tmp_
         ],
         "monitoring": None,
     }
-    (tmp_path / "node.yaml").write_text(json.dumps(with_profile(settings)))
+    (tmp_path / "node.yaml").write_text(json.dumps(settings))
 
     def limits() -> dict[str, int]:
         return {file.stem: int(text) for file in tmp_path.glob("*.limit") if (text := file.read_text())}

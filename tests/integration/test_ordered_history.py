@@ -11,7 +11,6 @@ import pytest
 from tests.integration.growing import Publisher, reload, start_others
 from tests.support.commands import commands
 from tests.support.nodes import ALL_RIGHTS, REALM, START_S, Cluster, NodeProcess, eventually
-from tests.support.releases import V0_5, unpacked
 from tests.support.wampclient import GOODBYE, HELLO, ROLES, Session
 from tests.support.watched import standalone
 
@@ -80,38 +79,22 @@ def test_positions_and_keys_outlast_a_node_and_a_clean_stop_of_all(
     assert stored(cluster["c"]) == [(first, 1), (second, 2)]
 
 
-@pytest.mark.defaults(None)  # release 0.5.0 refuses the key
-def test_a_standalone_node_keeps_ids_counts_its_downtime_and_can_go_back(
+def test_a_standalone_node_keeps_ids_and_counts_its_downtime(
     fresh_node: Callable[..., NodeProcess], tmp_path: Path
 ) -> None:
-    node, journal = fresh_node(), tmp_path / "data-node" / "journal"
-    old = {"PYTHONPATH": str(unpacked(V0_5, tmp_path / "old"))}
+    node = fresh_node()
     configure([node], ORDERED, tmp_path)
     with node.serving():
         start, first = position(node), publish_as_joe(node, 1, "k")
         assert resume(node.session(), start) == [1]
-    before = journal.read_bytes()
-    configure([node], {"uri": "doc.*"})
-    node.environment.update(old)
-    node.expect_log("journal cannot be read")
-    assert node.launch().exit_status() == 1
-    assert "has version 03; this release reads 2" in node.log()
-    assert journal.read_bytes() == before
-    node.environment.clear()
-    configure([node], ORDERED)
     with node.serving():
         assert resume(node.session(), start) == [1]
         assert publish_as_joe(node, 1, "k") == first
         second = publish_as_joe(node, 2, "other")
         assert second > first
     configure([node], {"uri": "doc.*"})
-    inode = journal.stat().st_ino
-    with node.serving():
-        eventually(lambda: journal.stat().st_ino != inode, START_S, "a rewrite")
-    node.environment.update(old)
     with node.serving():
         assert stored(node) == [(first, 1), (second, 2)]
-    node.environment.clear()
     configure([node], {"uri": "doc.*", "age_s": 1})
     with node.serving():
         eventually(lambda: not stored(node), START_S, "expiry")

@@ -11,7 +11,6 @@ from typing import Any, Final
 import pytest
 from click.testing import CliRunner
 
-from tests.support.profiles import with_profile
 from tests.support.skips import NO_COMPILER
 from wampha.cli import main
 
@@ -79,7 +78,7 @@ def configured(folder: Path, module: Path, config: dict[str, Any]) -> str:
         "realms": [{"name": "realm1", "roles": [{"name": "user"}]}],
         "listeners": [{"endpoint": "tcp:8080", "auth": {"anonymous": {"role": "user"}}}],
     }
-    (folder / "config.yaml").write_text(json.dumps(with_profile(settings)))
+    (folder / "config.yaml").write_text(json.dumps(settings))
     return str(folder / "config.yaml")
 
 

@@ -16,7 +16,6 @@ import yaml
 
 from tests.support.nodes import START_S, client_settings, eventually
 from tests.support.ports import free_ports
-from tests.support.profiles import with_profile
 
 ALONE: Final = ("unshare", "--pid", "--fork", "--kill-child")  # runs a process as PID 1 of a new namespace
 BIN: Final = Path(sys.executable).parent
@@ -43,7 +42,7 @@ def child_of(process: int) -> int | None:
 def test_sigterm_stops_the_node_during_startup(tmp_path: Path, command: list[str]) -> None:
     (port,) = free_ports(1)
     file = tmp_path / "config.yaml"
-    file.write_text(yaml.safe_dump(with_profile(client_settings(port))))
+    file.write_text(yaml.safe_dump(client_settings(port)))
     program, *options = command
     with subprocess.Popen([*ALONE, str(BIN / program), *options, str(file)], stdout=subprocess.DEVNULL) as outside:
         node = eventually(lambda: child_of(outside.pid), START_S, "process 1")

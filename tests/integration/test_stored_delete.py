@@ -10,11 +10,9 @@ from typing import Any
 import pytest
 
 from tests.integration.cookies import log_in
-from tests.integration.rolling_restart import use_code
 from tests.support.commands import Commands, Done, commands
 from tests.support.nodes import ALL_RIGHTS, HISTORY, START_S, Cluster, NodeProcess, client_settings, eventually
 from tests.support.ports import free_ports
-from tests.support.releases import V0_5, unpacked
 
 pytestmark = pytest.mark.integration
 
@@ -104,8 +102,6 @@ def test_a_standalone_node_deletes_topics_histories_and_realms(tmp_path: Path, w
         assert site.listed(node) == []
         node.wait_for_log("stored/delete")
         node.stop()
-        del node.settings["defaults"]
-        use_code([node], unpacked(V0_5, tmp_path / "old"))  # the rewritten journal has no new command
         node.launch().wait_until_serving()
 
 
@@ -145,13 +141,10 @@ def test_deleted_data_leaves_every_voter_even_one_that_was_absent(
 
 
 @pytest.mark.release
-@pytest.mark.defaults(None)  # release 0.5.0 refuses the key
-def test_a_removed_realm_returns_and_an_earlier_release_reads_the_journal_after_a_deletion(
-    tmp_path: Path, wampha: Commands
-) -> None:
+def test_a_removed_realm_returns_after_a_deletion_in_another_realm(tmp_path: Path, wampha: Commands) -> None:
     cluster = Cluster(tmp_path, 1)
     voter = cluster["a"]
-    site, old = Site(tmp_path, cluster, wampha), unpacked(V0_5, tmp_path / "old")
+    site = Site(tmp_path, cluster, wampha)
     realms = voter.settings["realms"]
     try:
         voter.launch().wait_until_serving()
@@ -164,7 +157,6 @@ def test_a_removed_realm_returns_and_an_earlier_release_reads_the_journal_after_
         assert site.stored(voter, "--delete", "--realm", "realm1").code == 0
         voter.kill()
         voter.settings["realms"] = realms
-        use_code([voter], old)
         voter.launch().wait_until_serving()
         with voter.session(realm="other") as session:
             events = session.call("wamp.subscription.get_events", [session.subscribe("history.x")])[0]

@@ -12,7 +12,6 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests.support import profiles
 from tests.support.commands import commands
 from tests.support.plugins import rules
 from tests.support.wampclient import CALL, AnsweredError, Session
@@ -37,7 +36,7 @@ TOPIC: Final = "shop.orders"
 
 @pytest.fixture(scope="module")
 def config(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    (path := tmp_path_factory.mktemp("trace") / "config.yaml").write_text(f'defaults: "{profiles.current()}"\n{CONFIG}')
+    (path := tmp_path_factory.mktemp("trace") / "config.yaml").write_text(CONFIG)
     path.with_name("rules.wasm").write_bytes(rules())
     return path
 

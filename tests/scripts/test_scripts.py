@@ -13,8 +13,6 @@ import pytest
 
 from tests.scripts.player import Player
 
-pytestmark = pytest.mark.usefixtures("with_and_without_defaults")
-
 SCRIPTS = sorted(Path(__file__).parent.glob("*.script"))
 
 

@@ -13,7 +13,7 @@ import time
 
 import txaio
 
-from tests.simulation import defaults
+from tests.simulation import declined
 from tests.simulation.applications import command
 from tests.simulation.runs import run
 from tests.simulation.world import World
@@ -29,9 +29,9 @@ def main() -> int:
     parser.add_argument("--voters", type=int, default=3)
     parser.add_argument("--observers", type=int, default=1)
     parser.add_argument("--trace", action="store_true", help="tell what happened")
-    defaults.add_option(parser)
+    declined.add_option(parser)
     modes = parser.add_subparsers(dest="mode", title="other modes")
-    compare = modes.add_parser("compare", help="compare releases, or profiles", description=command.__doc__)
+    compare = modes.add_parser("compare", help="compare releases", description=command.__doc__)
     command.add_arguments(compare)
     options = parser.parse_args()
     return command.main(options) if options.mode == "compare" else _run_ledgers(options)
@@ -44,12 +44,12 @@ def _run_ledgers(options: argparse.Namespace) -> int:
             break
         ran += 1
         worlds: list[World] = []
-        with defaults.for_seed(seed, options.defaults):
+        with declined.for_seed(seed, options.declined):
             try:
                 run(seed, options.voters, options.observers, made=worlds.append)
             except Exception as error:
                 failed.append(seed)
-                print(f"seed {seed} {defaults.option()}: {type(error).__name__}: {str(error)[:1000]}", flush=True)
+                print(f"seed {seed} {declined.option()}: {type(error).__name__}: {str(error)[:1000]}", flush=True)
         if options.trace:
             print("\n".join(worlds[0].trace), flush=True)
     print(

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import gc
+from collections.abc import Iterator
 
 import pytest
+
+from tests.simulation import declined
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -12,3 +15,11 @@ def frozen_heap() -> None:
     """Exempt the objects of earlier tests from the full garbage collection that ends each run."""
     gc.collect()
     gc.freeze()
+
+
+@pytest.fixture(autouse=True)
+def declined_defaults(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Apply the marker `declined`."""
+    marker = request.node.get_closest_marker("declined")
+    with declined.using(declined.NONE if marker is None else marker.args[0]):
+        yield

@@ -6,11 +6,11 @@ from typing import Any, NamedTuple
 
 import yaml
 
+from tests.simulation import declined
 from tests.simulation.mqtt_site import Line, Site
 from tests.simulation.nodes.reactor import SimReactor
 from tests.simulation.nodes.timeline import Process
 from tests.simulation.nodes.world import World
-from tests.support import profiles
 from tests.support.wampclient import Session
 from wampha.config.load import load
 from wampha.config.schema import Settings
@@ -72,7 +72,7 @@ class FileSite(Site):
                 **self._sections.get("cluster", {}),
             }
         path = self.config_path(name)
-        path.write_text(yaml.safe_dump(profiles.with_profile(given)))
+        path.write_text(yaml.safe_dump(declined.with_declined(given)))
         return load(path)
 
     def line(self, node: str = "v0", port: int = 8080) -> Any:

@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager
 from typing import Final
 from unittest.mock import patch
 
-from tests.simulation.defaults import profile_sets
+from tests.simulation import declined
 from tests.simulation.silences import FIRST_SEED
 from wampha.links.handshake import Handshake
 
@@ -16,7 +16,7 @@ from wampha.links.handshake import Handshake
 class LifelineChoice:
     """A run's choice: no process has lifelines, all have them, or each draws anew when it starts.
 
-    All processes have them in a run with the default settings.
+    All processes have them unless the run declines all defaults.
     """
 
     def __init__(self, seed: int) -> None:
@@ -27,7 +27,7 @@ class LifelineChoice:
         if seed >= FIRST_SEED:
             self.share = self._draw.choice([0.0, 0.8, 1.0, 1.0])
             self.ignores_watchers = self._draw.random() < 0.75
-        if profile_sets("node.run_dir"):
+        if declined.current() != declined.ALL:
             self.share = 1.0
 
     def draw(self) -> bool:

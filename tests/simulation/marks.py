@@ -7,8 +7,11 @@ from typing import Any, Final
 
 import pytest
 
-# For seeds that have found a fault without a profile, or notice a planted one. A profile would change their runs.
-RECORDED: Final = pytest.mark.defaults(None)
+from tests.simulation import declined
+
+# For seeds that have found a fault, or notice a planted one, with all defaults declined. Other settings change a run.
+RECORDED: Final = pytest.mark.declined(declined.ALL)
+WITH_TIMER: Final = pytest.mark.declined(declined.INTACT_MAJORITY)  # a timer ends the wait for a voter
 
 
 def recorded(*seeds: int) -> list[Any]:
@@ -21,5 +24,5 @@ def slow(*values: object) -> Any:
 
 
 def with_timer(scenes: Iterable[object], timed: Container[object]) -> list[Any]:
-    """Return the scenes as cases. The `timed` ones get the last profile in which a timer ends the wait for a voter."""
-    return [pytest.param(scene, marks=pytest.mark.defaults("0.14")) if scene in timed else scene for scene in scenes]
+    """Return the scenes as cases. In the `timed` ones, a timer ends the wait for a voter."""
+    return [pytest.param(scene, marks=WITH_TIMER) if scene in timed else scene for scene in scenes]

@@ -21,9 +21,9 @@ from unittest.mock import patch
 import msgspec
 from twisted.logger import LogEvent, globalLogPublisher
 
+from tests.simulation import declined
 from tests.simulation import world as world_module
 from tests.simulation.runs import run
-from tests.support import profiles
 from wampha.ledger import lease as lease_module
 from wampha.ledger.consensus.election import Election
 from wampha.ledger.consensus.engine import Engine
@@ -748,7 +748,7 @@ def main() -> None:
 def search(name: str, seeds: Iterable[int], voters: int = 3, observers: int = 1) -> tuple[int | None, str]:
     """Return the first seed that detects the mutant, and its error message."""
     for seed in seeds:
-        with MUTANTS[name](), profiles.using(None):  # as `test_mutants.py` runs its seeds
+        with MUTANTS[name](), declined.using(declined.ALL):  # as `test_mutants.py` runs its seeds
             sentence = noticed(lambda seed=seed: run(seed, voters, observers))
         if sentence:
             return seed, sentence

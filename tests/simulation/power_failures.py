@@ -21,7 +21,7 @@ from unittest.mock import patch
 
 import txaio
 
-from tests.simulation import defaults
+from tests.simulation import declined
 from tests.simulation.disk_mutants import MUTANTS
 from tests.simulation.disks import Disk, SimulatedDirectory
 from tests.simulation.world import REALM, Host, World
@@ -323,7 +323,7 @@ def main() -> int:
     parser.add_argument("--trace", action="store_true", help="print the events of a failing schedule")
     parser.add_argument("--acknowledged", type=int, metavar="N", help="count the events that N power failures lose")
     parser.add_argument("--large", action="store_true", help="with --acknowledged: add events of up to 1 MiB")
-    defaults.add_option(parser)
+    declined.add_option(parser)
     options, clusters, promised = parser.parse_args(), 0, 0
     if options.acknowledged:
         txaio.use_twisted()
@@ -331,7 +331,7 @@ def main() -> int:
 
         lost = {}
         for on_disk in (True, False):
-            with defaults.for_seed(options.first, options.defaults):
+            with declined.for_seed(options.first, options.declined):
                 events, lost[on_disk] = count_losses(
                     options.acknowledged, options.first, on_disk=on_disk, large=options.large
                 )
@@ -339,12 +339,12 @@ def main() -> int:
         return int(bool(lost[True]) or not lost[False])
     with MUTANTS[options.mutant]() if options.mutant else nullcontext():
         for seed in range(options.first, options.first + options.seeds):
-            with defaults.for_seed(seed, options.defaults):
+            with declined.for_seed(seed, options.declined):
                 schedule = Schedule(seed)
                 try:
                     world = schedule.run(options.seconds)
                 except AssertionError as error:
-                    print(*schedule.world.trace * options.trace, f"seed {seed} {defaults.option()}: {error}", sep="\n")
+                    print(*schedule.world.trace * options.trace, f"seed {seed} {declined.option()}: {error}", sep="\n")
                     return 1
             clusters, promised = clusters + len(world.clusters), promised + len(world.promised)
     print(f"{options.seeds} schedules, {clusters} founded clusters, {promised} promised writes: every promise held")

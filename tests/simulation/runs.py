@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Callable
 from unittest.mock import patch
 
-from tests.simulation import defaults
+from tests.simulation import declined
 from tests.simulation.chaos import Chaos
 from tests.simulation.world import World
 from wampha.ledger.timing import RHO
@@ -58,7 +58,7 @@ def repeat(seed: int, voters: int = 3, observers: int = 1) -> World:
         return run(seed, voters, observers)
     except Exception as error:
         again = f"python -m tests.simulation --first {seed} --voters {voters} --observers {observers}"
-        raise AssertionError(f"{again} {defaults.option()}\n{error}") from error
+        raise AssertionError(f"{again} {declined.option()}\n{error}") from error
 
 
 def trace_of(seed: int) -> str:

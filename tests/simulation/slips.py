@@ -15,7 +15,7 @@ from contextlib import nullcontext
 from typing import Final
 from unittest.mock import patch
 
-from tests.simulation import defaults
+from tests.simulation import declined
 from tests.simulation.disk_mutants import SLIP_MUTANTS
 from tests.simulation.disks import Disk, SimulatedDirectory
 from tests.simulation.power_failures import (
@@ -311,16 +311,16 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=4, help="rounds of slips in each schedule")
     parser.add_argument("--mutant", choices=SLIP_MUTANTS, metavar="NAME", help="disable this rule")
     parser.add_argument("--trace", action="store_true", help="print the events of a failing schedule")
-    defaults.add_option(parser)
+    declined.add_option(parser)
     options, done = parser.parse_args(), Counter[str]()
     with SLIP_MUTANTS[options.mutant]() if options.mutant else nullcontext():
         for seed in range(options.first, options.first + options.seeds):
-            with defaults.for_seed(seed, options.defaults):
+            with declined.for_seed(seed, options.declined):
                 schedule = Schedule(seed)
                 try:
                     schedule.run(options.rounds)
                 except AssertionError as error:
-                    print(*schedule.world.trace * options.trace, f"seed {seed} {defaults.option()}: {error}", sep="\n")
+                    print(*schedule.world.trace * options.trace, f"seed {seed} {declined.option()}: {error}", sep="\n")
                     return 1
             done += schedule.done
     print(f"{options.seeds} schedules; all data was served or named:", dict(done.most_common()))

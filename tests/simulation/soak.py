@@ -20,7 +20,7 @@ import txaio
 
 txaio.use_twisted()
 
-from tests.simulation import defaults  # noqa: E402 - txaio comes first
+from tests.simulation import declined  # noqa: E402 - txaio comes first
 from tests.simulation.nodes.run import Setting  # noqa: E402 - txaio comes first
 from tests.simulation.nodes.run import run as run_nodes  # noqa: E402 - likewise
 from tests.simulation.runs import repeat  # noqa: E402 - likewise
@@ -61,7 +61,7 @@ def one(task: tuple[int, int]) -> str:
     """Run one seed of one configuration. Return its error message, or an empty string."""
     place, seed = task
     try:
-        with defaults.for_seed(seed):
+        with declined.for_seed(seed):
             CONFIGURATIONS[place].run(seed)
     except Exception as found:
         return str(found) or repr(found)

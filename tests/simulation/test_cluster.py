@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.simulation import declined
 from tests.simulation.scenes import a_cluster, acknowledge, logged
 from tests.simulation.world import REALM, World
 from wampha.ledger.consensus.pysyncobj_adapter import REPAIRS
@@ -117,7 +118,7 @@ class TestFailover:
         assert GRANTED - 2 * P < acknowledge(world, world.leader, "a.topic") < K * GRANTED + 0.02
 
     @pytest.mark.parametrize("leads", [True, False], ids=["leader", "follower"])
-    @pytest.mark.defaults(None)  # a lifeline would prove the exit earlier
+    @pytest.mark.declined(declined.ALL)  # a lifeline would prove the exit earlier
     def test_rule_26_a_node_that_closes_its_link_is_dead_when_its_lease_expires(self, leads: bool) -> None:
         for seed in range(4):
             world = a_cluster(seed)

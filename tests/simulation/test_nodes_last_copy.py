@@ -10,6 +10,7 @@ import pytest
 
 from tests.simulation.durability.cluster import TWIN
 from tests.simulation.lost_disks.cluster import FragileCluster
+from tests.simulation.marks import WITH_TIMER
 from wampha.ledger.disk.rewrite_schedule import RETRY_S
 from wampha.ledger.disk.voter_files import INCOMPLETE, VOTER_FILE
 
@@ -103,8 +104,8 @@ def test_one_lost_disk_loses_nothing_however_late_the_other_copy_is(site: Site) 
     assert not any(map(site.problems, VOTERS))
 
 
-@pytest.mark.defaults("0.14")
-def test_a_released_profile_keeps_its_timer_and_its_files(site: Site) -> None:
+@WITH_TIMER
+def test_without_the_setting_a_timer_ends_the_wait(site: Site) -> None:
     store_without_c(site)
     site.off(A)
     site.lose_disks(B)

@@ -7,10 +7,10 @@ from statistics import mean
 
 import pytest
 
+from tests.simulation import declined
 from tests.simulation.durability.cluster import SYNCED, Cluster
-from tests.simulation.marks import slow
+from tests.simulation.marks import WITH_TIMER, slow
 from tests.simulation.nodes.run import Setting, first_found, run
-from tests.support import profiles
 
 LOST_DISKS = Setting(lost_disks=True)
 Incident = Callable[[Cluster], list[str]]  # it returns the voters that must then be ready
@@ -24,8 +24,8 @@ def test_a_minority_of_lost_disks_costs_no_acknowledged_message(seed: int) -> No
 
 
 @pytest.mark.release
-@pytest.mark.defaults("0.14")
-def test_the_seeds_notice_the_timer_of_the_released_profiles() -> None:
+@WITH_TIMER
+def test_the_seeds_notice_a_timer_that_ends_the_wait() -> None:
     found = first_found(LOST_DISKS, 1, range(100))
     assert {violation.rule for violation in found.world.violations} <= {"G7", "state"}
 
@@ -78,9 +78,9 @@ INCIDENTS = (
 )
 
 
-def recovery_s(incident: Incident, profile: str, seed: int) -> float:
+def recovery_s(incident: Incident, choice: str, seed: int) -> float:
     """Return the time until the voters are ready, and one has acknowledged an event."""
-    with profiles.using(profile), Cluster(seed, 3, SYNCED) as cluster:
+    with declined.using(choice), Cluster(seed, 3, SYNCED) as cluster:
         assert cluster.put("v0", 1)
         names = incident(cluster)
         began = cluster.time
@@ -98,7 +98,7 @@ def recovery_s(incident: Incident, profile: str, seed: int) -> float:
 def test_the_wait_for_the_last_copy_delays_no_cluster_with_intact_disks(
     incident: Incident, seeds: int, noise_s: float
 ) -> None:
-    before_s = mean(recovery_s(incident, "0.14", seed) for seed in range(seeds))
-    after_s = mean(recovery_s(incident, "0.15", seed) for seed in range(seeds))
-    print(f'{incident.__name__}: {before_s:.2f} s with "0.14", and {after_s:.2f} s with "0.15"')
+    before_s = mean(recovery_s(incident, declined.INTACT_MAJORITY, seed) for seed in range(seeds))
+    after_s = mean(recovery_s(incident, declined.NONE, seed) for seed in range(seeds))
+    print(f"{incident.__name__}: {before_s:.2f} s with a timer, and {after_s:.2f} s by default")
     assert after_s <= before_s + noise_s

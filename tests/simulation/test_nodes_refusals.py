@@ -7,13 +7,14 @@ from typing import Any
 
 import pytest
 
+from tests.simulation import declined
 from tests.simulation.nodes.world import World
 from wampha.links.handshake import Refusal
 from wampha.observe.status.health import checks
 
 OTHER_SECRET = {"secret": "another secret of the simulation"}
 WAIT_S = 8.0  # longer than G and the first election
-WITHOUT_DISKS = pytest.mark.defaults(None)  # voters with new disks wait for a missing voter anyway (rule 63a)
+WITHOUT_DISKS = pytest.mark.declined(declined.ALL)  # voters with new disks wait for a missing voter anyway (rule 63a)
 
 
 class MistakenWorld(World):

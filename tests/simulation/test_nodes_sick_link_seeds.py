@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 import pytest
 
-from tests.simulation.marks import slow
+from tests.simulation.marks import WITH_TIMER, slow
 from tests.simulation.nodes.run import Setting, first_found, run
 from wampha.routing.order.early_events import EarlyEventWaits
 from wampha.state.commands import Incarnation
@@ -35,7 +35,7 @@ def pass_prompt_results(turns: EarlyEventWaits, position: int, source: Incarnati
 
 
 @pytest.mark.release
-@pytest.mark.defaults("0.14")
+@WITH_TIMER
 @pytest.mark.parametrize(
     ("has_turn", "seed", "message"),
     [(always_wait, 14, "waited"), (pass_plain_events, 17, "in the order"), (pass_prompt_results, 2, "overtook")],

@@ -8,6 +8,7 @@ import pytest
 
 from tests.simulation.disk_scenes import GRACE_S, assert_waits, expect, restart, started, unused, write
 from tests.simulation.disks import Disk
+from tests.simulation.marks import WITH_TIMER
 from tests.simulation.power_failures import LONG_WAIT_S, short_waits, writes_on_disk
 from tests.simulation.slips import SlipWorld
 from wampha.ledger.disk import journal
@@ -34,7 +35,7 @@ def test_a_majority_serves_after_about_seven_seconds_and_a_replaced_voter_copies
     assert writes_on_disk(world.disks["v2"].synced_content("journal")) == [1]
 
 
-@pytest.mark.defaults("0.14")  # the last profile with that timer
+@WITH_TIMER
 def test_a_majority_with_an_empty_disk_uses_its_own_data_after_the_long_wait() -> None:
     world = started()
     world.cut_power()
@@ -43,7 +44,7 @@ def test_a_majority_with_an_empty_disk_uses_its_own_data_after_the_long_wait() -
     assert world.served() == [1]
 
 
-@pytest.mark.defaults("0.14")  # the last profile with that timer
+@WITH_TIMER
 def test_without_journals_and_voter_files_a_majority_starts_empty_after_the_long_wait() -> None:
     world = started()
     world.cut_power()

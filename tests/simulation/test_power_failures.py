@@ -13,7 +13,7 @@ from twisted.logger import capturedLogs
 
 from tests.simulation.disk_mutants import MUTANTS
 from tests.simulation.disk_scenes import GRACE_S, lose, restart, write
-from tests.simulation.marks import with_timer
+from tests.simulation.marks import WITH_TIMER, with_timer
 from tests.simulation.power_failures import (
     LONG_WAIT_S,
     DiskWorld,
@@ -217,7 +217,7 @@ def test_the_promise_holds(scene: Callable[[], None]) -> None:
 
 @pytest.mark.release
 @pytest.mark.logs_errors
-@pytest.mark.defaults("0.14")  # the wait for the last copy would hide some of these faults
+@WITH_TIMER  # the wait for the last copy would hide some of these faults
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_broken_rule_is_noticed(name: str) -> None:
     scene, error = NOTICED[name]

@@ -14,7 +14,7 @@ import pytest
 from tests.simulation.disk_mutants import SLIP_MUTANTS
 from tests.simulation.disk_scenes import GRACE_S, assert_waits, expect, lose, started, unused, write
 from tests.simulation.disks import Disk
-from tests.simulation.marks import with_timer
+from tests.simulation.marks import WITH_TIMER, with_timer
 from tests.simulation.power_failures import LONG_WAIT_S, short_waits, writes_on_disk
 from tests.simulation.slips import Schedule, SlipWorld
 from tests.simulation.voter_changes import FIVE, configure
@@ -267,7 +267,7 @@ def test_the_rule_holds(scene: Callable[[], None]) -> None:
 
 @pytest.mark.release
 @pytest.mark.logs_errors
-@pytest.mark.defaults("0.14")  # the wait for the last copy would hide some of these faults
+@WITH_TIMER  # the wait for the last copy would hide some of these faults
 @pytest.mark.parametrize("name", SLIP_MUTANTS)
 def test_a_broken_rule_is_noticed(name: str) -> None:
     scene, error = NOTICED[name]
@@ -316,7 +316,7 @@ def test_two_standalone_starts_at_the_same_moment_have_different_lineages() -> N
 
 
 @pytest.mark.slow
-@pytest.mark.defaults("0.14")  # in later profiles, two empty voters never start alone
+@WITH_TIMER  # by default, two empty voters never start alone
 @pytest.mark.parametrize("order", list(permutations(["v0", "v1", "v2"], 2)))
 def test_a_restore_wins_over_empty_disks_if_any_two_start_long_before_the_third(order: tuple[str, str]) -> None:
     world, backup = with_backup()

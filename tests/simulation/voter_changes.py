@@ -10,7 +10,7 @@ from __future__ import annotations
 import argparse
 from collections.abc import Sequence
 
-from tests.simulation import defaults
+from tests.simulation import declined
 from tests.simulation.chaos import Chaos
 from tests.simulation.runs import LINKS, NODES
 from tests.simulation.world import World
@@ -129,16 +129,16 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--first", type=int, default=0)
     parser.add_argument("--seeds", type=int, default=1)
-    defaults.add_option(parser)
+    declined.add_option(parser)
     options = parser.parse_args()
     failed = 0
     for seed in range(options.first, options.first + options.seeds):
-        with defaults.for_seed(seed, options.defaults):
+        with declined.for_seed(seed, options.declined):
             try:
                 run(seed)
             except AssertionError as error:
                 failed += 1
-                print(f"seed {seed} {defaults.option()}: {str(error)[:2000]}")
+                print(f"seed {seed} {declined.option()}: {str(error)[:2000]}")
     print(f"{failed} of {options.seeds} seeds failed")
     raise SystemExit(1 if failed else 0)
 

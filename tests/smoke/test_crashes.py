@@ -60,13 +60,12 @@ def test_calls_to_a_callee_on_a_killed_node(fresh_cluster: Callable[[], Cluster]
         assert caller.answer(request)[3] == ["next"]
 
 
-@pytest.mark.defaults(None)  # so the node has no disk, and no lifeline proves its death
 def test_restarted_node_serves_again(
     fresh_cluster: Callable[[], Cluster], tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     run_dir = tmp_path_factory.mktemp("run")  # short enough for the admin socket
     cluster = fresh_cluster()
-    cluster["a"].settings["node"]["run_dir"] = str(run_dir)
+    cluster["a"].settings["node"].update(run_dir=str(run_dir), data_dir=None)  # so it loses its vote
     cluster.start()
     cluster["a"].kill()
     cluster["a"].launch().wait_until_serving()

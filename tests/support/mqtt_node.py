@@ -14,8 +14,8 @@ from twisted.internet.task import Clock
 from tests.fuzz.seats import Socket, masked_frame, websocket_messages
 from tests.support import mqtt
 from tests.support.core import Node, auth_for
-from tests.support.profile_rules import completed_limits
-from tests.support.profiles import settings_from
+from tests.support.default_rules import completed_limits
+from tests.support.settings import settings_from
 from tests.support.transports import websocket_request
 from tests.support.wire import FAMILIES, Wire
 from wampha.auth.steps import RandomSource

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from tests.support.core import Cluster, FakeClock, Node, Peer, RecorderClient, Trusting, hello
-from tests.support.profiles import settings_from
+from tests.support.settings import settings_from
 from wampha.auth.anonymous import Anonymous
 from wampha.auth.steps import Grant, LoginRequest, RandomSource, Steps
 from wampha.config.rules import rules_of

@@ -11,7 +11,7 @@ import pytest
 
 from tests.support import jobs, presence
 from tests.support.core import ALL, MEANT, Cluster, Node
-from tests.support.profile_rules import procedure_with
+from tests.support.default_rules import procedure_with
 from tests.unit.extensions.mqtt.durable import KEPT, durable, successor
 from tests.unit.routing.authenticators import Guest
 from tests.unit.routing.order import stored

@@ -48,6 +48,8 @@ class Ports(NamedTuple):
 def _configure(node: NodeProcess) -> None:
     accept_mqtt(node)
     realm, listener = node.settings["realms"][0], node.settings["listeners"][0]
+    if not IS_DURABLE:
+        listener.setdefault("mqtt", {})["durable_sessions"] = False
     realm["roles"] = [*realm["roles"], _ROLE]
     listener["auth"]["ticket"] = {"principals": {LOGIN["username"]: {"ticket": LOGIN["password"], "role": "limited"}}}
 

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.conformance.mqtt.brokers import BROKERS, IS_DURABLE, KIND, Ports
+from tests.conformance.mqtt.brokers import BROKERS, KIND, Ports
 from tests.conformance.mqtt.scene import Scene
 from tests.conformance.mqtt.table import differences
-from tests.support import mqtt, profiles
+from tests.support import mqtt
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -29,8 +29,7 @@ def ports(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Ports]:
     if KIND not in BROKERS:
         pytest.exit(f"MQTT_BROKER is {KIND!r}; use one of {', '.join(BROKERS)}")
     with ExitStack() as stack:
-        with profiles.using(profiles.current() if IS_DURABLE else None):
-            found = stack.enter_context(BROKERS[KIND](tmp_path_factory.mktemp(KIND)))
+        found = stack.enter_context(BROKERS[KIND](tmp_path_factory.mktemp(KIND)))
         patch = stack.enter_context(pytest.MonkeyPatch.context())
         if KIND == "mosquitto":  # some tests are expected to time out
             patch.setattr(mqtt, "PATIENCE_S", 6.0)

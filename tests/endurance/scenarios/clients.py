@@ -22,7 +22,6 @@ from tests.endurance.watches.rolling import Roaming
 from tests.endurance.watches.rude import HalfOpen, Limits, Oversized
 from tests.endurance.watches.slow import BOUND_MIB, POLICIES, SlowClients
 from tests.endurance.watches.storms import Storm
-from tests.support.releases import LAST, newest_profile
 
 _ONCE: Final = (Step("none", "a"),)  # the workload is the fault
 
@@ -37,7 +36,7 @@ def leavers(size: Size) -> Rows:
     """The goal is the silence until a node is declared dead, plus the preceding lease."""
     steps = [Step("kill", at, 0.5) for at in itertools.islice(itertools.cycle("abcd"), size(2, 25))]
     goals = {"kill of the node.*worst": 8.0}
-    without_proof = Setup(observers="d", run_dir=False, defaults=None)  # only its silence shows that a node is dead
+    without_proof = Setup(observers="d", run_dir=False, proxied=True)  # a voter has no lifeline through a proxy
     yield Row(without_proof, [Leavers()], steps, goals, "")
     yield Row(Setup(observers="d"), [Leavers()], steps, goals, "with certificate")
 
@@ -118,7 +117,7 @@ def careless(size: Size) -> Rows:
 
 def buildbot(size: Size) -> Rows:
     """The restarts are a rolling upgrade. A failed leader stays away until it is declared dead."""
-    setup = Setup(observers=OBSERVERS, election_timeout_s=size(2, None), defaults=newest_profile(LAST))
+    setup = Setup(observers=OBSERVERS, election_timeout_s=size(2, None))
     upgrade = [Step("restart", at) for at in size("", "abc")]
     yield Row(setup, [Buildbot()], [*upgrade, Step("kill", "leader", 10), Step("power-off", "leader", 15)])
 

@@ -15,12 +15,13 @@ _HOPS: Final = Setup(election_timeout_s=2, proxied=True)
 
 def mqtt_fleet(size: Size) -> Rows:
     """The node is a follower, because an election may cost a lease anyway."""
-    setup, workloads = Setup(election_timeout_s=size(2, None)), [FailingOver(size(100, 10_000))]
+    setup = Setup(election_timeout_s=size(2, None))
+    devices = size(100, 10_000)
     for case in ("kept-kill", "asleep-stop", *size((), ("clean-kill", "clean-stop", "kept-stop"))):
         steps = [Step("kill" if case.endswith("kill") else "restart", "follower", 0, case)]
-        yield Row(setup, workloads, steps)
+        yield Row(setup, [FailingOver(devices)], steps)
         if not case.startswith("clean"):
-            yield Row(replace(setup, defaults=None), workloads, steps, title="{}, without defaults")
+            yield Row(setup, [FailingOver(devices, is_durable=False)], steps, title="{}, in memory")
 
 
 def mqtt_hops(size: Size) -> Rows:

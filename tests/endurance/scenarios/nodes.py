@@ -44,7 +44,7 @@ def _failover(median_s: float | None, worst_s: float) -> Goals:
 def kills(size: Size) -> Rows:
     """Nodes are killed or leave, and restart after half a second.
 
-    The second row lacks `defaults`, and so lifelines. There, the restart proves the death through `run_dir`.
+    In the second row, a proxy prevents lifelines between voters. A restart proves the death through `run_dir`.
     """
     setup, workloads = Setup(observers="d"), (RandomClients(1, 5), Survivors(), *size([QuickDrain()], []))
     worst_s = {"leader": 2.0, "follower": 1.8, "observer": 1.8}
@@ -57,7 +57,7 @@ def kills(size: Size) -> Rows:
     yield Row(setup, workloads, (killed + leaving) * size(1, 50))
     proven = [replace(step, goals=_failover(None, worst_s[step.at]) | {"links.*worst": 0.4}) for step in killed]
     workloads = (RandomClients(1, 5), Survivors(times_links=True))
-    yield Row(replace(setup, defaults=None), workloads, proven * size(1, 50), title="{}, with certificate")
+    yield Row(replace(setup, proxied=True), workloads, proven * size(1, 50), title="{}, with certificate")
 
 
 def node_loss(size: Size) -> Rows:

@@ -17,7 +17,7 @@ from tests.endurance.watches.job_workers import JobWorkers
 from tests.endurance.watches.power import Outdated, Returning, Writers
 from tests.endurance.watches.stored import InMemory, Steady, Upgrades
 from tests.endurance.watches.timed_jobs import AUTOBAHN, PACKAGES, BadWorkers, LongJobs
-from tests.support.releases import LAST, newest_profile
+from tests.support.releases import LAST
 from wampha.ledger.founding.bootstrap import LONG_WAIT_S
 
 
@@ -30,7 +30,7 @@ def power(size: Size) -> Rows:
     kept, rounds = {"age of": stops.PROMISE_S}, size(1, 10)
     whole, majority = kept | {"time until all serve, worst": 5.0}, kept | {"time until two serve, worst": 15.0}
     yield Row(Setup(), [Writers()], [_kill("all")] * rounds, whole, "all killed")
-    unsynced = Setup(defaults=None)  # with that key, the cut would remove records that the nodes have synced
+    unsynced = Setup(waits_for_disks=False)  # otherwise the cut would remove records that the nodes have synced
     yield Row(unsynced, [Writers()], [_kill("all", stops.CutJournals())] * rounds, whole, "power failure")
     if size(True, False):
         return
@@ -81,8 +81,8 @@ def voters(size: Size) -> Rows:
 def stored_upgrade(size: Size) -> Rows:
     """The nodes are upgraded one by one, and then rolled back."""
     steps = [Step("restart", at) for at in "abcabc"]
-    yield Row(Setup(defaults=newest_profile(LAST)), [Upgrades(LAST)], steps, title=LAST)
-    yield Row(Setup(defaults=None), [Upgrades(LAST)], steps, title=f"{LAST} without defaults")
+    yield Row(Setup(), [Upgrades(LAST)], steps, title=LAST)
+    yield Row(Setup(), [Upgrades(LAST, has_key=False)], steps, title=f"{LAST} without defaults")
 
 
 def job_queue(size: Size) -> Rows:

@@ -8,6 +8,7 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import Any, Final
 
+from tests.chaos.nodes import HostNode
 from tests.endurance.cluster import FeatureCluster
 from tests.endurance.feature import Feature
 from tests.endurance.trial import Phase, Trial, Watching
@@ -16,6 +17,10 @@ from tests.support.mqtt_cluster import Connection, accept_many, cpu_s, until
 from tests.support.nodes import NodeProcess
 
 _AT_ONCE: Final = 500  # devices that connect at once before the trial
+
+
+def _mqtt_section(node: HostNode) -> dict[str, Any]:
+    return node.settings["listeners"][0].setdefault("mqtt", {})
 
 
 class Device:
@@ -128,7 +133,7 @@ class Fleet:
         self.back_at = await asyncio.gather(*(each.fail_over(orders[n // 2 % 2]) for n, each in enumerate(devices)))
         await until(lambda: watcher.count(b"online", b"offline", b"online") == count, 5.0)
         readers = [await Watcher().start(node, name, count) for node in self._survivors]
-        survives = name.endswith("stop") or "defaults" in self._node.settings  # that key makes sessions durable
+        survives = name.endswith("stop") or _mqtt_section(self._node)["durable_sessions"]
         is_kept = survives and not name.startswith("clean")
         for_all = f"{name}/all".encode()
         wrong = {
@@ -145,12 +150,14 @@ class Fleet:
 class FailingOver(Feature):
     """A `Fleet` with the name of the step's case. No other node may lose its lease."""
 
-    def __init__(self, devices: int) -> None:
+    def __init__(self, devices: int, *, is_durable: bool = True) -> None:
         self._devices: Final = devices
+        self._is_durable: Final = is_durable
 
     def prepare(self, cluster: FeatureCluster) -> None:
         for node in cluster:
             accept_many(node, retained_topics_max=2 * self._devices)
+            _mqtt_section(node)["durable_sessions"] = self._is_durable
 
     def watch(self, trial: Trial) -> Watching:
         fleet, survivors = Fleet(trial.case, self._devices, trial.node, trial.survivors), trial.survivors

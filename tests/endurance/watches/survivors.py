@@ -71,7 +71,7 @@ class QuickDrain(Feature):
 
     def prepare(self, cluster: FeatureCluster) -> None:
         for node in cluster:
-            node.settings["node"]["drain"] = {"answer_s": 2}
+            node.settings["node"]["drain"] = {"spread_s": 3, "deadline_s": 10}
 
 
 class Workers(Feature):

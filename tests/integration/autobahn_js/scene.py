@@ -12,13 +12,12 @@ from typing import Any, Final
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from tests.integration import proxies
-from tests.integration.rolling_restart import use_code
 from tests.support import pki
 from tests.support.commands import WAMPHA
 from tests.support.mqtt_cluster import wait_until_ready
 from tests.support.nodes import MEANT, REALM, START_S, Cluster, eventually
 from tests.support.ports import free_ports
-from tests.support.releases import ROOT, newest_profile, unpacked
+from tests.support.releases import ROOT
 
 HERE: Final = Path(__file__).parent
 NEWEST: Final = ROOT / "tests/integration/js"  # a directory whose node_modules has that AutobahnJS
@@ -66,9 +65,9 @@ class Program:
 
 
 class Scene:
-    """A cluster whose nodes also have a listener with TLS and client certificates. `commit` names an older release."""
+    """A cluster whose nodes also have a listener with TLS and client certificates."""
 
-    def __init__(self, folder: Path, stack: ExitStack, commit: str | None = None) -> None:
+    def __init__(self, folder: Path, stack: ExitStack) -> None:
         self.cluster: Final = Cluster(folder)
         self.urls: Final = [node.url for node in self.cluster]
         self._folder: Final = folder
@@ -82,10 +81,6 @@ class Scene:
         self.client_tls: Final = {"ca": ca_file, "cert": device["certificate"], "key": device["key"]}
         self._router_tls: Final = pki.save(folder, "router", pki.issue("localhost", by=ca))
         self._configure()
-        if commit is not None:
-            use_code(self.cluster, unpacked(commit, folder / "release"))
-            for node in self.cluster:
-                node.settings["defaults"] = newest_profile(commit)
         stack.callback(self.cluster.tear_down)
         wait_until_ready(*self.cluster.start())
 

@@ -6,10 +6,9 @@ import argparse
 import sys
 from collections import Counter
 
-from tests.simulation import defaults
+from tests.simulation import declined
 from tests.simulation.inboxes.mutants import MUTANTS, run
 from tests.simulation.inboxes.world import KINDS
-from tests.support import profiles
 
 
 def main() -> int:
@@ -17,18 +16,18 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--count", type=int, default=20)
     parser.add_argument("--mutants", nargs="*", choices=MUTANTS, help="search a seed that notices each; default: all")
-    defaults.add_option(parser)
+    declined.add_option(parser)
     options, failures = parser.parse_args(), 0
     seeds = range(options.seed, options.seed + options.count)
     for kind in KINDS if options.mutants is None else ():
         total = Counter[str]()
         for seed in seeds:
-            with defaults.for_seed(seed, options.defaults):
+            with declined.for_seed(seed, options.declined):
                 faults, counts = run(seed, kind)
                 total += counts
                 if faults:
                     failures += 1
-                    print(f"{kind}, seed {seed} {defaults.option()}: {dict(faults)}", flush=True)
+                    print(f"{kind}, seed {seed} {declined.option()}: {dict(faults)}", flush=True)
         print(f"{kind}: {len(seeds)} runs, {dict(total)}", flush=True)
     for name in () if options.mutants is None else options.mutants or MUTANTS:
         found = _first_finding(name, seeds)
@@ -38,9 +37,9 @@ def main() -> int:
 
 
 def _first_finding(mutant: str, seeds: range) -> tuple[int, Counter[str]] | None:
-    """Return the first seed that notices a mutant, and its faults. Like all recorded seeds, it has no profile."""
+    """Return the first seed that notices a mutant, and its faults. As a recorded seed, it declines all defaults."""
     for seed in seeds:
-        with profiles.using(None):
+        with declined.using(declined.ALL):
             faults, _ = run(seed, MUTANTS[mutant][0], mutant)
         if faults:
             return seed, faults

@@ -12,7 +12,7 @@ import txaio
 
 txaio.use_twisted()
 
-from tests.simulation import defaults  # noqa: E402 - txaio comes first
+from tests.simulation import declined  # noqa: E402 - txaio comes first
 from tests.simulation.liveness.lasting import KINDS  # noqa: E402 - txaio comes first
 from tests.simulation.liveness.run import PASSING, Setting, run  # noqa: E402 - likewise
 from tests.simulation.nodes.run import FoundViolationsError  # noqa: E402 - likewise
@@ -32,19 +32,22 @@ def main() -> int:
     parser.add_argument("--passing", nargs="+", choices=sorted(set(PASSING)), help="kinds of random faults")
     parser.add_argument("--lasting", nargs="*", choices=KINDS, help="one lasting fault of each of these kinds")
     parser.add_argument(
-        "--durable", type=int, choices=(0, 1), help="mqtt.durable_sessions; default: with a profile or an odd seed"
+        "--durable",
+        type=int,
+        choices=(0, 1),
+        help="mqtt.durable_sessions; only an even seed may decline it",
     )
     parser.add_argument("--steady", type=int, help="round trips of steady load from mixed publishers at the end")
     parser.add_argument("--trace", type=Path, help="write the trace of the last seed there")
-    defaults.add_option(parser)
+    declined.add_option(parser)
     given = {key: tuple(each) if isinstance(each, list) else each for key, each in vars(parser.parse_args()).items()}
     first, count, trace = given.pop("seed"), given.pop("count"), given.pop("trace")
-    choice = given.pop("defaults")
+    choice = given.pop("declined")
     gc.freeze()  # each seed ends with a collection, which need not scan the modules
     gc.set_threshold(50_000)
     failed = []
     for seed in range(first, first + count):
-        with defaults.for_seed(seed, choice):
+        with declined.for_seed(seed, choice):
             if not _passes(seed, Setting(**given), trace):
                 failed.append(seed)
     print(f"{count - len(failed)} of {count} seeds passed" + f"; failed: {failed}" * bool(failed))

@@ -7,7 +7,7 @@ from random import Random
 from typing import Any
 from unittest.mock import patch
 
-from tests.simulation.defaults import profile_sets
+from tests.simulation.declined import keeps_default
 from tests.simulation.disks import STEP_S, Disk, SimulatedDirectory
 from tests.simulation.nodes.client import REALM
 from tests.simulation.nodes.network import CONTROL, DATA, LAN_S, Lane, Network, channel_of, lane_of
@@ -99,7 +99,7 @@ class Cluster(World):
         self.doubled = sorted(self.chance.sample(self.nodes, doubled))
         self.names += [worker_name(node, 2) for node in self.doubled]
         self.election_timeout_s, self.stores = election_timeout_s, stores
-        self.is_durable = profile_sets("listeners[].mqtt.durable_sessions")
+        self.is_durable = keeps_default("listeners[].mqtt.durable_sessions")
         self.fresh_ids = bool(doubled)
         self.disks = {name: Disk() for name in self.names}
         self.disk_step_s = STEP_S  # between the operations of a healthy disk

@@ -7,8 +7,8 @@ import itertools
 from dataclasses import dataclass
 from random import Random
 
-from tests.simulation import defaults
-from tests.simulation.defaults import profile_sets
+from tests.simulation import declined
+from tests.simulation.declined import keeps_default
 from tests.simulation.liveness import steady
 from tests.simulation.liveness.cluster import Cluster
 from tests.simulation.liveness.lasting import MIX, Fault, Lasting, PassingFaults, draw_fault
@@ -40,7 +40,7 @@ class Setting:
     watch: float | None = None  # see `WATCH_S`
     passing: tuple[str, ...] | None = None  # kinds of random faults
     lasting: tuple[str, ...] | None = None  # one lasting fault of each of these kinds
-    durable: int | None = None  # 1: MQTT sessions are durable, and form a group; by default with a profile or odd seed
+    durable: int | None = None  # 1: MQTT sessions are durable, and form a group; an odd seed never declines that
     steady: int | None = None  # see `STEADY_ROUND_TRIPS`
 
     def command(self, seed: int) -> str:
@@ -50,7 +50,7 @@ class Setting:
             value = getattr(self, field.name)
             if value != field.default:
                 parts.append(f"--{field.name} {' '.join(value) if isinstance(value, tuple) else value}")
-        return " ".join([*parts, defaults.option()])
+        return " ".join([*parts, declined.option()])
 
     def completed(self, draw: Random) -> Setting:
         """Return this setting with a drawn value in place of each None."""
@@ -73,7 +73,7 @@ def run(seed: int, setting: Setting | None = None) -> Cluster:
     given, draw = setting or Setting(), Random(f"liveness {seed}")
     setting = given.completed(draw)
     needs_disks = any(kind.endswith("disk") for kind in setting.lasting)
-    stores = draw.random() < 0.3 or needs_disks or profile_sets("node.data_dir")
+    stores = draw.random() < 0.3 or needs_disks or keeps_default("node.data_dir")
     with Cluster(
         seed,
         voters=setting.voters,

@@ -6,7 +6,7 @@ import itertools
 from collections.abc import Sequence
 from typing import Any
 
-from tests.simulation.defaults import profile_sets
+from tests.simulation.declined import keeps_default
 from tests.simulation.liveness.clients import PLAIN, WampVisitor
 from tests.simulation.liveness.cluster import ORDERED, Cluster
 from tests.simulation.nodes.wire import ClientProtocol
@@ -113,7 +113,7 @@ class Load:
 
 def check(world: Cluster, round_trips: int) -> None:
     """Run the load on a healthy cluster. Record a violation if any client's requests get slower, or are refused."""
-    if profile_sets("limits.acknowledge_on_disk"):
+    if keeps_default("limits.acknowledge_on_disk"):
         world.disk_step_s = _DISK_STEP_S
     load = Load(world, world.election_timeout_s / 10)
     waits = load.run(round_trips)

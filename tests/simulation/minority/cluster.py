@@ -8,7 +8,7 @@ from typing import Any
 from unittest.mock import patch
 
 from tests.simulation.acknowledged import DiskSite
-from tests.simulation.defaults import profile_sets
+from tests.simulation.declined import keeps_default
 from tests.simulation.nodes import world
 from tests.simulation.nodes.network import LAN_S
 from wampha.errors import StartError
@@ -25,8 +25,8 @@ class Cluster(DiskSite):
     def __init__(
         self, seed: int = 1, voters: int = 3, observers: int = 0, *, timeout_s: float = 0.5, disks: bool = False
     ) -> None:
-        """The voters have disks with `disks`, or if the profile says so."""
-        disks = disks or profile_sets("node.data_dir")
+        """The voters have disks with `disks`, or unless the run declines them."""
+        disks = disks or keeps_default("node.data_dir")
         super().__init__(seed, voters, observers, on_disk=disks)
         self._systems.enter_context(patch.object(cluster, "VoterListFile", VoterListFile))
         self._systems.enter_context(patch.object(world, "LOOK_S", 0.2))

@@ -13,7 +13,7 @@ import txaio
 txaio.use_twisted()
 sys.path.append(str(Path(__file__).parents[3] / "clients/python/src"))
 
-from tests.simulation import defaults  # noqa: E402 - txaio comes first
+from tests.simulation import declined  # noqa: E402 - txaio comes first
 from tests.simulation.nodes.run import FoundViolationsError, Setting, run  # noqa: E402 - txaio comes first
 from tests.simulation.nodes.world import World  # noqa: E402 - likewise
 
@@ -43,9 +43,9 @@ def main() -> int:
     parser.add_argument("--rebalance", type=int, choices=(0, 1), default=0)
     parser.add_argument("--small", type=int, choices=(0, 1), default=None)
     parser.add_argument("--trace", type=Path, help="write the trace of the last seed there, its history beside it")
-    defaults.add_option(parser)
+    declined.add_option(parser)
     given = vars(parser.parse_args())
-    choice = given.pop("defaults")
+    choice = given.pop("declined")
     first, count, trace = given.pop("seed"), given.pop("count"), given.pop("trace")
     small, flags = (
         given.pop("small"),
@@ -76,7 +76,7 @@ def main() -> int:
     gc.freeze()  # each seed ends with a collection, which need not visit the imported modules
     failures = 0
     for seed in range(first, first + count):
-        with defaults.for_seed(seed, choice):
+        with declined.for_seed(seed, choice):
             failures += _one(seed, setting, trace)
     return int(failures > 0)
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from tests.checkers.every import check
 from tests.checkers.history import OK, Violation
 from tests.checkers.kept import check_kept
-from tests.simulation import defaults
+from tests.simulation import declined
 from tests.simulation.bystanders.run import run_bystanders
 from tests.simulation.durability.run import run_durability
 from tests.simulation.jobs.run import run_jobs
@@ -67,7 +67,7 @@ class Setting:
             if value != field.default:
                 shown = " ".join(dict.fromkeys(value)) if field.name == "kinds" else value
                 parts.append(f"--{field.name.replace('_', '-')} {int(value) if isinstance(value, bool) else shown}")
-        return " ".join([*parts, defaults.option()])
+        return " ".join([*parts, declined.option()])
 
 
 class FoundViolationsError(AssertionError):

@@ -23,7 +23,8 @@ from twisted.internet.defer import Deferred
 from twisted.logger import LogLevel, formatEvent, globalLogPublisher
 
 from tests.checkers import history as h
-from tests.simulation.defaults import profile_sets
+from tests.simulation import declined
+from tests.simulation.declined import keeps_default
 from tests.simulation.disks import Disk, SimulatedDirectory
 from tests.simulation.lifelines import LifelineChoice, empty_routes
 from tests.simulation.nodes.client import Client
@@ -37,8 +38,8 @@ from tests.simulation.nodes.transitions import Transitions
 from tests.simulation.nodes.watch import Watch, WatchedMachine
 from tests.simulation.nodes.wire import SPEECHES
 from tests.simulation.silences import Silences
-from tests.support import profiles
 from tests.support.core import StepClock
+from tests.support.settings import settings_from
 from wampha.admin import monitor
 from wampha.config.load import ConfigFile, Loaded
 from wampha.config.schema import Settings
@@ -275,11 +276,11 @@ class World:
         }
 
     def settings(self, name: str, certified: bool) -> Settings:
-        """Return the node's `sections` with the values of the current profile."""
+        """Return the node's `sections` with the defaults that the run has not declined."""
         given = self.sections(name)
         if certified:
             given["node"]["run_dir"] = str(self.run_dir(name))
-        return profiles.settings_from(given, self.config_path(name))
+        return settings_from(declined.with_declined(given), self.config_path(name))
 
     def config_path(self, name: str) -> Path:
         return Path(self._folder.name, f"{name}.yaml")
@@ -315,14 +316,14 @@ class World:
     def start(self, name: str, *, certified: bool | None = None, new_address: bool = False) -> Host:
         """Start a node. With `certified`, it keeps the lock file that lists its dead incarnations.
 
-        By default, it keeps that file if the profile gives it a `run_dir`.
+        By default, it keeps that file unless the run declines `run_dir`.
         """
         former = self.hosts.get(name)
         assert former is None or not former.process.alive, f"{name} runs already"
         self.network.boot(name, new_address)
         self.run_dir(name).mkdir(exist_ok=True)
         if certified is None:
-            certified = profile_sets("node.run_dir")
+            certified = keeps_default("node.run_dir")
         if not certified:
             Path(self.run_dir(name), f"{name}.incarnations").unlink(missing_ok=True)
         host = self.hosts[name] = Host(self, name, certified)

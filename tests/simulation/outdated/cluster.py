@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from tests.simulation.defaults import profile_sets
+from tests.simulation.declined import keeps_default
 from tests.simulation.disks import SimulatedDirectory
 from tests.simulation.liveness.cluster import Cluster
 from tests.simulation.nodes.network import Network
@@ -61,7 +61,7 @@ class MixedCluster(Cluster):
         return given
 
     def _new_directory(self, name: str) -> SimulatedDirectory:
-        if profile_sets("limits.acknowledge_on_disk"):  # `Trial.settle` expects each answer within one of its steps
+        if keeps_default("limits.acknowledge_on_disk"):  # `Trial.settle` expects each answer within one of its steps
             return World._new_directory(self, name)
         return super()._new_directory(name)
 

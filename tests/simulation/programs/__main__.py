@@ -11,7 +11,7 @@ import txaio
 
 txaio.use_twisted()
 
-from tests.simulation import defaults  # noqa: E402 - txaio comes first
+from tests.simulation import declined  # noqa: E402 - txaio comes first
 from tests.simulation.programs.run import AUTHORIZED, ROUTERS, runs, shrink  # noqa: E402 - txaio comes first
 
 
@@ -23,7 +23,7 @@ def main() -> int:
     parser.add_argument("--trace", action="store_true", help="also print what the sessions sent and received")
     parser.add_argument("--mutant", help="first remove the wait that has this name in `mutants.py`")
     parser.add_argument("--authorizer", action="store_true", help="let a slow authorizer decide about each request")
-    defaults.add_option(parser)
+    declined.add_option(parser)
     given = parser.parse_args()
     if given.mutant:
         from tests.simulation.programs.mutants import MUTANTS  # only these depend on the router's internals
@@ -32,7 +32,7 @@ def main() -> int:
     gc.freeze()  # each run ends with a full garbage collection
     failed = 0
     for seed in range(given.seed, given.seed + given.count):
-        with defaults.for_seed(seed, given.defaults):
+        with declined.for_seed(seed, given.declined):
             failed += _fails(seed, given)
     print(f"{failed} of {given.count} seeds failed")
     return int(failed > 0)
@@ -49,7 +49,7 @@ def _fails(seed: int, given: argparse.Namespace) -> bool:
         print(*[run.trace()] * given.trace, run.report(), sep="\n\n", end="\n\n", flush=True)
     elif run.differences:
         router = type(run.stage.router).__name__.lower()
-        print(f"seed {seed} {defaults.option()}, {router}: {run.differences[0]}", flush=True)
+        print(f"seed {seed} {declined.option()}, {router}: {run.differences[0]}", flush=True)
     return bool(run.differences)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 
-from tests.simulation import defaults
+from tests.simulation import declined
 from tests.simulation.programs import program as p
 from tests.simulation.programs.author import Author
 from tests.simulation.programs.oracle import Difference, Oracle
@@ -33,7 +33,7 @@ class Run:
         lines = [f"seed {self.seed} on {router}", *self._program(), ""]
         lines += map(str, self.differences[:DIFFERENCES_SHOWN] or ["no difference"])
         options = f"--seed {self.seed} --shrink --trace" + " --authorizer" * isinstance(router, AUTHORIZED)
-        return "\n".join([*lines, f"repeat: python -m tests.simulation.programs {options} {defaults.option()}"])
+        return "\n".join([*lines, f"repeat: python -m tests.simulation.programs {options} {declined.option()}"])
 
     def _program(self) -> Iterator[str]:
         program = self.oracle.program

@@ -11,7 +11,7 @@ import txaio
 
 txaio.use_twisted()
 
-from tests.simulation import defaults  # noqa: E402 - txaio comes first
+from tests.simulation import declined  # noqa: E402 - txaio comes first
 from tests.simulation.nodes.run import FoundViolationsError  # noqa: E402 - txaio comes first
 from tests.simulation.stored.mutants import MUTANTS  # noqa: E402 - likewise
 from tests.simulation.stored.run import Setting, run  # noqa: E402 - likewise
@@ -22,7 +22,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, required=True)
     parser.add_argument("--count", type=int, default=1, help="so many seeds from there on")
     parser.add_argument("--mutant", choices=MUTANTS, help="break the router, and stop at the first seed that notices")
-    defaults.add_option(parser)
+    declined.add_option(parser)
     given = parser.parse_args()
     failures, setting = 0, Setting()
     if given.mutant:
@@ -31,7 +31,7 @@ def main() -> int:
     for seed in range(given.seed, given.seed + given.count):
         began = time.process_time()
         try:
-            with defaults.for_seed(seed, given.defaults):
+            with declined.for_seed(seed, given.declined):
                 counts = run(seed, setting).counts
         except FoundViolationsError as found:
             print(f"seed {seed}: {found}\n", flush=True)

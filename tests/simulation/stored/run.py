@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 from unittest.mock import patch
 
-from tests.simulation import defaults
+from tests.simulation import declined
 from tests.simulation.nodes import faults
 from tests.simulation.nodes.client import REALM
 from tests.simulation.nodes.editions import PLAIN as EDITION
@@ -184,7 +184,7 @@ def run(seed: int, setting: Setting | None = None) -> Checker:
                 world.violated("liveness", str(error))
     checker.counts["snapshots"] = sum(host.node.counters["stored_events_skipped"] for host in world.hosts.values())
     if world.violations:
-        raise FoundViolationsError(world, f"python -m tests.simulation.stored --seed {seed} {defaults.option()}")
+        raise FoundViolationsError(world, f"python -m tests.simulation.stored --seed {seed} {declined.option()}")
     return checker
 
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from tests.support.core import ALL
-from tests.support.profile_rules import rules_with
+from tests.support.default_rules import rules_with
 from tests.support.promlint import complaints, families
 from tests.unit.observe.readings import READY, monitor_of, reading, text
 from tests.unit.routing.backends import Shop

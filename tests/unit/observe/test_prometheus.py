@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from twisted.internet.task import Clock
 
-from tests.support.profile_rules import rules_with
+from tests.support.default_rules import rules_with
 from wampha.config.realms import RealmTemplate
 from wampha.config.rules import realm_template
 from wampha.names.peer import ClientAddress

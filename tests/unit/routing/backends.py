@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 from tests.support.core import ALL, EVERYTHING, Cluster, Peer
-from tests.support.profile_rules import limits_with, procedure_with, rules_with
+from tests.support.default_rules import limits_with, procedure_with, rules_with
 from wampha.config.section import parse_stars
 from wampha.limits import Limits, RoleLimits
 from wampha.messages.model import Invocation, Registered

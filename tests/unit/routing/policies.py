@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from tests.support.core import ALL, Node
-from tests.support.profile_rules import rules_with
+from tests.support.default_rules import rules_with
 from wampha.routing.rules.permissions import ACTIONS, Permission, Permissions
 from wampha.routing.rules.realm_rules import RealmRules
 

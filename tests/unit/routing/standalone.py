@@ -12,7 +12,7 @@ from tests.support.core import (
     FakeLocalNode,
     RecorderOutbox,
 )
-from tests.support.profile_rules import limits_with, rules_with
+from tests.support.default_rules import limits_with, rules_with
 from wampha.auth.steps import RandomSource
 from wampha.base.metrics import Counters
 from wampha.ledger.local import LocalLedger

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from tests.support.core import ALL, Node
-from tests.support.profile_rules import rules_with
+from tests.support.default_rules import rules_with
 from wampha.auth.steps import CallProcedure, ProcedureResult
 from wampha.routing.access.auth_calls import AuthCall
 from wampha.routing.rules.permissions import Permission, Permissions

@@ -8,8 +8,8 @@ import pytest
 
 from tests.fuzz.seats import Seat
 from tests.support.core import EVERYTHING
+from tests.support.default_rules import rules_with
 from tests.support.mqtt_node import MqttNode
-from tests.support.profile_rules import rules_with
 from tests.support.wampclient import CALL, HELLO, PUBLISH
 from tests.support.wire import FAMILIES
 from wampha.messages.serializers import Wire

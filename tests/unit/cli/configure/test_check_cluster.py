@@ -15,7 +15,6 @@ from wampha.cli.configure.check import check
 
 VOTERS: Final = [{"name": "a", "address": "10.1.0.10:8071"}]
 CLUSTER: Final = {
-    "defaults": "0.15",
     "node": {"name": "a", "run_dir": "run"},
     "cluster": {"name": "c", "listen": "tcp:8071", "advertise": "10.1.0.10:8071", "secret": "s" * 32, "voters": VOTERS},
 }

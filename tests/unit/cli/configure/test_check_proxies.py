@@ -32,7 +32,6 @@ def notes(folder: Path, settings: dict[str, Any]) -> list[str]:
     ("sections", "listener", "places"),
     [
         ({}, PROXIED, []),
-        ({"defaults": "0.12"}, PROXIED, []),
         (BUSY, {}, []),
         (BUSY, PROXIED, ["listener"]),
         ({}, PROXIED | BUSY, ["listener"]),

@@ -41,9 +41,12 @@ def test_an_empty_id_has_only_the_topics_of_the_assigned_one() -> None:
     assert client.subscribe(f"d/{assigned}/#", "d//#", "d/+/#") == (0, 0x87, 0x87)
 
 
-@pytest.mark.parametrize("is_durable", [True, pytest.param(False, marks=pytest.mark.defaults(None))])
+@pytest.mark.parametrize("is_durable", [True, False])
 def test_a_kept_session_keeps_its_topics_through_a_reload_and_a_return(is_durable: bool) -> None:
-    node, kept = permit(MqttNode(), "d.{client_id}.*"), {"clean": False, "session_expiry": 60}
+    node, kept = (
+        permit(MqttNode(options={"durable_sessions": is_durable}), "d.{client_id}.*"),
+        {"clean": False, "session_expiry": 60},
+    )
     first = node.connect("lamp", **kept)
     assert first.subscribe("d/lamp/#", options=1) == (1,)
     first.disconnect()

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.default_rules import limits_with
 from tests.support.disruptions import disruption_counts, largest_share
-from tests.support.profile_rules import limits_with
 from tests.unit.extensions.mqtt.durable import durable, inboxes, subscriber, taken
 from wampha.limits import KIB, Limits
 from wampha.messages.model import Published

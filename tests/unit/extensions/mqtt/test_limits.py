@@ -87,9 +87,8 @@ def test_the_longest_uri_is_the_longest_topic_and_longer_properties_are_left_out
 
 
 @pytest.mark.limit("mqtt.kept_sessions_max")
-@pytest.mark.defaults(None)
 def test_sessions_in_memory_above_the_limit_end_with_their_connection():
-    node = MqttNode(options={"kept_sessions_max": 1})
+    node = MqttNode(options={"kept_sessions_max": 1, "durable_sessions": False})
     for name in "ab":
         node.connect(name, session_expiry=60).disconnect()
     assert "raise mqtt.kept_sessions_max" in node.audited("mqtt_refused")[-1]["cause"]
@@ -202,9 +201,9 @@ def test_a_message_that_is_too_large_for_the_client_defines_no_alias():
 
 
 @pytest.mark.limit("mqtt.session_expiry_max_s")
-@pytest.mark.usefixtures("with_and_without_defaults")
-def test_a_session_waits_no_longer_than_the_listener_allows():
-    node = MqttNode(options={"session_expiry_max_s": 2})
+@pytest.mark.parametrize("is_durable", [True, False])
+def test_a_session_waits_no_longer_than_the_listener_allows(is_durable):
+    node = MqttNode(options={"session_expiry_max_s": 2, "durable_sessions": is_durable})
     for name in "ab":
         node.connect(name, session_expiry=60).disconnect(session_expiry=600)
     node.pass_time(1.5)

@@ -168,9 +168,8 @@ def test_a_will_above_the_limit_is_a_lasting_refusal_and_a_full_realm_is_not():
             assert client.until_closed() == []  # MQTT.js would never reconnect after a CONNACK
 
 
-@pytest.mark.defaults(None)
 def test_there_are_no_shared_subscriptions_without_durable_sessions():
-    node = MqttNode()
+    node = MqttNode(options={"durable_sessions": False})
     assert node.connect().connack.properties["shared_available"] == 0
     assert node.connect().subscribe("$share/group/x") == (0x9E,)
     assert node.connect(version=4).subscribe("$share/group/x") == (0x80,)

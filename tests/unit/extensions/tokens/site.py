@@ -10,8 +10,8 @@ import pytest
 from autobahn.wamp import message as autobahn
 
 from tests.support.core import Node, RecorderClient, hello
-from tests.support.profiles import settings_from
 from tests.support.provider import Provider
+from tests.support.settings import settings_from
 from wampha.auth.signed_tickets import CheckerSlot
 from wampha.auth.steps import BrowserCookie
 from wampha.config.logins import listener_auth

@@ -133,11 +133,10 @@ def test_such_an_authenticator_is_retried_soon(node: Node) -> None:
     assert node.counters["questions_waited"] == 1
 
 
-@pytest.mark.parametrize(
-    "counter", ["calls_queued", pytest.param("questions_waited", marks=pytest.mark.defaults(None))]
-)
-def test_a_queued_login_gets_the_next_free_slot(node: Node, counter: str) -> None:
+@pytest.mark.parametrize(("call_queue_max", "counter"), [(100, "calls_queued"), (0, "questions_waited")])
+def test_a_queued_login_gets_the_next_free_slot(call_queue_max: int, counter: str) -> None:
     """If the realm has a queue for calls, the login waits there."""
+    node = Node(call_queue_max=call_queue_max)
     peer = authenticator(node, concurrency=1)
     guests = [Guest(node) for _ in range(3)]
     for guest in guests:

@@ -11,8 +11,6 @@ from wampha.messages.model import Error, Event, Invocation, Registered, Result
 from wampha.routing.clients.drain import BEAT_S, RATE_MIN
 from wampha.routing.sessions.end_reasons import STOPPING
 
-pytestmark = pytest.mark.usefixtures("with_and_without_defaults")
-
 ANSWER_S = 2.0
 
 

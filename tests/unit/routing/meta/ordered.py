@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from tests.support.core import ALL, Cluster, Peer
-from tests.support.profile_rules import rules_with
+from tests.support.default_rules import rules_with
 from wampha.messages.model import Error, Published, Result
 from wampha.messages.payload import Payload
 from wampha.routing.rules.permissions import Permissions

@@ -9,7 +9,7 @@ import cbor2
 import pytest
 
 from tests.support.core import Cluster, Peer
-from tests.support.profile_rules import rules_with
+from tests.support.default_rules import rules_with
 from wampha.limits import Limits
 from wampha.messages.model import Error, Published, Result
 from wampha.messages.payload import Payload

@@ -9,7 +9,7 @@ import cbor2
 import pytest
 
 from tests.support.core import ALL, Node, Reconnect
-from tests.support.profile_rules import rules_with
+from tests.support.default_rules import rules_with
 from tests.unit.routing.meta.ordered import DOCS, PLAIN, POSITION, RESUME, Place, docs
 from wampha.auth.steps import Grant, Proved
 from wampha.errors import NodeBehind

@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 
 from tests.support.core import ALL, Peer
-from tests.support.profile_rules import rules_with
+from tests.support.default_rules import rules_with
 from tests.unit.routing.meta.place import MEANT, Place, heard
 from wampha.limits import Limits
 from wampha.messages.model import Error, Event, Result, Subscribed, SubscriptionRevoked

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from tests.support.core import ALL, EVERYTHING, MEANT, Cluster, Node, Peer, Reconnect
+from tests.support.default_rules import rules_with
 from tests.support.kept_errors import keeping_no_frames
-from tests.support.profile_rules import rules_with
 from tests.unit.routing.steps import kinds
 from wampha.errors import RetryLater
 from wampha.limits import Limits

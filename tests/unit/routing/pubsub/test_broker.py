@@ -55,8 +55,9 @@ def test_a_publishers_own_stored_event_does_not_wait_for_the_disk(node: Node) ->
     assert published.publication == event.publication
 
 
-@pytest.mark.parametrize("kept", [False, pytest.param(True, marks=pytest.mark.defaults(None))])
-def test_the_publisher_gets_published_before_its_own_event(node: Node, kept: bool) -> None:
+@pytest.mark.parametrize(("kept", "on_disk"), [(False, True), (True, False)])
+def test_the_publisher_gets_published_before_its_own_event(kept: bool, on_disk: bool) -> None:
+    node = Node(limits=Limits(acknowledge_on_disk=on_disk))
     publisher = node.join()
     publisher.subscribed("com.topic")
     publisher.publish("com.topic", exclude_me=False, acknowledge=True, retain=kept)

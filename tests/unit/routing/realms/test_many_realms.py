@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.support.core import ALL, Node, Peer
-from tests.support.profile_rules import rules_with
+from tests.support.default_rules import rules_with
 from tests.unit.routing.policies import REVOCABLE, allowed, realm1
 from wampha.errors import SessionRefused
 from wampha.messages.model import Goodbye, SubscriptionRevoked

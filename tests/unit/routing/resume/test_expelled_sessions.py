@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from tests.support.core import ALL, MEANT, Cluster, Node, Peer, RecorderClient
-from tests.support.profile_rules import rules_with
+from tests.support.default_rules import rules_with
 from tests.unit.routing.browsers import SECOND, Browser
 from tests.unit.routing.resuming import GRACE_S, RULES
 from tests.unit.routing.steps import run

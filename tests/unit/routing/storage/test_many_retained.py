@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from tests.support.core import ALL, Cluster, Peer
-from tests.support.profile_rules import rules_with
+from tests.support.default_rules import rules_with
 from tests.unit.routing.steps import kinds
 from wampha.limits import Limits
 from wampha.messages.model import Event, Published, Result, Subscribed

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.core import ALL, Cluster
-from tests.support.profile_rules import rules_with
+from tests.support.default_rules import rules_with
 from wampha.config.schema import Settings
 from wampha.limits import MIB, Limits
 from wampha.messages.model import Error, Published

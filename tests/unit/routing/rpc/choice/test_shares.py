@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from tests.support.profile_rules import procedure_with
+from tests.support.default_rules import procedure_with
 from tests.unit.routing.backends import Shop, invoked
 from wampha.messages.payload import Payload
 from wampha.routing.rpc.waiting.for_callee_slot import ConcurrencySlots

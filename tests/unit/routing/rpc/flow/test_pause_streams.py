@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.support.core import ALL, EVERYTHING
-from tests.support.profile_rules import limits_with, procedure_with, rules_with
-from tests.support.profiles import PROFILES, settings_from
+from tests.support.default_rules import limits_with, procedure_with, rules_with
+from tests.support.settings import settings_from
 from tests.unit.routing.rpc.flow.downloads import FULL, PIECE, PLACES, Download
 from wampha.config.rules import realm_rules
 from wampha.messages.model import Invocation, Result
@@ -28,21 +28,19 @@ def with_setting(home, pauses, **options):
     return download
 
 
-def rules_from(*entries, profile=None):
-    settings = settings_from({"defaults": profile, "realms": [{"name": "a", "procedures": entries}], "listeners": []})
+def rules_from(*entries):
+    settings = settings_from({"realms": [{"name": "a", "procedures": entries}], "listeners": []})
     return ProcedureRules(realm_rules(settings.realms[0]).procedures, limits_with())
 
 
 # ---- the configuration
 
 
-@pytest.mark.parametrize("profile", PROFILES)
-def test_each_procedure_has_its_own_value_and_no_profile_sets_one(profile):
+def test_each_procedure_has_its_own_value():
     rules = rules_from(
         {"uri": "api.*", "pause_streams": True},
         {"uri": "api.camera", "pause_streams": False},
         {"uri": "api.chat"},
-        profile=profile,
     )
     found = [rules.pauses_streams(uri) for uri in ("api.file", "api.camera", "api.chat", "other")]
     assert found == [True, False, None, None]

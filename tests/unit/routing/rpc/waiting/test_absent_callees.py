@@ -8,7 +8,7 @@ from unittest.mock import patch
 import pytest
 
 from tests.support.core import Cluster
-from tests.support.profile_rules import procedure_with
+from tests.support.default_rules import procedure_with
 from wampha.limits import Limits
 from wampha.routing.rpc.waiting import absent_callees
 

@@ -12,8 +12,8 @@ from msgspec import structs
 
 from tests.support import core
 from tests.support.core import EVERYTHING, Node, Peer
+from tests.support.default_rules import limits_with, procedure_with
 from tests.support.kept_errors import keeping_no_frames
-from tests.support.profile_rules import limits_with, procedure_with
 from tests.unit.routing.backends import CANCELED, MISSING, REALM, UNAVAILABLE, WAIT_S, Scene, invoked
 from wampha.auth.anonymous import Anonymous
 from wampha.auth.listener_methods import ListenerAuth

@@ -12,7 +12,7 @@ import pytest
 
 from tests.support import core
 from tests.support.core import ALL, Cluster, Node
-from tests.support.profile_rules import procedure_with, rules_with
+from tests.support.default_rules import procedure_with, rules_with
 from tests.unit.routing.backends import UNAVAILABLE, Scene, Shop, invoked
 from tests.unit.routing.policies import AUTHORIZE, REVOCABLE, allowed
 from wampha.auth.anonymous import Anonymous

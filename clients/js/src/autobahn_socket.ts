@@ -212,7 +212,7 @@ class AutobahnRawSocket implements Socket {
 
   /**
    * Close a stream that the node has ended, because AutobahnJS would keep it half open.
-   * A node that recognizes AutobahnJS resets it instead. One of 0.14.0 does not recognize it with the layer.
+   * A node that recognizes AutobahnJS resets it instead, but a proxy or another router may not.
    */
   #onEnd(): void {
     if (!this.#stream!.writableEnded) this.#stream!.destroy(new Error("The node has closed the connection."));

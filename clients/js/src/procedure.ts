@@ -11,8 +11,7 @@ import { CANCELED, Result, WampError } from "./values.js";
 
 const WINDOW = 256 << 10; // characters of progressive results; the handler then waits until the node has them
 const PART_CHARACTERS = 1024; // added for each, so that small ones also let the event loop run
-const USUAL_BYTES = 16 << 10; // a REGISTER of this size fits the limits of the production checklist
-const SAFE_BYTES = 512; // and this one fits any limits
+const SAFE_BYTES = 512; // a REGISTER of this size fits any limits
 const ENVELOPE_BYTES = 40; // of a REGISTER: its type, its request id, and the name of the option with the claims
 const OPTIONS = { match: "string", invoke: "string", replace: "boolean", concurrency: "number", discloseCaller: "boolean" } as const;
 
@@ -75,7 +74,6 @@ export class Procedure extends Attachment {
   #roomForClaims({ registerBytesMax }: Link): number {
     const used = ENVELOPE_BYTES + sizeOf([this.#options, this.uri]);
     if (this.#wasTooLong) return SAFE_BYTES - used;
-    if (registerBytesMax === undefined) return Math.max(USUAL_BYTES - used, this.#jobs.runningBytes());
     return registerBytesMax - used;
   }
 

@@ -18,7 +18,6 @@ const QUEUE_FULL = "wampha.error.queue_full";
 const DROPPED = 0; // in place of a volatile publication's id
 const REPEAT_PAUSE_S = 0.5;
 const DELAY_MAX_S = 366 * 86_400;
-const NO_DELAYS = "This node would ignore the job's delay. Upgrade it, or publish without a delay.";
 const OTHER_LOGIN = "The session ended before its node took the request, which was not meant for the next login.";
 const STREAM_OPTIONS = { kwargs: "any", meta: "object", signal: "signal", timeoutS: "number" } as const;
 const CALL_OPTIONS = { ...STREAM_OPTIONS, repeatable: "boolean" } as const;
@@ -277,7 +276,6 @@ export class Requests {
     const { uri, payload, meta, publishOptions, command, onPart } = request;
     if (!link.isOpen || request.sentOn || command?.isHeld || (!publishOptions && this.#paused.has(uri))) return;
     if (request.user !== undefined && !suits(request, link)) return this.#fail(request, failure(CANCELED, OTHER_LOGIN), false);
-    if (publishOptions?._delay_s && !link.canDelay) return this.#fail(request, failure("wamp.error.feature_not_supported", NO_DELAYS), false);
     link.hasSent = true;
     const [answer, cancel] = publishOptions
       ? [link.publish(uri, payload, { ...meta, ...publishOptions, ...keyExpiry(request, link), ...command?.options(meta?._mqtt) })]

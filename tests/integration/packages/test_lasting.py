@@ -78,7 +78,7 @@ class Router:
         return message
 
     def call(self, name: str, kind: str = "", run: str | None = "first", to: int = WORK) -> int:
-        """Send a job's call, or without `run` one as release 0.10.0 does."""
+        """Send a job's call, or without `run` a plain one."""
         details = {"x_job": [name, run, "ticket"], "receive_progress": True} if run else {}
         job = {"details": {"_tenant": "acme", "_delay_s": 1, "publisher": 7}}
         self.send(INVOCATION, request := next(self._ids), to, details, [job, name, kind])
@@ -312,16 +312,14 @@ def test_a_request_has_started_even_without_await(router: Router) -> None:
     router.starts()  # the worker now has the answer to its request
 
 
-@pytest.mark.parametrize(("details", "bytes_max"), [({}, 16384), ({"x_register_bytes_max": 1024}, 1024)])
-def test_claims_fit_the_limit_and_running_jobs_come_first(
-    router: Router, details: dict[str, int], bytes_max: int
-) -> None:
+@pytest.mark.parametrize("bytes_max", [16384, 1024])
+def test_claims_fit_the_limit_and_running_jobs_come_first(router: Router, bytes_max: int) -> None:
     names = [f"{bytes_max} 郵便 {number:090}" for number in range(200)]
     router.call(names[0])
     router.starts(*names[1:])
     for name in names[1:]:
         router.answer(router.call(name))
-    assert [name for name, _, _ in router.reconnect(**details)[:2]] == [names[0], names[-1]]
+    assert [name for name, _, _ in router.reconnect(x_register_bytes_max=bytes_max)[:2]] == [names[0], names[-1]]
     router.starts(names[0])
     assert bytes_max - 200 < router.register_bytes <= bytes_max
 
@@ -367,10 +365,6 @@ def test_a_list_that_is_too_long_for_the_node_ends_only_one_session(router: Rout
     assert router.register_bytes <= 512
     assert router.starts()
     assert router.reconnect()
-
-
-def test_a_node_that_would_ignore_a_delay_gets_no_job(router: Router) -> None:
-    assert router.answer(router.call("", "delay", run=None)) == ["wamp.error.feature_not_supported", [False]]
 
 
 def test_a_command_is_sent_once_and_takes_its_reply_in_the_next_session(router: Router) -> None:

@@ -50,7 +50,6 @@ async function work({ args: [, name, kind], signal, meta, isJob }) {
   if (kind in UNSTARTED) return UNSTARTED[kind]();
   if (kind === "request") return client.request("pump", [], { timeoutS: Number(name) });
   if (kind === "unawaited request") return [client.call("audit")];
-  if (kind === "delay") await client.publish("jobs.mail", [], { delayS: 60 }).catch((error) => Promise.reject(new WampError(error.uri, [error.mayHaveRun])));
   starts.push(name);
   if (kind === "progress") return extend(name);
   try {

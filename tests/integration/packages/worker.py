@@ -95,11 +95,6 @@ async def work(call):
         return await client.request("pump", timeout_s=float(name))
     if kind == "unawaited request":
         return [client.call("audit")]
-    if kind == "delay":
-        try:
-            await client.publish("jobs.mail", delay_s=60)
-        except WampError as error:
-            raise WampError(error.uri, error.may_have_run) from None
     starts.append(name)
     if kind == "progress":
         return extend(name)

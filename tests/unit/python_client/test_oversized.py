@@ -31,7 +31,7 @@ def test_an_answer_at_the_limit_is_no_error(network: Network) -> None:
     assert network.errors == []
 
 
-@pytest.mark.parametrize("welcome", [{}, {"x_message_bytes_max": 1000}], ids=["older node", "announced"])
+@pytest.mark.parametrize("welcome", [{}, {"x_message_bytes_max": 1000}], ids=["not announced", "announced"])
 def test_an_answer_that_closes_the_connection_is_reported_once(network: Network, welcome: dict[str, int]) -> None:
     close(answer(network, 1001, **welcome))
     network.admit()

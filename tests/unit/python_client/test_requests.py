@@ -110,15 +110,6 @@ def test_a_job_is_not_repeated_if_its_key_expired_while_the_machine_slept(
     assert error_of(job) == (CANCELED, True)
 
 
-def test_a_delayed_job_goes_only_to_a_node_that_knows_delays(network: Network) -> None:
-    line = network.connect()
-    refused = network.client.publish("jobs", delay_s=5)
-    line = network.fail_over(line, roles={"broker": {"features": {"x_job_delay": True}}})
-    network.client.publish("jobs", delay_s=6)
-    assert error_of(refused) == ("wamp.error.feature_not_supported", False)
-    assert line.confirm(PUBLISH, 1)[2]["_delay_s"] == 6
-
-
 def test_an_undelivered_call_is_repeated_before_the_procedures_later_calls(network: Network) -> None:
     line = network.connect()
     network.client.call("pay", 1)

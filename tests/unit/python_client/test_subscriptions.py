@@ -92,7 +92,7 @@ def test_a_loss_in_the_history_is_reported_before_the_remaining_events(network: 
 @pytest.mark.parametrize(
     ("losses", "expected"),
     [("aab", ["missed", 4, 5, "missed", 6]), ([None, None], ["missed", 4, "missed", 5])],
-    ids=["named", "older node"],
+    ids=["named", "unnamed"],
 )
 def test_each_loss_is_reported_once(network: Network, losses: Any, expected: list[object]) -> None:
     line = network.connect()

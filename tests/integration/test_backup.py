@@ -152,7 +152,6 @@ def test_a_node_with_workers_writes_to_standard_output_but_not_to_a_terminal(tmp
             "connection to the node was lost",
         ),
         (b"200 OK\r\n\r\nwampha backup 1\n", 1, "unusable backup"),
-        (b"404 Not Found\r\n\r\n", 1, "release cannot write backups"),
         (b"503 Unavailable\r\n\r\nIt is not serving.", 1, "no backup was written: It is not serving."),
     ],
 )

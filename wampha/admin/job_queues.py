@@ -129,5 +129,5 @@ class JobQueues:
         undeclared = self._members() - {node_of(self._ledger.incarnation.name), *stores.other_queues(queue.realm)}
         down = {node_of(voter) for voter in self._ledger.voters} - self._members()
         if nodes := ", ".join(sorted({*absent, *stores.unknown, *undeclared, *down})):
-            return f"which only absent or older nodes may have ({nodes}); configure it on all nodes"
+            return f"which only absent or starting nodes may have ({nodes}); configure it on all nodes"
         return f"which is not configured; configure it again, or run `wampha jobs {queue.name} --delete all`"

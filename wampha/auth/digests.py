@@ -5,7 +5,7 @@ A digest covers the principal's role, realm, and secret or key. A session stores
 authenticator share one constant digest, so a change there ends no session. For a cookie or resume token, the cluster
 stores *evidence*: an HMAC of the digest, keyed with the cookie or token, which reveals nothing about the principal.
 
-The evidence of a login that expires ends with that time. Releases that know no expiry therefore reject it (rule 131).
+The evidence of a login that expires ends with that time (rule 131).
 
 Digests are stored, and shared with other releases. They cover the names and order of a principal's fields, so never
 rename, add or reorder those.

@@ -17,7 +17,7 @@ class Name(enum.StrEnum):
     """A kind of authid. The values are stored in the replicated session table."""
 
     VERIFIED = "verified"  # the router has checked it, or an authenticator has assigned it
-    UNVERIFIED = "claimed"  # the client chose it; other releases read this value
+    UNVERIFIED = "claimed"  # the client chose it
     NONE = "none"  # a random or shared name of an anonymous client
 
 
@@ -36,16 +36,12 @@ class User(NamedTuple):
             return User(grant.authid, grant.authrole, Name.NONE, is_anonymous)
         return User(grant.authid, grant.authrole, Name.VERIFIED if grant.verified else Name.UNVERIFIED, is_anonymous)
 
-    def holder(self, row: SessionRow) -> User:
-        """Return the user of a key's holder, for a comparison with this one.
-
-        Release 0.8 stores no kind. Its sessions get this user's kind if that is possible, so that their clients return.
-        """
-        is_anonymous = row.authmethod == anonymous.METHOD
-        assumed = self.kind if is_anonymous == self.is_anonymous else Name.VERIFIED
+    @staticmethod
+    def of_holder(row: SessionRow) -> User:
+        """Return the user of a key's holder."""
         stored = next((each for each in Name if each == row.more.get(NAME_KIND)), None)
-        kind = stored or _implied(row.authmethod, row.authprovider) or assumed
-        return User(row.authid, row.authrole, kind, is_anonymous)
+        kind = stored or _implied(row.authmethod, row.authprovider) or Name.VERIFIED
+        return User(row.authid, row.authrole, kind, row.authmethod == anonymous.METHOD)
 
     def is_same(self, other: User) -> bool:
         """Return True if each of the two may get what is meant for the other."""
@@ -69,10 +65,9 @@ class User(NamedTuple):
 
 
 def kind_to_store(grant: Grant) -> Name | None:
-    """Return the kind of the login's name, or None if the session table already shows it, or if it is unknown."""
+    """Return the kind of the login's name, or None if the session table already shows it."""
     user = User.of(grant)
-    is_unknown = user.is_anonymous and not _proved_name(grant)  # the login was at a node of release 0.8
-    return None if is_unknown or user.kind is _implied(grant.authmethod, grant.authprovider) else user.kind
+    return None if user.kind is _implied(grant.authmethod, grant.authprovider) else user.kind
 
 
 def _implied(method: str, provider: str) -> Name | None:

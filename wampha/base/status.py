@@ -1,7 +1,7 @@
 """The fields of a node's status and of the cluster's status, as `/status` and `wampha status --json` show them.
 
-Any field may be absent: each part of a node returns only its own fields, and nodes of earlier releases lack some. The
-annotation of each field has a function that merges the values of a node's workers, starting with the first worker's.
+Any field may be absent: each part of a node returns only its own fields. The annotation of each field has a function
+that merges the values of a node's workers, starting with the first worker's.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache, partial
-from typing import Annotated, Any, NotRequired, TypedDict, TypeVar, cast, get_type_hints
+from typing import Annotated, Any, TypedDict, TypeVar, cast, get_type_hints
 
 _Type = TypeVar("_Type")
 _Fields = TypeVar("_Fields", bound=Mapping[str, object])
@@ -122,7 +122,7 @@ class ShareStatus(TypedDict):
 
     realm: str
     authid: str
-    client_id: NotRequired[str]  # release 0.14.0 lacks it
+    client_id: str
     count: int
     uri: str
     cause: str
@@ -139,10 +139,9 @@ class TallyStatus(TypedDict):
     count: int
     age_s: float
     shares: list[ShareStatus]  # the largest few
-    # Release 0.14.0 lacks these.
-    normal_if: NotRequired[str]
-    suspect_repeats: NotRequired[int]
-    suspects: NotRequired[list[ShareStatus]]
+    normal_if: str
+    suspect_repeats: int
+    suspects: list[ShareStatus]
 
 
 class ConfigStatus(TypedDict):

@@ -3,8 +3,7 @@
 A key is a path in the schema, such as `realms.history.limit`. It has one digest for all realms, principals or other
 entries. So the result stays small, and the status can show a key without revealing a user or a URL.
 
-Keys at their default are omitted, because another release may lack them. All digests are keyed with the cluster's
-secrets, and only other nodes get them.
+Keys at their default are omitted. All digests are keyed with the cluster's secrets, and only other nodes get them.
 """
 
 from __future__ import annotations

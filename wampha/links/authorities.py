@@ -25,7 +25,7 @@ class Admission:
     """Keeps clients from joining as nodes if one CA, the client CA from `wampha certs`, signs both kinds.
 
     A certificate from that CA is accepted only if it names a voter. So observers need a node CA or `cluster.secret`.
-    Certificates from other CAs are not checked, because existing observers must keep working after an upgrade.
+    Certificates from other CAs are not checked, because only the operator knows whom those CAs sign.
     """
 
     client_cas: tuple[x509.Certificate, ...] = ()

@@ -1,7 +1,6 @@
 """Defines the requests that change an inbox. They travel in the batches of stored events (`InboxStoreBatch`).
 
-Release 0.9 ignores the fields that are marked as *extended*. They keep their defaults while it may share the log
-(protocol rule 237).
+The fields that are marked as *extended* keep their defaults until the log has `ExtendInboxes` (protocol rule 237).
 """
 
 from __future__ import annotations

@@ -177,7 +177,6 @@ def test_utf_16_without_a_mark_is_named(tmp_path: Path) -> None:
     ],
 )
 def test_a_suspicious_string_is_used_and_gets_a_warning(tmp_path: Path, clean: str, typed: str, warning: str) -> None:
-    """A file that loaded in an earlier release must still load."""
     loaded = saved(tmp_path, CLEAN.replace(clean, typed, 1))
     (said,) = loaded.warnings
     assert "warning: " in said

@@ -77,7 +77,7 @@ def test_without_a_writable_directory_the_key_comes_from_the_secrets(tmp_path: P
 
 
 def test_nodes_without_a_cluster_secret_adopt_and_keep_the_oldest_key(tmp_path: Path) -> None:
-    cluster, given = Cluster("a", "b", "c", "older release"), settings(cluster=CLUSTER)
+    cluster, given = Cluster("a", "b", "c", "needs no key"), settings(cluster=CLUSTER)
     keys = []
     for name, at_ms in (("a", 2), ("b", 1), ("c", 3)):
         keys.append(started(at_ms, given, tmp_path / name, cluster[name]))
@@ -88,6 +88,18 @@ def test_nodes_without_a_cluster_secret_adopt_and_keep_the_oldest_key(tmp_path: 
         cluster.settle()
     assert keys == [bytes([254]) * 32] * 3
     assert started(9, given, tmp_path / "c") == keys[0]
+
+
+def test_a_node_whose_logins_need_no_key_is_asked_only_once(tmp_path: Path) -> None:
+    cluster = Cluster("a", "needs no key")
+    node = cluster["a"]
+    started(1, settings(cluster=CLUSTER), tmp_path, node)
+    asked = []
+    for _ in range(3):
+        node.clock.advance(2)
+        cluster.settle()
+        asked.append(node.counters.values["gathers"])
+    assert asked[0] == asked[-1] > 0
 
 
 @pytest.mark.parametrize(("is_fenced", "wait_s"), [(False, 0), (True, 1)])

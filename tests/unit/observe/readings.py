@@ -9,6 +9,7 @@ from tests.support.core import Node
 from wampha.admin import monitor
 from wampha.base.metrics import Counters, Distribution
 from wampha.observe.prometheus import Exposition, Reading
+from wampha.observe.status.health import cluster_problems
 from wampha.observe.status.reactor_lag import ReactorLag
 
 READY: dict[str, Any] = {"stage": "serving", "serving": True, "waits_for": None, "recovering": False, "listening": True}
@@ -40,7 +41,8 @@ def node(name: str, **changes: Any) -> dict[str, Any]:
 def cluster(*nodes: dict[str, Any], **changes: Any) -> dict[str, Any]:
     given = list(nodes) or [node(name) for name in "abc"]
     about = {"node": "a", "cluster": "test", "voters": ["a", "b", "c"], "leader": "b", "term": 2, "missing": []}
-    return {**about, "nodes": given, **changes}
+    report = {**about, "nodes": given, **changes}
+    return {"problems": cluster_problems(report), **report}
 
 
 def status(**changes: Any) -> dict[str, Any]:

@@ -18,7 +18,7 @@ from tests.unit.ledger.storing import Process, event
 from tests.unit.state.commands import ANN, LIMITS, posted, write
 from wampha.base.metrics import Counters
 from wampha.ledger.disk.journal_file import HEADS, PIECE, FrameReader, pack
-from wampha.ledger.disk.stored_data import STORED_VERSION, has_events, persistent_part
+from wampha.ledger.disk.stored_data import has_events, persistent_part
 from wampha.messages.payload import Payload
 from wampha.state import inbox_requests, snapshot
 from wampha.state.apply_inboxes import cost_of
@@ -266,21 +266,6 @@ def test_a_restart_keeps_the_inboxes_and_forgets_the_epoch(tmp_path: Path, is_sa
     }
     tables = process.machine.tables
     assert (tables.newest, tables.kept.inbox_epoch, has_events(tables)) == (INBOXES_SINCE, 0, True)
-
-
-def test_a_journal_without_inboxes_suits_older_releases(tmp_path: Path) -> None:
-    older, tables = Machine(Counters(), reads=4), write_sample(tmp_path).machine.tables
-    assert persistent_part(tables).newest == INBOXES_SINCE
-    process = Process(tmp_path)
-    process.settle()
-    write(process, Close("realm1", "x", 1, 1, 0), Close("realm1", "y", 2, 1, 0))
-    process.end()
-    process = Process(tmp_path)
-    process.settle()
-    process.end()
-    assert process.machine.tables.newest == STORED_VERSION
-    frames = FrameReader(BytesIO((tmp_path / "journal").read_bytes()[len(HEADS[1]) :]))
-    older.restore([frame.content for frame in frames if frame.kind == PIECE])
 
 
 def test_a_damaged_snapshot_gives_no_inboxes(tmp_path: Path) -> None:

@@ -160,14 +160,6 @@ def histories_of(tables: Tables) -> dict[object, object]:
     }
 
 
-@pytest.mark.parametrize(("first_kind", "expected"), [(StoreBatch, False), (ExtendedStoreBatch, True)])
-def test_a_replay_reports_commands_that_earlier_releases_cannot_read(
-    first_kind: type[StoreBatch], expected: bool
-) -> None:
-    journal = journal_of([(1, first_kind(A, 1, 9, 1 << 20, ())), (2, StoreBatch(A, 2, 9, 1 << 20, ()))])
-    assert replayed(journal).has_new_commands is expected
-
-
 @pytest.mark.limit("_PENDING_BYTES_MAX")
 def test_a_replay_keeps_only_a_few_replaced_events_in_memory() -> None:
     request = EventToStore(REALM, KeptEvent(1, "a", 0, 1, False, b"", b"", 0, 1, bytes(50_000)), True, ())

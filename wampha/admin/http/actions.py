@@ -81,8 +81,7 @@ class Action:
             return f"The request must have no body. This action takes {takes}{scope}."
         if request.repeats:
             return "A parameter is given twice. Send one request for each value."
-        # The `wampha` command of an older release sends an empty name if it was given no --node.
-        if request.query.get("node") == "" and request.program != "cli":
+        if request.query.get("node") == "":
             return (
                 "The parameter `node` is empty. Name a node, or omit the parameter for the node that gets the request."
             )

@@ -120,7 +120,7 @@ def _masked(failure: Failure) -> Failure:
 
 
 def _to_json(result: QueryResult) -> dict[str, Any]:
-    """Merge the nodes' answers. `missing` names the nodes without an answer, including those of an older release."""
+    """Merge the nodes' answers. `missing` names the nodes without an answer."""
     return {**{group: _merged(group, result) for group in GROUPS}, "missing": nodes_in(result.missing)}
 
 

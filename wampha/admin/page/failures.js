@@ -37,5 +37,5 @@ export const FAILURES = {
       return tableCard({ id: `failures-${group}`, title, columns, rows: rows.slice(0, ROWS_SHOWN), none: "None found.", more });
     }),
   summary: ({ missing }) =>
-    `The failures of the last 24 hours on the running nodes.${missing.length ? ` Incomplete, because ${joinNames(missing)} did not answer, or runs an older release.` : ""}`,
+    `The failures of the last 24 hours on the running nodes.${missing.length ? ` Incomplete, because ${joinNames(missing)} did not answer.` : ""}`,
 };

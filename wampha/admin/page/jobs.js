@@ -69,7 +69,7 @@ function jobsCard(found, state) {
 
 function summary(found, shown) {
   const more = found.count > shown ? `; showing ${count(shown)}, use the search to find others` : "";
-  const unknown = found.missing.length ? ` Some states are unknown, because ${joinNames(found.missing)} did not answer, or runs an older release.` : "";
+  const unknown = found.missing.length ? ` Some states are unknown, because ${joinNames(found.missing)} did not answer.` : "";
   return `${count(found.count)} in total${more}.${unknown}`;
 }
 

@@ -7,7 +7,7 @@ import { rateOf } from "./rates.js";
 
 const SLOW_PARTS = { link: "link", cpu: "CPU", link_or_cpu: "link or CPU", disk: "disk" }; // by cause
 
-// List the components that run on the node, or should. Older nodes report no components.
+// List the components that run on the node, or should.
 function components(node) {
   const here = Object.entries(node.components || {}).filter(([, component]) => component.state !== "stopped");
   const text = here.map(([name, { state, restarts }]) => {
@@ -57,7 +57,7 @@ function card(node, overview) {
   const leads = node.name === overview.leader && node.serving;
   const stage = node.drained && node.stage === "serving" ? "drained" : node.stage;
   const page = dashboardUrl(node, overview);
-  const canDrain = "drained" in node && !["draining", "leaving"].includes(node.stage); // not an older release, and not stopping
+  const canDrain = !["draining", "leaving"].includes(node.stage);
   const article = element(
     "article",
     { class: "node", "data-node": node.name },

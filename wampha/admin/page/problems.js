@@ -76,7 +76,7 @@ function pastList(name, entries, ongoingClass) {
 }
 
 async function renderPast() {
-  const { problems, planned_stops: stops = [] } = await get("problems");
+  const { problems, planned_stops: stops } = await get("problems");
   update($("past"), [pastList("Problems", problems, "warn")]);
   update($("stops"), stops.length ? [element("h3", {}, "Planned stops"), pastList("Planned stops", stops)] : []);
 }

@@ -64,7 +64,7 @@ async function refresh(id, isStopped) {
       setText($("session-title"), session.authid);
       patch($("session-details"), ...details(session));
     } else {
-      note = missing.length ? `No details: ${missing.join(", ")} did not answer, or runs an older release.` : "This session has ended.";
+      note = missing.length ? `No details: ${missing.join(", ")} did not answer.` : "This session has ended.";
     }
     $("session-end").hidden = !mayActIn(session?.realm) || !(session || missing.length);
   } catch (error) {

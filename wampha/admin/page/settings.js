@@ -54,7 +54,7 @@ function realmCard(realm) {
 }
 
 function summary({ node, missing, omitted, listeners }) {
-  if (missing.length) return `Node ${node} did not answer, or runs an older release that cannot show its settings.`;
+  if (missing.length) return `Node ${node} did not answer.`;
   const hidden = listeners.some((listener) => listener.paths.some((each) => each.path === null));
   return [
     `Node ${node} runs these settings. To change them, edit its configuration file.`,

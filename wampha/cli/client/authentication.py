@@ -16,7 +16,7 @@ from wampha.cli.client.target import Credentials
 
 ITERATIONS_MAX: Final = 10_000_000  # limits the work that a router can demand from the client
 _MEMORY_KIB_MAX: Final = 4 * 1024 * 1024
-_ARGON2ID: Final = ("argon2id13", "argon2id-13")  # the name in the specification, and the name that older nodes use
+_ARGON2ID: Final = ("argon2id13", "argon2id-13")  # the name in the specification, and Autobahn's name
 
 
 class LoginError(Exception):

@@ -203,8 +203,6 @@ def fetch_list(
         public = "`monitoring.show_clients: true` or " if method == "GET" and not needs_login else ""
         advice = f"use the node's monitoring port and set {public}`monitoring.auth`, or use -c FILE"
         raise CommandFailed(Exit.FAILED, f"{name} does not serve this list; {advice}")
-    if result.body.startswith(b"This path does not exist"):
-        raise CommandFailed(Exit.FAILED, f"the node at {name} is too old for this command; use an upgraded node")
     try:
         found: Any = msgspec.json.decode(_text(result))
     except msgspec.DecodeError:
@@ -215,7 +213,7 @@ def fetch_list(
 
 
 def _has_operators(url: str, login: OperatorLogin | None) -> bool:
-    """Return True if the port has `monitoring.auth`. It then serves each list that its release knows."""
+    """Return True if the port has `monitoring.auth`. It then serves all lists."""
     try:
         described = msgspec.json.decode(_send(url, "GET", "/login", login).body)
     except (CommandFailed, msgspec.DecodeError):

@@ -24,7 +24,6 @@ from wampha.ledger.disk.backup_file import NAME, TrailerCheck
 _READ_BYTES: Final = 256 * 1024
 _RETRY_S: Final = 1.0
 _SILENT_S: Final = 30.0  # a node answers within 10 s, and then sends without pauses
-_TOO_OLD: Final = "this node's release cannot write backups; upgrade it, or copy `journal` from a voter's node.data_dir"
 
 
 @click.command()
@@ -66,7 +65,6 @@ def _request(address: Path, timeout_s: float) -> http.client.HTTPResponse:
         with closing(response):
             reason = b"".join(_parts(response)).decode(errors="replace").strip()
         if response.status != http.client.SERVICE_UNAVAILABLE or time.monotonic() + _RETRY_S > deadline:
-            reason = _TOO_OLD if response.status == http.client.NOT_FOUND else reason
             raise CommandFailed(Exit.FAILED, f"no backup was written: {reason}")
         time.sleep(_RETRY_S)
     return response

@@ -1,4 +1,4 @@
-"""Format the output of `wampha jobs`. A node of release 0.10.0 reports no states, publishers or unfinished jobs."""
+"""Format the output of `wampha jobs`."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def show_list(found: _Json, state: str | None) -> None:
     if not found["jobs"]:
         print_note("No job queues found.")
         return
-    unfinished = found.get("unfinished", [])
+    unfinished = found["unfinished"]
     if not state:
         unfinished = _sample(unfinished)
     failed = found["failed"] if state in (None, "failed") else []
@@ -59,13 +59,11 @@ def _lines(found: _Json, unfinished: Sequence[_Json], failed: Sequence[_Json]) -
 def _note_omissions(found: _Json, state: str | None, unfinished_shown: int) -> None:
     if more := found["count"] - len(found["jobs"]):
         print_note(f"{more} more queues not shown. Name a queue or a realm.")
-    if "unfinished" not in found:
-        print_note("This node's release lists only failed jobs. Use an upgraded node.")
-    elif not state and unfinished_shown < sum(queue["waiting"] for queue in found["jobs"]):
+    if not state and unfinished_shown < sum(queue["waiting"] for queue in found["jobs"]):
         print_note("Only some unfinished jobs are shown. --state lists up to 100.")
     if found["missing"]:
         nodes = one_line(", ".join(found["missing"]))
-        print_note(f"Some states are unknown, because {nodes} did not answer, or runs an older release.")
+        print_note(f"Some states are unknown, because {nodes} did not answer.")
 
 
 def show_job(job: _Json) -> str:

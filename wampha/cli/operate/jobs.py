@@ -10,7 +10,7 @@ from urllib.parse import urlencode
 import click
 import msgspec
 
-from wampha.cli.exit_status import CommandFailed, Exit
+from wampha.cli.exit_status import CommandFailed
 from wampha.cli.operate.admin import JSON_OPTION, node_options
 from wampha.cli.operate.admin_client import admin_request, fetch_list
 from wampha.cli.operate.job_tables import show_job, show_list
@@ -26,7 +26,7 @@ _Options = Mapping[str, str | None]
 class _Changed(NamedTuple):
     jobs: int
     left: int
-    state: str | None = None  # of a job that was deleted by its id; nodes before 0.12.0 do not say it
+    state: str | None = None  # of a job that was deleted by its id
 
 
 @click.command()
@@ -68,8 +68,6 @@ def jobs(*, queue: str, where: str | Path, login: OperatorLogin, as_json: bool, 
             job = fetch_list(where, f"/job?{query}", login, needs_login=True)
             Printer().line(to_json(job) if as_json else show_job(job))
             return
-        if whose and "largest" not in found:  # both came with the same release
-            raise CommandFailed(Exit.FAILED, "that node's release cannot select a publisher; use an upgraded node")
         query = _query(realm=realm, queue=queue, jobs=options[action], **whose)
         count, left, state = _change(where, f"/jobs/{action}?{query}", login)
     done = "Repeated" if action == "repeat" else "Deleted"

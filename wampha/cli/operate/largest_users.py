@@ -20,7 +20,7 @@ _HINTS: Final = {
 
 
 def largest_user_lines(found: _Json) -> list[str]:
-    """Return the lines that follow a list, if a store is half full. A node of release 0.10.0 reports none."""
+    """Return the lines that follow a list, if a store is half full. Only the lists of stores have them."""
     stores = [each for each in found.get("largest", ()) if each["full"] >= _SHOWN_FROM]
     if not stores:
         return []

@@ -47,7 +47,7 @@ def _lines(response: Mapping[str, Any]) -> list[str]:
     rows = _rows(response["problems"])
     dead = [(node["name"], _local_time(node["died_ms"])) for node in response["dead"]]
     lines = table(("START", "END", "PROBLEM"), rows) if rows else ["No problems in the last 24 hours."]
-    if stops := response.get("planned_stops"):  # release 0.14.0 lacks the key
+    if stops := response["planned_stops"]:
         lines = [*lines, "", *table(("START", "END", "EVENT"), _rows(stops))]
     return [*lines, "", *table(("DEAD NODE", "SINCE"), dead)] if dead else lines
 

@@ -44,7 +44,7 @@ def trace(where: str | Path, login: OperatorLogin, as_json: bool, slower_than: f
         wampha trace --slower-than 0.5 -c config.yaml
     """
     warn_about_wildcards(query["uri"], query["match"])
-    if slower_than is not None:  # a node of release 0.10 refuses the parameter
+    if slower_than is not None:
         query["slower_than"] = f"{slower_than:f}"
     found = fetch_list(where, f"/trace?{urlencode(query, errors='surrogateescape')}", login, method="POST")
     interrupts: list[int] = []

@@ -63,7 +63,7 @@ class QueueLocks:
         if not self.holds(queue):
             return self.has_main and self._router.singletons.home(queue.lock) is None
         holder = self._router.singletons.home(MAIN_LOCK)
-        # A holder that declares no settings has an older release, and ignores the locks of single queues.
+        # Until the holder has declared its settings, it may have this queue too.
         return self.has_main or holder is None or node_of(holder) in self._router.stores.other_queues(queue.realm)
 
     def is_left_out(self, queue: QueueId) -> bool:

@@ -41,7 +41,7 @@ class Key(NamedTuple):
     id: str | None  # a key without an id is tried for every token
     algorithms: frozenset[str]
     material: Any
-    fingerprint: bytes  # the same for each form and id of the key; other releases compare it, so never change it
+    fingerprint: bytes  # the same for each form and id of the key; nodes compare it, also during an upgrade
 
     @classmethod
     def of(cls, key_id: str | None, algorithms: frozenset[str], material: Any) -> Key:

@@ -39,11 +39,7 @@ from wampha.transport.tls import client_certificate
 from wampha.transport.websocket.message_batching import subprotocols
 
 _ALLOWED: Final = "POST, OPTIONS"
-_SESSION_ERRORS: Final = (
-    ENDED,
-    NO_SESSION,
-    UNREACHABLE,
-)  # these get 404; ENDED can come from a node of another release
+_SESSION_ERRORS: Final = (ENDED, NO_SESSION, UNREACHABLE)  # these get 404
 _ACTIONS: Final = ("send", "receive", "close")  # the path segment after a session id
 _CONTENT_TYPES: Final = {
     "json": b"application/json; charset=utf-8",

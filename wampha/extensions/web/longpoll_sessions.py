@@ -262,7 +262,7 @@ class LongPollSessions:
             )
         elif request.step == "receive":
             session.fetch(_RemoteFetch(self, request, session))
-        elif request.step == "oversized":  # releases up to 0.13.0 ignore it
+        elif request.step == "oversized":
             session.fail_oversized(request.body)
         elif request.step == "close":
             session.leave()

@@ -50,20 +50,17 @@ def _share_status(share: Share) -> ShareStatus:
     )
 
 
-def without_tallies(node: NodeStatus) -> NodeStatus:
-    """Replace a node's tallies with notes that name no user. Nodes and commands of earlier releases show these."""
-    if "disruptions" not in node:
-        return node
-    notes = disruption_notes([node], with_users=False)
-    public: NodeStatus = {**node, "notes": [*node.get("notes", ()), *notes]}
-    del public["disruptions"]
+def _without_tallies(node: NodeStatus) -> NodeStatus:
+    """Return a copy of a node's status without its tallies, because those name users."""
+    public = node.copy()
+    public.pop("disruptions", None)
     return public
 
 
 def with_disruption_notes(status: ClusterReport, *, with_users: bool) -> ClusterReport:
     """Return the cluster's status for `/status`, with one note for each reason in place of the nodes' tallies."""
     notes = disruption_notes(status["nodes"], with_users=with_users)
-    return {**status, "nodes": [without_tallies(node) for node in status["nodes"]], "disruptions": notes}
+    return {**status, "nodes": [_without_tallies(node) for node in status["nodes"]], "disruptions": notes}
 
 
 def disruption_notes(nodes: Iterable[NodeStatus], *, with_users: bool) -> list[dict[str, Any]]:
@@ -74,7 +71,7 @@ def disruption_notes(nodes: Iterable[NodeStatus], *, with_users: bool) -> list[d
 
 def _note(names: Sequence[str], tallies: Sequence[TallyStatus], *, with_users: bool) -> dict[str, Any] | None:
     """Return the note for one kind's tallies, or None if its cases are too rare."""
-    reason = max(tallies, key=lambda tally: "normal_if" in tally)  # the first one, but rather none of release 0.14.0
+    reason = tallies[0]
     count = sum(tally["count"] for tally in tallies)
     suspect = _repeated_suspect(reason, tallies)
     largest = suspect or _largest_share(tallies, "shares")
@@ -83,7 +80,7 @@ def _note(names: Sequence[str], tallies: Sequence[TallyStatus], *, with_users: b
     if repeats < reason["repeats"]:
         return None
     remedy = reason["remedy"]
-    may_be_normal = bool(reason.get("normal_if")) and suspect is None
+    may_be_normal = bool(reason["normal_if"]) and suspect is None
     if may_be_normal:
         remedy = f"that is normal if {reason['normal_if']}; otherwise {remedy}"
     age_s = min(tally["age_s"] for tally in tallies)
@@ -126,8 +123,8 @@ def _largest_share(tallies: Iterable[TallyStatus], table: Literal["shares", "sus
     counts = Counter[User]()
     latest: dict[User, ShareStatus] = {}
     for tally in sorted(tallies, key=lambda tally: tally["age_s"]):
-        for share in tally.get(table, ()):
-            user = User(share["realm"], share["authid"], share.get("client_id", ""))
+        for share in tally[table]:
+            user = User(share["realm"], share["authid"], share["client_id"])
             counts[user] += share["count"]
             latest.setdefault(user, share)
     if not counts:

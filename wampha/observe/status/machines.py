@@ -13,7 +13,7 @@ from typing import Final
 from wampha.base.problems import Problem
 from wampha.base.status import ClusterReport, NodeStatus
 
-VARIABLE: Final = "WAMPHA_MACHINE"  # not a setting: all nodes share one file, which an earlier release must accept too
+VARIABLE: Final = "WAMPHA_MACHINE"  # not a setting: all nodes share one file
 _BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 
 
@@ -37,7 +37,7 @@ def machine_with_majority(status: ClusterReport) -> Problem | None:
     If no node is known to run elsewhere, that is only a note, and only for a machine that the operator has named.
     """
     voters = status.get("voters", ())
-    machines: dict[str, list[NodeStatus]] = {}  # id or name -> nodes; those of earlier releases report neither
+    machines: dict[str, list[NodeStatus]] = {}  # id or name -> nodes
     for node in status["nodes"]:
         if "machine" in node:
             machines.setdefault(node.get("machine_id", node["machine"]), []).append(node)

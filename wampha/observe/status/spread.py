@@ -60,8 +60,7 @@ def _shares_clients(node: NodeStatus) -> bool:
     if node.get("role") != "observer" or node.get("has_remote_clients"):
         return True
     # A sidecar has the voters' configuration, so only its clients distinguish it from an added observer.
-    # An observer of an earlier release does not report them, and may be a sidecar too.
-    return not node.get("has_seen_local_client", True)
+    return not node["has_seen_local_client"]
 
 
 def _refuses_clients(node: NodeStatus) -> bool:

@@ -10,7 +10,7 @@ The table forgets a logout when it evicts the row. So a cookie is stored only on
 that issued it.
 
 Two authenticators may use one name for different people. So a cookie that an authenticator approved gets a second row,
-its *binding*, which names that authenticator. Older releases ignore the binding and still accept the cookie.
+its *binding*, which names that authenticator.
 """
 
 from __future__ import annotations
@@ -257,7 +257,7 @@ class KnownCookies:
             self._counters.add("cookies_forgotten")
             self._drop_logout(digest)
         elif outcome is Outcome.REFUSED:
-            self._drop_logout(digest)  # a running node is too old for cookies, so none was ever stored
+            self._drop_logout(digest)
         else:
             self._retry_logouts[digest] = None
 

@@ -2,9 +2,9 @@
 
 The last two parts are digests in hexadecimal, and either may be empty. They name the login cookie whose logout ends the
 session, and the authenticator that admitted it. The cluster keeps a digest of the whole token, so a client cannot
-change them, and every node can read them after the session's node has died. Older releases write the short form only.
+change them, and every node can read them after the session's node has died.
 
-SECRET starts with `v` if the router has verified the session's name. Releases without `{authid}` never write that.
+SECRET starts with `v` if the router has verified the session's name.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ from wampha.routing.proposals.reconciler import REGISTRATIONS, RegistrationTerms
 from wampha.routing.runtime.life_cycle import Part
 from wampha.state.commands import Outcome
 
-REALM: Final = "wampha.singletons"  # other releases use this realm and the names in it: never change them
+REALM: Final = "wampha.singletons"  # the last release uses this realm and the names in it too
 _SINGLE: Final = RegistrationTerms()
 
 

@@ -100,7 +100,7 @@ class JobReports:
     def ask_for_queues(
         self, question: JobsOf, done: Callable[[dict[QueueKey, QueueReport], tuple[str, ...]], None]
     ) -> None:
-        """Call `done` with the reports, and with the processes that did not answer or run an older release."""
+        """Call `done` with the reports, and with the processes that did not answer."""
 
         def on_result(result: QueryResult) -> None:
             done({report.key: report for reports in result.answers.values() for report in reports}, result.missing)

@@ -110,7 +110,7 @@ class BlockingCalleeCheck(Part):
         self, node: Incarnation, callees: Mapping[CalleeId, list[OnResult]], query_result: QueryResult
     ) -> None:
         self._questions -= 1
-        # Callees count as alive if their node is too old for this request or does not answer, but not if it died.
+        # Callees count as alive if their node cannot answer or does not, but not if it died.
         kept = set(callees if query_result.missing else query_result.answers.get(node, ()))
         for pair, waiting in callees.items():
             for found in waiting:

@@ -50,7 +50,7 @@ class TakeSession(Question, frozen=True, tag="TakeSession"):
 class TakePausedSession(TakeSession, frozen=True, tag="TakePausedSession"):
     """The same for a planned move, in which the session keeps its old connection. Only this request takes its token."""
 
-    is_wanted: bool = False  # the taker has a place for it in a rebalance; release 0.13.0 never has
+    is_wanted: bool = False  # the taker has a place for it in a rebalance
 
 
 class OldSlots(Question, frozen=True, tag="OldSlots"):
@@ -116,7 +116,7 @@ class SessionState(msgspec.Struct, frozen=True, array_like=True):
     sent: int  # messages since the token was issued
     dropped: int  # events dropped since then
     evidence: Evidence | None = None  # of its token
-    signing_keys: tuple[bytes, ...] = ()  # of its `Grant`; release 0.12.0 sends none
+    signing_keys: tuple[bytes, ...] = ()  # of its `Grant`
 
 
 class TakeSessionAnswer(msgspec.Struct, frozen=True, array_like=True):

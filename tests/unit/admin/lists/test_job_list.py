@@ -97,17 +97,9 @@ def test_beside_an_older_dispatcher_the_states_are_unknown_and_no_job_is_repeate
     assert (found["missing"], found["jobs"][0]["waiting"], found["jobs"][0]["running"]) == (["a"], 4, None)
     assert [job["state"] for job in found["unfinished"]] == ["unknown"] * 4
     show_list(found, None)
-    assert "because a did not answer, or runs an older release" in capsys.readouterr().err
+    assert "because a did not answer" in capsys.readouterr().err
     assert change(busy.world, "repeat", busy.ids["running"])[0] == 409
     assert change(busy.world, "delete", busy.ids["waiting"]) == (200, {"jobs": 1, "left": 0, "state": "unknown"})
-
-
-def test_the_command_reads_the_list_of_an_older_node(capsys):
-    queue = {"realm": "app", "name": "mail", "waiting": 2, "failed": 1, "oldest_ms": 1, "bytes": 9, "bytes_max": 99}
-    job = {"realm": "app", "queue": "mail", "id": 7, "topic": "jobs.mail", "time_ms": 1, "error": ERROR}
-    show_list({"count": 1, "jobs": [queue], "failed": [job], "missing": []}, None)
-    out, err = capsys.readouterr()
-    assert out.splitlines()[1].endswith("?") and ERROR in out and "lists only failed jobs" in err
 
 
 @pytest.mark.limit("_ERROR_BYTES_MAX", "ROWS_MAX")

@@ -10,25 +10,23 @@ from click.testing import CliRunner
 from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.operate import jobs
 
-UPGRADED = {"jobs": [{"name": "mail", "realm": "shop"}], "largest": []}
-OLDER = {"jobs": UPGRADED["jobs"]}
+LISTED = {"jobs": [{"name": "mail", "realm": "shop"}], "largest": []}
 ALL = "/jobs/delete?realm=shop&queue=mail&jobs=all"
 
 
 @pytest.mark.parametrize(
-    ("listed", "options", "exit_code", "expected"),
+    ("options", "exit_code", "expected"),
     [
-        (UPGRADED, ["--delete", "all", "--publisher", "a&b"], 0, [f"{ALL}&publisher=a%26b"]),
-        (UPGRADED, ["--delete", "all", "--publisher", ""], 0, [f"{ALL}&publisher="]),  # a real node refuses it
-        (UPGRADED, ["--delete", "all", "--session", ""], 0, [f"{ALL}&session="]),
-        (UPGRADED, ["--delete", "all", "--publisher", "bob", "--session", "7"], 2, []),
-        (UPGRADED, ["--delete", "7", "--publisher", "bob"], 2, []),
-        (OLDER, ["--delete", "all", "--publisher", "bob"], 1, []),
-        (OLDER, ["--delete", "all"], 0, [ALL]),
+        (["--delete", "all", "--publisher", "a&b"], 0, [f"{ALL}&publisher=a%26b"]),
+        (["--delete", "all", "--publisher", ""], 0, [f"{ALL}&publisher="]),  # a real node refuses it
+        (["--delete", "all", "--session", ""], 0, [f"{ALL}&session="]),
+        (["--delete", "all", "--publisher", "bob", "--session", "7"], 2, []),
+        (["--delete", "7", "--publisher", "bob"], 2, []),
+        (["--delete", "all"], 0, [ALL]),
     ],
 )
 def test_a_publisher_reaches_the_node_or_nothing_is_sent(
-    monkeypatch: pytest.MonkeyPatch, listed: object, options: list[str], exit_code: int, expected: list[str]
+    monkeypatch: pytest.MonkeyPatch, options: list[str], exit_code: int, expected: list[str]
 ) -> None:
     requests = []
 
@@ -36,7 +34,7 @@ def test_a_publisher_reaches_the_node_or_nothing_is_sent(
         requests.append(request)
         return '{"jobs": 1, "left": 0}'
 
-    monkeypatch.setattr(jobs, "fetch_list", lambda *_: listed)
+    monkeypatch.setattr(jobs, "fetch_list", lambda *_: LISTED)
     monkeypatch.setattr(jobs, "admin_request", send)
     assert CliRunner().invoke(jobs.jobs, ["mail", *options]).exit_code == exit_code
     assert requests == expected
@@ -67,7 +65,7 @@ def test_a_deletion_in_portions_says_how_it_has_ended(
             raise answer
         return f'{{"jobs": 2, "left": {answer}}}'
 
-    monkeypatch.setattr(jobs, "fetch_list", lambda *_: UPGRADED)
+    monkeypatch.setattr(jobs, "fetch_list", lambda *_: LISTED)
     monkeypatch.setattr(jobs, "admin_request", send)
     result = CliRunner().invoke(jobs.jobs, ["mail", "--delete", "all"])
     assert (result.exit_code, result.stdout) == (exit_code, deleted)
@@ -75,7 +73,7 @@ def test_a_deletion_in_portions_says_how_it_has_ended(
 
 
 def test_deleting_one_job_prints_its_state(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(jobs, "fetch_list", lambda *_: UPGRADED)
+    monkeypatch.setattr(jobs, "fetch_list", lambda *_: LISTED)
     monkeypatch.setattr(jobs, "admin_request", lambda *_: '{"jobs": 1, "left": 0, "state": "delayed"}')
     result = CliRunner().invoke(jobs.jobs, ["mail", "--delete", "7"])
     assert result.stdout == "Deleted 1 job(s).\n"

@@ -13,7 +13,3 @@ def test_a_planned_stop_is_listed_apart_from_the_problems() -> None:
     assert summary == NO_PROBLEMS
     assert head.endswith("EVENT")
     assert row.endswith("ongoing  b: planned stop")
-
-
-def test_a_node_of_an_earlier_release_lists_no_planned_stops() -> None:
-    assert _lines({"problems": [], "dead": []}) == [NO_PROBLEMS]

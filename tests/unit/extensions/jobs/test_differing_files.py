@@ -110,7 +110,7 @@ def test_no_job_starts_beside_a_dispatcher_that_declares_nothing(monkeypatch):
         monkeypatch.setattr(world[name].router.stores, "set_others", lambda *_: None)
     worker.result(call.request)
     assert (finish(world, worker, seconds=6), holder(world)) == ([], None)
-    assert world.problems()["job_queue_unknown"].endswith("older nodes may have (b); configure it on all nodes")
+    assert world.problems()["job_queue_unknown"].endswith("starting nodes may have (b); configure it on all nodes")
 
 
 @pytest.mark.limit("_TAKEN_MAX")

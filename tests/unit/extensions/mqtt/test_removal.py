@@ -39,8 +39,7 @@ def test_only_the_keyword_ends_an_offline_device_and_its_queue(node):
     publish(node, "old command")
     assert ask(node, "wamp.session.kill_by_authid", authid) == [[]]
     assert ask(node, "wamp.session.kill_by_authid", authid, durable=False) == [[]]
-    assert ask(node, "wamp.session.kill_by_authid", authid, durable="yes") == [[]]
-    assert [each["why"] for each in node.audited("durable_ignored")] == ["durable must be true or false"]
+    assert ask(node, "wamp.session.kill_by_authid", authid, durable="yes") == "wamp.error.invalid_argument"
     assert inboxes(node).keys() == {"broken", "other"}
     assert ask(node, "wamp.session.kill_by_authid", authid, durable=True) == [[session]]
     assert inboxes(node).keys() == {"other"}

@@ -48,18 +48,6 @@ def bootstrap(voter: Voter, host: Mock) -> Bootstrap:
     return Bootstrap(context, host, voter.storage, life=1, now=0, leader_at=0)
 
 
-def test_a_founder_of_an_earlier_release_sees_the_wait_end_only_when_the_operator_says_so(
-    bootstrap: Bootstrap, host: Mock
-) -> None:
-    bootstrap.on_state("a", OLD_RELEASE, 70)
-    bootstrap.tick(None, 70, 70)
-    assert not host.send.call_args.args[1].waited
-    assert bootstrap.voter_states(70)["b"].waited, "its own wait of rule 63 (b) still ends"
-    bootstrap.give_up(["c"], 70)
-    bootstrap.tick(None, 70, 70)
-    assert host.send.call_args.args[1].waited
-
-
 def test_a_voter_stores_an_announced_run_with_its_pledge(bootstrap: Bootstrap, voter: Voter) -> None:
     bootstrap.on_state("a", replace(OLD_RELEASE, runs={}, announced_run=9), 1)
     bootstrap.tick(None, 1, 1)

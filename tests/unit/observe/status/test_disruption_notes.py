@@ -1,16 +1,13 @@
-"""The notes on disruptions: their texts, workers, and nodes of earlier releases."""
+"""The notes on disruptions: their texts, and the sum of workers and nodes."""
 
 from __future__ import annotations
 
-from types import SimpleNamespace
 from typing import Any
 
 import msgspec
 
-from tests.support.core import Cluster
 from wampha.base.disruptions import Disruptions, Reason, User
 from wampha.base.status import NodeStatus, merged
-from wampha.observe.status.cluster_status import ClusterStatus, ReportOf
 from wampha.observe.status.disruption_notes import disruption_notes, tallies_of
 from wampha.observe.status.health import are_clients_affected, cluster_notes
 
@@ -73,13 +70,6 @@ def test_details_omit_an_unknown_realm_and_keep_a_printable_cause() -> None:
     assert note["message"].endswith(r"Largest user: 'ann' (3 times). Latest cause: C:\data")
 
 
-def test_tally_of_an_earlier_release_lacks_client_ids() -> None:
-    earlier = process("ann", "ann")
-    del earlier["disruptions"][0]["shares"][0]["client_id"]
-    (note,) = disruption_notes([earlier, process("ann")], with_users=True)
-    assert "Largest user: 'ann' in realm 'ann' (3 times)" in note["message"]
-
-
 def test_suspect_adds_up_across_nodes_until_its_cases_expire() -> None:
     now = 0.0
     tables = {name: Disruptions(lambda: now) for name in "ab"}
@@ -100,36 +90,6 @@ def test_suspect_adds_up_across_nodes_until_its_cases_expire() -> None:
     assert not are_clients_affected([replace_on_each_node("lamp", "door")])
 
 
-def test_tally_of_an_earlier_release_counts_for_the_note_but_has_no_suspects() -> None:
-    disruptions = Disruptions(lambda: 0.0)
-    for _ in range(3):
-        disruptions.add(REPLACED, User("shop", "fleet"), "", "")
-    (tally,) = tallies_of(disruptions)
-    earlier = tally.copy()
-    del earlier["normal_if"], earlier["suspect_repeats"], earlier["suspects"]
-    (note,) = disruption_notes([{"name": "a", "disruptions": [earlier, tally]}], with_users=True)
-    assert (note["largest_user"]["count"], note["may_be_normal"]) == (6, True)
-    (note,) = disruption_notes([{"name": "a", "disruptions": [earlier]}], with_users=True)
-    assert not note["may_be_normal"]
-
-
 def test_backticks_of_a_queued_procedure_are_escaped() -> None:
     (note,) = cluster_notes({"nodes": [{"name": "a", "backlogs": ["`reboot`"]}]})
     assert note["message"].startswith(r"calls of '\x60reboot\x60' have")
-
-
-def test_node_of_an_earlier_release_gets_the_note_without_names() -> None:
-    cluster = Cluster("a", "b")
-    for node in cluster.nodes.values():
-        reporter = SimpleNamespace(report=lambda: process("annie", "annie", "annie"))
-        ClusterStatus(
-            ledger=node.ledger, cluster_queries=node.router.cluster_queries, clock=node.clock, reporter=reporter
-        )
-    results: list[Any] = []
-    cluster["b"].router.cluster_queries.ask(ReportOf(), results.append, nodes=[cluster["a"].incarnation])
-    cluster.settle()
-    reports = list(results[0].answers.values())
-    assert "annie" not in str(reports)
-    notes = cluster_notes({"nodes": reports})
-    assert [(each["node"], each["kind"]) for each in notes] == [("a", "silent")]
-    assert are_clients_affected(notes)

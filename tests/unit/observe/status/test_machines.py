@@ -10,17 +10,18 @@ from click.testing import CliRunner
 from wampha.cli.operate import status as command
 from wampha.cli.operate.status import lines, problems
 from wampha.observe.status import machines
+from wampha.observe.status.health import cluster_problems
 from wampha.observe.status.machines import machine_with_majority
 
 
 def status(places: str, voters: int = 3, *, named: bool = True) -> Any:
-    """Return a cluster's status. `places` has a letter for each node's machine, or `?` for an earlier release."""
+    """Return a cluster's status. `places` has a letter for each node's machine."""
     nodes: list[dict[str, Any]] = [{"name": f"n{number}", "ready": True} for number in range(len(places))]
     for node, place in zip(nodes, places, strict=True):
-        if place != "?":
-            node.update({"machine": place} if named else {"machine": "localhost", "machine_id": place})
+        node.update({"machine": place} if named else {"machine": "localhost", "machine_id": place})
     names = [node["name"] for node in nodes[:voters]]
-    return {"node": "n0", "cluster": "test", "leader": "n0", "term": 1, "voters": names, "nodes": nodes}
+    report: Any = {"node": "n0", "cluster": "test", "leader": "n0", "term": 1, "voters": names, "nodes": nodes}
+    return report | {"problems": cluster_problems(report)}
 
 
 @pytest.mark.parametrize("named", [True, False])
@@ -35,8 +36,6 @@ def status(places: str, voters: int = 3, *, named: bool = True) -> Any:
         ("xxxyz", 5, True),
         ("xy", 1, False),
         ("xxx", 3, False),
-        ("xx?", 3, False),
-        ("??x", 3, False),
     ],
 )
 def test_a_majority_on_one_of_several_machines_is_a_problem(

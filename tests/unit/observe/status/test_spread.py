@@ -47,7 +47,6 @@ SHORT_OF_MEMORY = {"problems": [{"kind": "memory_full", "message": "rejecting ne
         ([40, 40, 40, 0], SIDECAR, False),  # its application restarts
         ([500, 1], SIDECAR, False),
         ([40, 40, 40, 2], {**SIDECAR, "has_remote_clients": True}, True),
-        ([40, 40, 40, 2], {"role": "observer"}, False),  # of an earlier release
         ([90, 90, 2], {**SIDECAR, "role": "voter"}, True),
         ([90, 90, 0], {"has_listeners": False}, False),
         ([90, 90, 0], {"ready": False}, False),

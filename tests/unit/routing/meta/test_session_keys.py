@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-import msgspec
 import pytest
 
 from tests.support.core import ALL, Peer
@@ -13,7 +12,6 @@ from tests.unit.routing.resuming import RULES, token_of
 from wampha.auth.anonymous import NAMED, UNNAMED
 from wampha.auth.fixed import FixedLogin
 from wampha.auth.steps import Grant, Proved
-from wampha.auth.users import User
 from wampha.errors import InvalidArgument, NotAuthorized, Unavailable
 from wampha.limits import Limits
 from wampha.messages.model import Goodbye, Result
@@ -22,9 +20,7 @@ from wampha.routing.meta.session_keys import CLAIM, KEY_BYTES_MAX
 from wampha.routing.rules.permissions import Permissions
 from wampha.routing.sessions import kill
 from wampha.routing.sessions.end_reasons import LOST, REPLACED
-from wampha.state.commands import Incarnation
-from wampha.state.session_table import NAME_KIND, SessionRow
-from wampha.state.session_updates import Transport
+from wampha.state.session_table import NAME_KIND
 
 
 @pytest.fixture
@@ -174,14 +170,6 @@ def test_clients_can_neither_see_nor_change_the_kind_of_a_name(devices: Devices)
     for value in ("verified", None):
         changed = devices.ask(admin, "wamp.session.modify_details", holder.session, {NAME_KIND: value})
         assert changed == InvalidArgument.uri
-
-
-@pytest.mark.parametrize("login", [*LOGINS])
-def test_each_client_continues_the_session_that_it_has_at_a_node_of_release_0_8(login: str) -> None:
-    grant = LOGINS[login]
-    row = SessionRow(1, "realm1", Incarnation("a", 1), *msgspec.structs.astuple(grant)[:4], Transport())
-    user = User.of(grant)
-    assert user.is_same(user.holder(row))
 
 
 def test_the_procedure_needs_an_explicit_permission() -> None:

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-import msgspec
-
 from tests.support.core import Cluster
 from wampha.messages.model import Result
-from wampha.messages.relayed import Query, QueryReply
+from wampha.messages.relayed import Query
 from wampha.routing.queries.config_check import _AGAIN_S, DIFFERS_S, SECRETS, public_digest
 from wampha.routing.queries.config_keys import KeyDigests
 from wampha.state.commands import Up
@@ -161,14 +159,3 @@ def test_a_differing_key_is_named_without_a_warning_until_the_node_agrees_or_is_
     nodes.die("b")
     nodes.pass_s(1)
     assert checks["a"].differing_keys() == {}
-
-
-def test_a_node_of_a_release_without_key_digests_gets_only_the_fingerprint() -> None:
-    nodes = Nodes("a", "b")
-    check = nodes["a"].router.configuration_check
-    check.set_fingerprint(FIRST, KeyDigests({"key": b"new"}, [], None))
-    question = msgspec.msgpack.encode(["ConfigurationOf", nodes["b"].incarnation, {}, FIRST])
-    nodes["a"].router.cluster_queries.asked(nodes["b"].incarnation, Query(1, question))
-    reply = nodes.wires["a", "b"].pop()[2]
-    assert isinstance(reply, QueryReply) and reply.answer == msgspec.msgpack.encode(FIRST)
-    assert not check.differing() and not check.differing_keys()

@@ -23,7 +23,6 @@ OBSTACLES: Final = {  # why a process takes no sessions
     "drained": "it is drained",
     "unreached": "no further session arrived; check that the named hosts lead to it",
     "timeouts": "most offers timed out; check the load of the clients and the load balancer, and the network",
-    "older_release": "it runs an older release, or its link is overloaded",
 }
 REASONS: Final = {  # why a session stays
     "cannot_move": "MQTT, a component, a client with moves off, or another library; Autobahn needs Wampha's layer",

@@ -7,7 +7,6 @@ from collections import Counter
 from dataclasses import replace
 from unittest.mock import patch
 
-import msgspec
 import pytest
 
 from tests.support import core
@@ -20,8 +19,7 @@ from wampha.auth.listener_methods import ListenerAuth
 from wampha.messages.model import Call, Error, Invocation, Result, Subscribed, SubscriptionRevoked
 from wampha.messages.payload import Payload
 from wampha.routing.access import auth_calls
-from wampha.routing.meta.authorizers import PURGE, Revoked
-from wampha.routing.rpc.waiting.for_any_slot import CallQueues
+from wampha.routing.meta.authorizers import PURGE
 from wampha.routing.rules.permissions import Authorizer, Permissions
 from wampha.routing.runtime.fair_queue import FairQueue
 
@@ -235,20 +233,6 @@ def test_a_queue_that_stays_full_names_its_largest_user_once_in_ten_seconds():
             shop.call(careless)
         counts.append(sum(kind == "call_queue_full" for kind, _ in node.audit))
     assert counts == [1, 1, 2]
-
-
-def test_the_oldest_call_is_first_while_a_node_names_no_users(monkeypatch):
-    shop = Shop("b", concurrency=1, queue=100, turns=True)
-    waiting = CallQueues._waiting
-
-    def as_in_0_10(queues, queue):
-        is_old = queues is shop.cluster["a"].router._rpc.queues
-        return msgspec.structs.replace(waiting(queues, queue), **({"users": []} if is_old else {}))
-
-    monkeypatch.setattr(CallQueues, "_waiting", as_in_0_10)
-    for caller in "acccaacca":
-        shop.call(caller)
-    assert shop.work(shop.copies[0]) == list(range(1, 10))
 
 
 # ---- calls that wait for a failover
@@ -476,18 +460,6 @@ def test_a_removal_does_not_wait_for_the_authorizer_of_another_realm():
     assert type(tenants.members[1].one()) is SubscriptionRevoked
     result = tenants.backends[1].one()
     assert type(result) is Result and result.payload.elements() == [[1]]
-
-
-def test_a_purge_from_release_0_10_0_waits_for_all_realms():
-    tenants, answers = Tenants(), []
-    tenants.purge(0)
-    tenants.purge(1)
-    tenants.node.router.cluster_queries.ask(Revoked(), answers.append)
-    tenants.answer(tenants.backends[1], is_allowed=False)
-    assert not answers
-    tenants.answer(tenants.backends[0], is_allowed=False)
-    assert [each.missing for each in answers] == [()]
-    assert len(tenants.members[0].take()) == 300
 
 
 @pytest.mark.parametrize("realm", ["realm1", "realm2"])

@@ -182,6 +182,7 @@ class NodeStatus(TypedDict, total=False):
     cluster: First[int | None]
     refused: First[str | None]
     founding: First[str | None]
+    needs_all_voters: First[bool]  # this voter has no stored data, and a new cluster waits for each voter
     data_from: First[str | None]
     voters: First[list[str]]
     members: First[list[str]]

@@ -174,7 +174,7 @@ _URL_ADVICE: Final = (
 )
 _SOCKET_ADVICE: Final = (
     "start the node, or select it with -c FILE (its configuration) or --socket PATH (admin.sock in its node.run_dir). "
-    "If you have just added node.run_dir, send the node SIGHUP. Only the user who runs the node can open the socket"
+    "The node's log names its socket. Only root and the user who runs the node can open it"
 )
 
 

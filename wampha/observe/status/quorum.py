@@ -39,7 +39,10 @@ def no_quorum_reason(status: ClusterReport) -> str | None:
     down = unreachable_nodes(status)
     missing = [voter for voter in voters if voter in down]
     if lacks_majority(status):
-        return f"{len(missing)} of {len(voters)} voters are missing: the cluster has no quorum until a majority is back"
+        count = f"{len(missing)} of {len(voters)} voters are missing"
+        if all(node.get("needs_all_voters") for node in status["nodes"]):
+            return f"{count}: a new cluster starts only when all run, and an existing one needs a majority"
+        return f"{count}: the cluster has no quorum until a majority is back"
     if status.get("cluster") and not status.get("leader"):
         needed = f"; the election may need {' and '.join(missing)}" if missing else ""
         return f"no leader: the cluster cannot commit changes until one is elected{needed}"

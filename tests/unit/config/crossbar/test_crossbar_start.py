@@ -49,17 +49,24 @@ def test_a_file_means_the_same_however_it_is_written(tmp_path: Path, text: str |
     assert settings.monitoring is None  # as with Crossbar, nothing else is opened
 
 
-def test_a_read_only_node_starts_and_reports_what_a_restart_loses(
+@pytest.mark.parametrize(("store", "persists"), [(None, False), ("memory", False), ("database", True)])
+def test_a_node_persists_only_with_a_persistent_store(tmp_path: Path, store: str | None, persists: bool) -> None:
+    data = node()
+    if store:
+        data["workers"][0]["realms"][0]["store"] = {"type": store, "event-history": [{"uri": "com.a"}]}
+    settings = started(tmp_path, json.dumps(data)).settings
+    assert settings.node.data_dir == (str(tmp_path / "wampha-data") if persists else None)
+    assert settings.limits.acknowledge_on_disk is persists
+    assert (settings.realms[0].call_queue_max == 0) is (store is None)
+
+
+def test_a_read_only_node_with_a_persistent_store_never_falls_back_to_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     data = node()
     data["workers"][0]["realms"][0]["store"] = {"type": "database", "event-history": [{"uri": "com.a"}]}
+    monkeypatch.setattr("os.access", lambda *_, **__: False)
     assert started(tmp_path, json.dumps(data)).settings.node.data_dir == str(tmp_path / "wampha-data")
-    monkeypatch.setattr("os.access", lambda *_: False)
-    loaded = started(tmp_path, json.dumps(data))
-    assert loaded.settings.node.data_dir is None
-    expected = "is not writable, so a restart loses login cookies and event histories"
-    assert any(expected in remark for remark in loaded.remarks)
 
 
 def test_comment_syntax_inside_a_string_is_kept(tmp_path: Path) -> None:

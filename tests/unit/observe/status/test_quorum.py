@@ -20,6 +20,10 @@ def status(*names: str, **changes: Any) -> dict[str, Any]:
         (status("a", "b", "c"), None),
         (status("a", "b"), None),
         (status("a"), "2 of 3 voters are missing: the cluster has no quorum until a majority is back"),
+        (
+            status(nodes=[{"name": "a", "needs_all_voters": True}]),
+            "2 of 3 voters are missing: a new cluster starts only when all run, and an existing one needs a majority",
+        ),
         (status("a", "b", "c", leader=""), "no leader: the cluster cannot commit changes until one is elected"),
         (
             {**status(leader=""), "nodes": [{"name": "a", "links": {"b": {"up": True}, "c": {"up": False}}}]},

@@ -1,0 +1,230 @@
+"""A file with a new path never starts a node empty in silence."""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+import re
+import shutil
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+
+from tests.support.machine import Machine, listener
+from tests.unit.ledger.backups import backup_of, filled
+from tests.unit.ledger.storing import Process
+from wampha.cli import main
+from wampha.config.load import examine
+from wampha.errors import ConfigError
+from wampha.ledger.disk import forwarding_file
+from wampha.node.default_data_dir import check_default_data_dir, claim_default_data_dir
+
+
+@pytest.fixture
+def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
+    return Machine(tmp_path, monkeypatch)
+
+
+def start(file: Path) -> Path:
+    """Do what a starting node does, and return its data directory."""
+    loaded = examine(file)
+    check_default_data_dir(loaded)
+    claim_default_data_dir(loaded)
+    return Path(loaded.settings.node.data_dir)
+
+
+def with_data(file: Path) -> Path:
+    directory = start(file)
+    filled(directory)
+    return directory
+
+
+def offered(file: Path) -> list[Path]:
+    """Return the directories in the refusal's lines."""
+    with pytest.raises(ConfigError) as refused:
+        start(file)
+    return [Path(json.loads(each)) for each in re.findall(r'^  data_dir: (".*")  #', str(refused.value), re.MULTILINE)]
+
+
+def test_the_data_outlasts_a_replaced_directory_and_follows_a_moved_one(machine: Machine) -> None:
+    store = with_data(machine.file())
+    assert (machine.root / "app/c.data").readlink() == store
+    assert store.stat().st_mode & 0o777 == 0o700
+    shutil.rmtree(machine.root / "app")
+    assert start(machine.file()) == store
+    (machine.root / "app").rename(machine.root / "live")
+    assert start(machine.root / "live/c.yaml") == store
+
+
+@pytest.mark.parametrize("name", ["c.yaml", ".c[1].yaml", "größe.yaml"])
+def test_a_new_path_is_refused_with_both_lines_and_each_works(machine: Machine, name: str) -> None:
+    store = with_data(machine.file(f"spring/{name}"))
+    shutil.rmtree(machine.root / "spring")
+    file = machine.file(f"autumn/{name}")
+    before = sorted(machine.root.rglob("*"))
+    former, empty = offered(file)
+    assert former == store and empty.parent == machine.state and empty != store
+    assert sorted(machine.root.rglob("*")) == before
+    for directory in (former, empty):
+        assert start(machine.file(f"autumn/{name}", node={"data_dir": str(directory)})) == directory
+
+
+def test_check_predicts_the_refusal(machine: Machine) -> None:
+    store = with_data(machine.file("1/c.yaml"))
+    result = CliRunner().invoke(main, ["check", str(machine.file("2/c.yaml"))])
+    assert result.exit_code == 1
+    assert f'data_dir: "{store}"' in result.stdout and f"{machine.root}/1/c.yaml has some" in result.stdout
+
+
+def test_data_beside_a_former_file_counts_too(machine: Machine) -> None:
+    file = machine.file("1/c.yaml")
+    file.with_suffix(".data").mkdir()
+    store = with_data(file)
+    assert offered(machine.file("2/c.yaml"))[0] == store == file.with_suffix(".data")
+
+
+def test_a_moved_store_counts_too(machine: Machine) -> None:
+    store = with_data(machine.file("1/c.yaml"))
+    forwarding_file.write(store, store.rename(machine.root / "moved"))
+    assert offered(machine.file("2/c.yaml"))[0] == store
+    (machine.root / "1").rename(machine.root / "3")
+    assert start(machine.root / "3/c.yaml") == store and not store.exists()
+
+
+def test_the_store_of_the_last_start_is_offered(machine: Machine) -> None:
+    files = [machine.file(f"{release}/c.yaml") for release in "123"]
+    stores = [start(file) for file in files]
+    for store in stores:
+        filled(store)
+    for store in stores:
+        for each in stores:
+            os.utime(each.with_suffix(".origin"), (0, 2 if each == store else 1))
+        assert offered(machine.file("4/c.yaml"))[0] == store
+
+
+def test_a_file_with_data_starts_and_one_with_an_empty_journal_does_not(machine: Machine) -> None:
+    first, second, third = (machine.file(f"{release}/c.yaml") for release in "123")
+    stores = [start(first), start(second)]
+    Process(start(third)).end()
+    for store in stores:
+        filled(store)
+    assert [start(first), start(second)] == stores
+    assert offered(third)[0] in stores
+
+
+@pytest.mark.parametrize(
+    ("former", "new", "is_shared"),
+    [
+        (["tcp:8080"], ["tcp:8081"], False),
+        (["tcp:8080", "tcp:8081"], ["tcp:8082", "tcp:port=8081"], True),
+        (["tcp:8080"], ["tcp:8080:interface=127.0.0.1"], True),
+        (["tcp:8080:interface=127.0.0.1"], ["tcp:8080"], True),
+        (["tcp:8080:interface=127.0.0.1"], ["tcp:8080:interface=127.0.0.2"], False),
+        (["tcp:0"], ["tcp:0"], False),
+        (["unix:/run/a.sock"], ["unix:/run/a.sock:mode=660"], True),
+        (["unix:/run/a.sock"], ["unix:/run/b.sock"], False),
+        (["systemd:domain=INET:index=0"], ["systemd:domain=INET:index=0"], True),
+        (["systemd:domain=INET:index=0"], ["tcp:8080"], False),
+    ],
+)
+def test_only_files_that_share_a_listener_are_rivals(
+    machine: Machine, former: list[str], new: list[str], is_shared: bool
+) -> None:
+    store = with_data(machine.file("1/c.yaml", listeners=[listener(each) for each in former]))
+    file = machine.file("2/c.yaml", listeners=[listener(each) for each in new])
+    if is_shared:
+        assert offered(file)[0] == store
+    else:
+        assert start(file) != store
+
+
+@pytest.mark.parametrize("path", ["2/c-2.yaml", "2/d.yaml", "tmp/test/c.yaml"])
+def test_another_name_or_a_temporary_file_starts_empty(machine: Machine, path: str) -> None:
+    store = with_data(machine.file("1/c.yaml"))
+    assert start(machine.file(path)) != store
+
+
+def test_a_hundred_temporary_files_leave_nothing_in_the_home(machine: Machine) -> None:
+    assert len({start(machine.file(f"tmp/{number}/c.yaml")) for number in range(100)}) == 100
+    assert not any((machine.root / "h").iterdir())
+
+
+@pytest.mark.parametrize("node", [{"data_dir": "data"}, {"data_dir": None}])
+def test_a_stated_directory_leaves_nothing_in_the_home(machine: Machine, node: dict[str, Any]) -> None:
+    claim_default_data_dir(examine(machine.file(node=node)))
+    assert not any((machine.root / "h").iterdir()) and os.listdir(machine.root / "app") == ["c.yaml"]
+
+
+@pytest.mark.parametrize("content", [b"", b"\xff", b"[]", b'{"format": 2}'])
+def test_an_unreadable_note_counts_as_a_rival(machine: Machine, content: bytes) -> None:
+    former = machine.file("1/c.yaml")
+    store = with_data(former)
+    store.with_suffix(".origin").write_bytes(content)
+    other = machine.file("2/c.yaml", listeners=[listener("tcp:9000")])
+    assert offered(other)[0] == store
+    start(former)
+    assert start(other) != store, "that start has repaired the note"
+
+
+@pytest.mark.parametrize("content", [b"no journal\n", b"wampha journal 2\n"])
+def test_an_unreadable_or_damaged_journal_counts_as_data(machine: Machine, content: bytes) -> None:
+    store = start(machine.file("1/c.yaml"))
+    (store / "journal").write_bytes(content)
+    assert offered(machine.file("2/c.yaml"))[0] == store
+
+
+def test_a_note_of_format_1_is_read_and_written(machine: Machine) -> None:
+    sample = Path(__file__).with_name("origin-1.json").read_text()
+    file = machine.file("releases/41/c.yaml")
+    store = with_data(file)
+    local = sample.replace("/var/lib/shop/c-5d41402a.data", str(store)).replace("/srv/shop", str(machine.root))
+    assert json.loads(store.with_suffix(".origin").read_text()) == json.loads(local)
+    store.with_suffix(".origin").write_text(local)
+    assert offered(machine.file("releases/42/c.yaml"))[0] == store
+    assert start(machine.file("blog/c.yaml", listeners=[listener("tcp:9000")])) != store
+
+
+def test_a_node_starts_if_it_cannot_write_its_note(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*_: object) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(Path, "replace", fail)
+    store = start(machine.file())
+    assert os.listdir(machine.state) == [store.name]
+
+
+def test_a_link_from_another_machine_is_refused(machine: Machine) -> None:
+    file = machine.file()
+    file.with_suffix(".data").symlink_to(machine.root / "ann/c-0badc0de.data")
+    with pytest.raises(ConfigError, match=r"c-0badc0de\.data, which does not exist.*delete the link"):
+        start(file)
+    assert not (machine.root / "ann").exists()
+
+
+def test_a_node_starts_empty_after_its_own_store_was_deleted(machine: Machine) -> None:
+    file = machine.file()
+    store = with_data(file)
+    shutil.rmtree(store)
+    assert start(file) == store and store.is_dir()
+
+
+@pytest.mark.parametrize("can_link", [True, False])
+def test_a_restore_links_the_directory_or_warns(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch, can_link: bool
+) -> None:
+    def refuse(*_: object) -> None:
+        raise OSError(errno.EROFS, "Read-only file system")
+
+    backup = machine.root / "backup"
+    backup.write_bytes(backup_of(filled(machine.root / "source"), None, "wampha"))
+    file = machine.file()
+    if not can_link:
+        monkeypatch.setattr(Path, "symlink_to", refuse)
+    result = CliRunner().invoke(main, ["restore", str(backup), "-c", str(file)])
+    assert result.exit_code == 0, result.output
+    assert (file.with_suffix(".data") / "journal").exists() is can_link
+    assert ("cannot create the link" in result.stderr) is not can_link
+    assert (start(file) / "journal").exists()

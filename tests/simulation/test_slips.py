@@ -393,7 +393,7 @@ def test_voters_without_a_data_dir_are_reported() -> None:
         world.start("v1")
     world.run(3.0)
     missing, unprotected = world.problems("v0")
-    assert missing.message.startswith("node.data_dir is not set on v1")
+    assert missing.message.startswith("there is no data directory on v1")
     assert unprotected.kind == "last_copy_unprotected"
     world.cut_power("v1")
     expect(world, [1])

@@ -26,7 +26,8 @@ RESTORED_TOO_EARLY: Final = (
     "and restore the backup on one of {voters} instead"
 )
 _WITHOUT_DISK: Final = (
-    "node.data_dir is not set on {voters}, so stored data may not survive a stop of all voters; set it on every voter"
+    "there is no data directory on {voters}, so stored data may not survive a stop of all voters; finish the upgrade, "
+    "or give every voter a node.data_dir"
 )
 _UNPROTECTED: Final = (
     "the guarantee for acknowledged events (G7) does not hold yet, because cluster.require_intact_majority is not in "

@@ -164,6 +164,9 @@ class Translator:
         mapping = self._mappings.first(uri)
         return mapping.encoder if isinstance(mapping, Dynamic) else None
 
+    def mapping_of(self, uri: str) -> Value | Dynamic:
+        return self._mappings.first(uri) or self._default
+
     def _stored(self, event: KeptEvent) -> Message:
         """Translate a stored event. The time since its publication counts for its expiry."""
         message = self._message(event.topic, event.publication, *self.realm.read(event))

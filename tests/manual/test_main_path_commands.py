@@ -24,6 +24,8 @@ import yaml
 from tests.support.makefiles import has_target
 from tests.support.releases import ROOT
 from tools.docs.commands import command_at, commands
+from tools.release.version import UPGRADING
+from wampha.config.retired import RETIRED
 from wampha.config.schema import Settings
 
 PATHS: Final = ("README.md", *(f"docs/{part}/*.md" for part in ("start", "build", "operate", "migrate")))
@@ -276,6 +278,8 @@ def check_mention(code: str, page: str) -> None:
         check_wampha(shlex.split(code)[1:], page, whole=False)
     elif program in CHECKS and words:
         check(code, page)
+    elif page == UPGRADING and code in RETIRED:
+        return
     for word in (program, *words):
         check_name(word.removesuffix(":"))
 

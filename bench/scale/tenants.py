@@ -182,7 +182,7 @@ def run(argv: Sequence[str], report: Report) -> int:
     parser.add_argument("--short", action="store_true", help=SHORT)
     parser.add_argument("--tenants", type=int, default=MANY, help="that come and go")
     parser.add_argument("--ordered", action="store_true", help="use an ordered history")
-    parser.add_argument("--own-keys", action="store_true", help="keep all keys, as without expire_leftovers")
+    parser.add_argument("--own-keys", action="store_true", help="keep all keys, as for a program's own ones")
     parser.add_argument("--flood", action="store_true", help="instead, let one tenant use a million topic names")
     options = parser.parse_args(argv)
     site = Site(ordered=options.ordered)

@@ -1,4 +1,4 @@
-"""MQTT's rules about kept sessions also hold without `defaults`, where a session stays in its node's memory."""
+"""MQTT's rules about kept sessions also hold without `durable_sessions`. A session then stays in its node's memory."""
 
 from __future__ import annotations
 

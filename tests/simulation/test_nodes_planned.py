@@ -38,6 +38,7 @@ class Case:
     work_s: float = 0.02
     first_work_s: float = 0.0  # of one call that is running when the fault begins
     answer_s: float = 2.0
+    deadline_s: float = 25.0  # with 10 s, running calls get only `answer_s`
     wait_s: float = 10.0
     away_s: float = 0.0  # between the backend's next login and its first REGISTER
     seconds: float = 3.0  # of calls after the fault has begun
@@ -53,7 +54,7 @@ class PlannedWorld(World):
 
     def sections(self, name: str) -> dict[str, Any]:
         given = super().sections(name)
-        given["node"]["drain"] = {"answer_s": self.case.answer_s}
+        given["node"]["drain"] = {"answer_s": self.case.answer_s, "deadline_s": self.case.deadline_s}
         entries = [] if self.case.one_queue else [{"uri": "p.a", "one_queue": False}]
         given["realms"][0].update(call_queue_max=1000, procedures=entries)
         return given
@@ -161,12 +162,14 @@ CASES = {
     "far caller, and the backend stays away": Case(shared=True, far="other", away_s=math.inf),
     "far leader": Case(shared=True, far="home", hits_leader=True),
     "far node is drained": Case("drain", far="home"),
-    "queue outlasts the drain": Case(shared=True, concurrency=1, work_s=0.4, answer_s=1.0, seconds=1.2),
-    "own queue outlasts the drain": Case(
-        shared=True, concurrency=1, one_queue=False, work_s=0.4, answer_s=1.0, seconds=1.2
+    "queue outlasts the drain": Case(
+        shared=True, concurrency=1, work_s=0.4, answer_s=1.0, deadline_s=10.0, seconds=1.2
     ),
-    "only callee has a queue": Case(far="other", concurrency=1, work_s=0.4, answer_s=1.0, seconds=1.2),
-    "no time to answer": Case(shared=True, far="home", answer_s=0.0, work_s=0.0),
+    "own queue outlasts the drain": Case(
+        shared=True, concurrency=1, one_queue=False, work_s=0.4, answer_s=1.0, deadline_s=10.0, seconds=1.2
+    ),
+    "only callee has a queue": Case(far="other", concurrency=1, work_s=0.4, answer_s=1.0, deadline_s=10.0, seconds=1.2),
+    "no time to answer": Case(shared=True, far="home", answer_s=0.0, deadline_s=10.0, work_s=0.0),
     "node returns before the backend": Case(away_s=3.0, seconds=4.0),
     "running call outlasts the wait": Case(first_work_s=4.0, answer_s=5.0, wait_s=2.0, seconds=5.0),
     "pause": Case("pause", shared=True),

@@ -56,22 +56,22 @@ PUBLISHERS: Final = {
 
 @pytest.fixture(scope="module")
 def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    yield from serving(tmp_path_factory, {"expire_leftovers": False})
+    """A node without a queue, whose WELCOME therefore names no lifetime of keys."""
+    yield from serving(tmp_path_factory, [])
 
 
 @pytest.fixture(scope="module")
 def expiring_url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    yield from serving(tmp_path_factory, {})
+    yield from serving(tmp_path_factory, [{"name": "jobs", "uri": "jobs", "call": "work"}])
 
 
-def serving(tmp_path_factory: pytest.TempPathFactory, limits: dict[str, bool]) -> Iterator[str]:
+def serving(tmp_path_factory: pytest.TempPathFactory, queues: list[dict[str, str]]) -> Iterator[str]:
     (port,) = free_ports(1)
     role = ALL_RIGHTS["name"]
     auth = {"anonymous": {"role": role}, "ticket": {"principals": {"web": {"ticket": "secret", "role": role}}}}
     settings = {
-        "limits": limits,
         "listeners": [{"endpoint": f"tcp:{port}:interface=127.0.0.1", "auth": auth}],
-        "realms": [{"name": REALM, "roles": [ALL_RIGHTS], "queues": [{"name": "jobs", "uri": "jobs", "call": "work"}]}],
+        "realms": [{"name": REALM, "roles": [ALL_RIGHTS], "queues": queues}],
     }
     with NodeProcess(tmp_path_factory.mktemp("node"), "node", port, settings).serving():
         yield f"ws://127.0.0.1:{port}/ws"

@@ -19,7 +19,6 @@ def read_limits() -> Changes:
     """Return the limits of the node and of the role `user`, and the settings of the procedures that users call."""
     example = "".join(re.findall(r"^```yaml\n(.*?)^```$", PAGE.read_text(), flags=re.MULTILINE | re.DOTALL))
     file = yaml.safe_load(example)
-    del file["limits"]["message_special_values_max"]  # 0.13.0 lacks it, and no application sends such values
     (realm,) = file["realms"]
     (user,) = (role for role in realm["roles"] if role["name"] == "user")
     (api,) = (entry for entry in realm["procedures"] if entry["uri"] == "api.*")

@@ -50,10 +50,6 @@ class Tree:
     def __exit__(self, *_: object) -> None:
         self._stop_child()
 
-    def includes(self, release: str) -> bool:
-        """Return True if the release exists, and this tree is that release or descends from it."""
-        return release in releases.COMMITS
-
     def run(self, application: Application, repetition: int, changes: Changes = UNCHANGED) -> Record:
         inputs = msgspec.to_builtins([application, repetition, changes | Changes(realm=self._realm)])
         order = json.dumps(inputs).encode()  # msgspec's JSON has no infinity
@@ -96,17 +92,10 @@ class Commit(Tree):
             raise CannotRun(f"there is no commit {name} here")
         home = cache.resolve() / commit
         super().__init__(name, home / "source", realm)
-        self._commit = commit
         self._runs = home / digest(HERE / "model")
         self._runs.mkdir(parents=True, exist_ok=True)
         if not self._directory.exists():
             _unpack(commit, self._directory)
-
-    def includes(self, release: str) -> bool:
-        if not super().includes(release):
-            return False
-        command = ["git", "merge-base", "--is-ancestor", releases.COMMITS[release], self._commit]
-        return subprocess.run(command, cwd=releases.ROOT, check=False).returncode == 0
 
     def _run(self, order: bytes) -> bytes:
         file = self._runs / f"{hashlib.sha256(order).hexdigest()[:20]}.json.gz"

@@ -9,7 +9,7 @@ from itertools import product
 
 from tests.simulation.applications import checklist
 from tests.simulation.applications.kinds import Seed, generate
-from tests.simulation.applications.model.changes import UNCHANGED, Changes
+from tests.simulation.applications.model.changes import UNCHANGED
 from tests.simulation.applications.model.record import Outcome, Record
 from tests.simulation.applications.trees import Tree
 
@@ -42,13 +42,11 @@ class Difference:
 class Runs:
     """The runs of one seed on one tree. Each happens when it is first needed."""
 
-    def __init__(self, tree: Tree, seed: Seed, changes: Changes = UNCHANGED) -> None:
+    def __init__(self, tree: Tree, seed: Seed) -> None:
         self._tree = tree
         self.records: list[Record] = []
         self._application = generate(seed)
-        self._changes = changes
-        if self._application.checklist:
-            self._changes = checklist.read_limits() | changes
+        self._changes = checklist.read_limits() if self._application.checklist else UNCHANGED
 
     def first(self, count: int) -> list[Record]:
         while len(self.records) < count:

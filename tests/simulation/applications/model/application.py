@@ -37,10 +37,6 @@ class Backend:
     def calls_per_s(self) -> float:
         return self.handlers / self.duration_s
 
-    @property
-    def is_on_one_node(self) -> bool:
-        return self.one_node or self.copies == 1
-
 
 @dataclass(frozen=True)
 class Incident:
@@ -137,7 +133,7 @@ class Transfer:
 
 @dataclass(frozen=True)
 class Feed:
-    """A live feed of the service "camera". Its source cannot wait, and its file says so if the release allows that."""
+    """A live feed of the service "camera". Its source cannot wait, and its file says so."""
 
     viewers: int  # with a good link; one more has a slow link
     frames_per_s: int
@@ -170,7 +166,7 @@ class Application:
     kind: str
     backends: dict[str, Backend]  # service -> its backend
     nodes: int = 1
-    queue: int = 0  # the realm's `call_queue_max`; 0 leaves it to the profile
+    queue: int = 0  # the realm's `call_queue_max`; 0 leaves it to the default
     checklist: bool = False  # the nodes have the limits of the production checklist
     budget_bytes: int = 0  # `limits.calls_bytes_max`; 0 sets none
     user_calls_max: int = 0  # the `session_calls_max` of the users' role; 0 sets none

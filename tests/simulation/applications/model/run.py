@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Coroutine, Iterator
-from dataclasses import replace
 from typing import Any
 
 from twisted.internet.defer import gatherResults
@@ -35,8 +34,6 @@ SERVICES = {
 
 def run(application: Application, repetition: int, changes: Changes) -> Record:
     """Run until the last client is done. Each repetition has the same clients, but other noise in network and nodes."""
-    if changes.has_second_instance:
-        application = _with_second_instance(application)
     with Site(application, 100 * application.seed + repetition, changes) as site, simulated_package(site):
         site.start_all()
         site.until_serving()
@@ -50,15 +47,6 @@ def run(application: Application, repetition: int, changes: Changes) -> Record:
             if application.budget_bytes or application.checklist:
                 site.record.unread_bytes = max(site.record.unread_bytes, site.unread_bytes())
     return site.record
-
-
-def _with_second_instance(application: Application) -> Application:
-    """Spread the copies of each service over at least two nodes."""
-    backends = dict(application.backends)
-    for service, backend in backends.items():
-        if service not in ("device", "camera") and backend.is_on_one_node:
-            backends[service] = replace(backend, copies=max(backend.copies, 2), invoke="roundrobin", one_node=False)
-    return replace(application, backends=backends)
 
 
 def _activities(site: Site, copies: dict[str, list[Copy]]) -> Iterator[Coroutine[Any, Any, None]]:

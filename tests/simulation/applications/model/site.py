@@ -1,6 +1,6 @@
 """The nodes of an application. They have none of the costly checks of cluster invariants.
 
-`tests.simulation.nodes` comes from the commit under test. Use only what each compared release has.
+`tests.simulation.nodes` comes from the commit under test. Use only what the last release has too.
 """
 
 from __future__ import annotations
@@ -8,7 +8,6 @@ from __future__ import annotations
 import json
 import math
 from collections import Counter
-from functools import cache
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -23,7 +22,6 @@ from tests.simulation.nodes import wire, world
 from tests.simulation.nodes.sockets import BUFFER_BYTES, Socket
 from wampha.config.load import load
 from wampha.config.schema import Settings
-from wampha.limits import Limits
 from wampha.node import cluster
 from wampha.state.machine import Machine
 
@@ -45,12 +43,6 @@ def _write_in_pieces(socket: Socket, data: bytes) -> None:
     """Save CPU time, because a socket copies the rest of a large piece for each segment."""
     for start in range(0, len(data), BUFFER_BYTES):
         _write(socket, data[start : start + BUFFER_BYTES])
-
-
-@cache
-def _knows_live_feeds() -> bool:
-    """Return True if the commit under test has the setting for live feeds, which 0.14.0 lacks."""
-    return "pause_streams" in json.dumps(Settings.model_json_schema())
 
 
 class _NoWatch:
@@ -87,7 +79,7 @@ class Site(world.World):
         return self.timeline.time - self.opened_at
 
     def settings(self, name: str, certified: bool) -> Settings:
-        """Let the commit under test load the node's file, so that its own code applies the profile."""
+        """Let the commit under test load the node's file, so that its own code applies the defaults."""
         path = Path(self._folder.name, f"{name}.yaml")
         path.write_text(json.dumps(self._file(name)))
         settings = load(path)
@@ -99,6 +91,7 @@ class Site(world.World):
         """Return a node's configuration. It omits each setting that the application does not choose."""
         logins = {"anonymous": {"role": "user"}, "ticket": {"type": "dynamic", "authenticator": "app.authenticate"}}
         file = {
+            "defaults": "0.15",  # release 0.15.0 needs it for its safe settings
             "node": {"name": name},
             "monitoring": None,
             "limits": self._own_limits() | self._changes.limits,
@@ -116,15 +109,15 @@ class Site(world.World):
                 "secret": "a secret of the simulation",
                 "voters": [{"name": voter, "address": f"{voter}:8071"} for voter in self.voters],
             }
-        return file | self._changes.top_level
+        return file
 
     def _own_limits(self) -> dict[str, int]:
-        if self.application.budget_bytes and "calls_bytes_max" in Limits.model_fields:  # 0.10.0 lacks it
+        if self.application.budget_bytes:
             return {"calls_bytes_max": self.application.budget_bytes}
         return {}
 
     def _realm(self) -> dict[str, Any]:
-        roles = [{"name": "backend", **_ALLOW_ALL, **self._changes.roles}, self._user_role()]
+        roles = [{"name": "backend", **_ALLOW_ALL}, self._user_role()]
         realm = {"name": REALM, "roles": roles}
         if self.application.queue:
             realm["call_queue_max"] = self.application.queue
@@ -134,18 +127,18 @@ class Site(world.World):
         return realm
 
     def _with_feed(self, realm: dict[str, Any]) -> dict[str, Any]:
-        if not (self.application.feed and _knows_live_feeds()):
+        if not self.application.feed:
             return realm
         entry = {"uri": FEED_URI, "pause_streams": False}
         return realm | {"procedures": [*realm.get("procedures", ()), entry]}
 
     def _user_role(self) -> dict[str, Any]:
-        role = {"name": "user", **self._changes.roles}
+        role = {"name": "user"}
         if self.application.user_calls_max:
             role["limits"] = {"session_calls_max": self.application.user_calls_max}
         role |= self._changes.user_role
         if "authorizer" in self.application.backends:
-            return role | {"authorizer": "app.authorize"} | self._changes.authorized_role
+            return role | {"authorizer": "app.authorize"}
         return role | _ALLOW_ALL
 
     def unread_bytes(self) -> int:

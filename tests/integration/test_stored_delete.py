@@ -140,7 +140,6 @@ def test_deleted_data_leaves_every_voter_even_one_that_was_absent(
     site.await_files("stays")
 
 
-@pytest.mark.release
 def test_a_removed_realm_returns_after_a_deletion_in_another_realm(tmp_path: Path, wampha: Commands) -> None:
     cluster = Cluster(tmp_path, 1)
     voter = cluster["a"]

@@ -1,4 +1,4 @@
-// A program of 0.10.0 for test_pairings.py: `node peer.mjs BUNDLE URLS NAME`.
+// A program for test_pairings.py: `node peer.mjs BUNDLE URLS NAME`.
 import { EventEmitter, once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";

@@ -1,4 +1,4 @@
-"""A program of 0.10.0 for test_pairings.py: `peer.py URLS NAME`. PYTHONPATH names the package."""
+"""A program for test_pairings.py: `peer.py URLS NAME`. PYTHONPATH names the package."""
 
 from __future__ import annotations
 

@@ -26,14 +26,13 @@ from tests.support.commands import WAMPHA
 from tests.support.mqtt_cluster import wait_until_ready
 from tests.support.nodes import START_S, Cluster, eventually
 from tests.support.ports import free_ports
-from tests.support.releases import COMMITS, LAST, ROOT, newest_profile, unpacked
+from tests.support.releases import LAST, ROOT
 from tests.support.wampclient import CALL
 
 pytestmark = pytest.mark.long(".venv/bin/pytest tests/released/packages/test_rebalance.py")
 
 HERE: Final = Path(__file__).parent
 CLIENTS: Final = 20  # of each library
-WITHOUT_COMMAND: Final = COMMITS["0.13.0"]
 PASSWORD: Final = "an operator's password"
 OPERATORS: Final = {"ann": {"ticket": PASSWORD, "access": "act"}, "bob": {"ticket": PASSWORD, "access": "read"}}
 IMPORTS: Final = 'import { Client } from "./client.mjs"; import { start } from "./crowd.mjs";'
@@ -230,16 +229,4 @@ def test_the_result_names_a_node_that_clients_cannot_reach(scene: Scene) -> None
     scene.route_to("ab")
     assert "c takes no sessions: no further session arrived" in scene.finish(scene.command("--host", scene.host), 1)
     assert scene.cluster["a"].status()["sessions"] == 14
-    scene.check_unharmed()
-
-
-@pytest.mark.defaults(newest_profile(WITHOUT_COMMAND))
-def test_a_node_of_an_older_release_is_left_out(scene: Scene, tmp_path: Path) -> None:
-    scene.cluster["c"].environment["PYTHONPATH"] = str(unpacked(WITHOUT_COMMAND, tmp_path / "old"))
-    scene.start()
-    assert "too old for this command" in scene.finish(scene.command("--host", scene.host, at="c"), 1)
-    assert "too old for this command" in scene.finish(scene.command(at="c", operator="ann"), 1)
-    processes = json.loads(scene.finish(scene.begin(), 1))["processes"]
-    assert sorted(each["after"] for each in processes) == [0, 13, 14, 14]
-    assert (processes[-1]["after"], processes[-1]["obstacle"]) == (0, "older_release")
     scene.check_unharmed()

@@ -19,7 +19,6 @@ BUNDLE: Final = "examples/chat/www/wampha-client.js"  # another test compares it
 PYTHON: Final = "clients/python/src"
 _PRODUCT: Final = ("wampha", "twisted", "crossbar.py", "clients", BUNDLE)
 _INSTALLED: Final = (".venv", "clients/js/node_modules", "tests/integration/js/node_modules")
-_RAW_KEYS: Final = "ignore:Passing a key that is not a jwt.Key:DeprecationWarning"  # tests up to 0.14.0 pass one
 _RUN_S: Final = 1800
 # These checks demand that the packages refuse an input. A later release may accept more.
 _REFUSALS: Final = {
@@ -29,8 +28,6 @@ _REFUSALS: Final = {
         "\n    return",
     ),
 }
-# The Python of conda-forge lacks this function, which the old tests call.
-_PIDFD_OPEN: Final = ("os.pidfd_open(pid)", "_LIBC.syscall(434, pid, 0)")
 
 
 def copy(commit: str, folder: Path, *paths: str) -> Path:
@@ -55,20 +52,17 @@ def mixed(folder: Path) -> Path:
     if NEW:
         subprocess.run(["npm", "run", "--silent", "--prefix", folder / "clients/js", "prepare"], check=True)
     for path, (start, skip) in _REFUSALS.items():
-        if (file := folder / path).exists():
-            file.write_text(file.read_text().replace(start, start + skip))
-    if (file := folder / "tests/support/warm.py").exists():
-        file.write_text(file.read_text().replace(*_PIDFD_OPEN))
+        file = folder / path
+        file.write_text(file.read_text().replace(start, start + skip))
     return folder
 
 
 def run_tests(checkout: Path, name: str, *options: str) -> None:
     """Run a file of the checkout's integration tests, and fail with its output."""
-    if not (file := checkout / "tests/integration" / name).exists():
-        pytest.skip(f"{OLD} has no {name}")
+    file = checkout / "tests/integration" / name
     # The old tests run with today's libraries, so they need today's list of harmless warnings.
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["pytest"]["ini_options"]
-    filters = "--override-ini=filterwarnings=" + "\n".join([*settings["filterwarnings"], _RAW_KEYS])
+    filters = "--override-ini=filterwarnings=" + "\n".join(settings["filterwarnings"])
     command = [sys.executable, "-m", "pytest", "-q", "--tb=short", "--maxfail=3", filters, file, *options]
     environment = os.environ | {"PYTHONPATH": str(checkout)}
     done = subprocess.run(

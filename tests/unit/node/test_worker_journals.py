@@ -1,4 +1,4 @@
-"""A standalone node merges its workers' journals when other processes take their place (protocol rule 560)."""
+"""A standalone node merges its workers' journals when other processes take their place (protocol rule 565)."""
 
 from __future__ import annotations
 

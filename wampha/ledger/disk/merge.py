@@ -1,4 +1,4 @@
-"""Turn the journals of a standalone node's workers into the journal of a node with one process (protocol rule 560).
+"""Turn the journals of a standalone node's workers into the journal of a node with one process (protocol rule 565).
 
 Any two of the three journals have each acknowledged event, so the first alone may lack some. The newest has all.
 """

@@ -34,13 +34,14 @@ from wampha.extensions.mqtt.outgoing import WINDOW_MAX
 from wampha.extensions.mqtt.session import MqttSession
 from wampha.extensions.mqtt.session_states import Offline
 from wampha.extensions.mqtt.topics import SHARE
-from wampha.extensions.mqtt.waiting import run
+from wampha.extensions.mqtt.waiting import Slots, run
 from wampha.limits import KIB
 from wampha.routing.inboxes.owned_inbox import OwnedInbox
 from wampha.state.commands import Incarnation, KeptEvent
 
 _ROUND_S: Final = 1.0  # between two rounds; a client that a drain has disconnected mostly returns sooner
 _GROUP: Final = 100  # sessions that share the waits for the other nodes
+_FILLED_AT_ONCE: Final = 8  # their portions must leave room for the publishers in the log's writer
 _PORTION: Final = 100  # messages per write, or fewer if they exceed the following size
 _PORTION_BYTES: Final = 64 * KIB
 _EXTRA_PORTIONS: Final = 100  # for the messages that arrive during an attempt
@@ -130,24 +131,26 @@ class Conversions:
         self._set_cause(sessions, _PENDING)
         attempts = [_Attempt(each, self._moves, members) for each in sessions]
         try:
-            listening = await self._run_all(_Attempt.listen, attempts)
+            listening = await self._run_all(_Attempt.listen, attempts, at_once=_GROUP)
             if not await self._have_events_arrived():
                 return False
-            await self._run_all(_Attempt.fill, listening)
+            await self._run_all(_Attempt.fill, listening, at_once=_FILLED_AT_ONCE)
             return True
         finally:
             for attempt in attempts:
                 attempt.delete_unused_inbox()
 
     async def _run_all(
-        self, step: Callable[[_Attempt], Awaitable[None]], attempts: Sequence[_Attempt]
+        self, step: Callable[[_Attempt], Awaitable[None]], attempts: Sequence[_Attempt], *, at_once: int
     ) -> list[_Attempt]:
-        """Run a step of all attempts at once, and return those that may continue."""
+        """Run a step of all attempts, and return those that may continue."""
+        slots = Slots(self._waiting, at_once)
         succeeded = []
 
         async def run_one(attempt: _Attempt) -> None:
             try:
-                await step(attempt)
+                with await slots.take():
+                    await step(attempt)
             except _Interrupted:
                 pass
             except StaysInMemory as cause:

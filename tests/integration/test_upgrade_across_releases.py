@@ -1,0 +1,144 @@
+"""Three nodes upgrade from the last release under load, and roll back. No publication fails, and none is lost.
+
+Without `defaults`, that release has no data directories, and keeps MQTT sessions in one node's memory.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from tests.integration.mqtt.durable_clusters import KEPT, agree, received, sleeper
+from tests.integration.rolling_restart import use_code
+from tests.support.mqtt import connect
+from tests.support.mqtt_cluster import kill, mqtt_cluster, stop, wait_until_ready
+from tests.support.nodes import START_S, Cluster, NodeProcess, eventually
+from tests.support.releases import LAST, LAST_DEFAULTS, reported_version, unpacked
+from tests.support.wampclient import EVENT
+from wampha import __version__
+
+STORES: Final = {
+    "history": [{"uri": "news", "ordered": True, "limit": 100_000}],
+    "queues": [{"name": "work", "uri": "jobs", "call": "work"}],
+}
+PAUSE_S: Final = 0.05  # between two numbers
+LONG_S: Final = 8.0  # for one number: longer than an election, and shorter than a wait for missing disks
+
+
+class Load:
+    """Publishes each number as an ordered event, a job, a retained event and an MQTT message, at the nodes in turn."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.count = 0  # of the acknowledged numbers
+        self._nodes: Final = list(cluster)
+        self._lock: Final = threading.Lock()  # held while a number is under way
+        self._stopping: Final = threading.Event()
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        self._stopping.clear()
+        with ThreadPoolExecutor(1) as pool:
+            self._task = pool.submit(self._run)
+            try:
+                yield
+            finally:
+                self._stopping.set()
+            self._task.result()
+
+    @contextmanager
+    def without(self, node: NodeProcess) -> Iterator[None]:
+        with self._lock:
+            self._nodes.remove(node)
+        yield
+        with self._lock:
+            self._nodes.append(node)
+
+    def pass_each_node(self) -> None:
+        wanted = self.count + len(self._nodes) + 1
+        eventually(lambda: self.count >= wanted or self._task.done(), START_S, "further publications")
+        if self._task.done():
+            self._task.result()
+
+    def _run(self) -> None:
+        while not self._stopping.wait(PAUSE_S):
+            with self._lock:
+                self._publish(self._nodes[self.count % len(self._nodes)], self.count)
+                self.count += 1
+
+    def _publish(self, node: NodeProcess, number: int) -> None:
+        began = time.monotonic()
+        with node.session() as session, connect(node.port) as device:
+            session.publish("news", [number])
+            session.publish("jobs", [number])
+            session.publish(f"state.{number}", [number], retain=True)
+            assert device.publish("cmd", str(number), qos=1) == 0
+        assert time.monotonic() - began < LONG_S, f"{node.name} has delayed the number {number}"
+
+
+def replace_all(cluster: Cluster, load: Load, code: Path | None, version: str) -> None:
+    """Restart one node after the other with this code. Each running node publishes in each step."""
+    with load.running():
+        for node in cluster:
+            load.pass_each_node()
+            with load.without(node):
+                stop(node)
+                load.pass_each_node()
+                use_code([node], code)
+                wait_until_ready(node.launch())
+            with node.session() as session:
+                assert session.welcome["agent"] == f"wampha-{version}"
+        load.pass_each_node()
+
+
+def only_in_memory(cluster: Cluster) -> str:
+    notes = (note for node in cluster for note in node.status()["notes"])
+    return "\n".join(note["message"] for note in notes if note["kind"] == "memory_only")
+
+
+def check_stored(node: NodeProcess, count: int) -> None:
+    numbers = list(range(count))
+    with node.session() as session:
+        news = session.subscribe("news")
+        events = session.call("wamp.subscription.get_events", [news, count + 1])[0]
+        assert sorted(event["args"][0] for event in events) == numbers
+    with node.session() as session:
+        session.subscribe("state.", match="prefix", get_retained=True)
+        assert [session.next(EVENT)[4][0] for _ in numbers] == numbers
+    with node.session() as worker:
+        worker.register("work")
+        assert sorted(worker.answer_invocation([], timeout_s=START_S)[4][1] for _ in numbers) == numbers
+    with connect(node.port, "device", **KEPT) as device:
+        assert device.connack.present
+        assert received(device, count - 1) == numbers
+        assert not device.pending()
+
+
+@pytest.mark.parametrize("has_key", [True, False], ids=["with defaults", "without defaults"])
+def test_an_upgrade_and_a_rollback_need_no_step_and_lose_nothing(tmp_path: Path, has_key: bool) -> None:
+    release = unpacked(LAST, tmp_path / "release")
+    with mqtt_cluster(tmp_path, election_timeout_s=2) as cluster:
+        for node in cluster:
+            node.settings["realms"][0].update(STORES)
+            node.settings.update(LAST_DEFAULTS if has_key else {})
+        use_code(cluster, release)
+        wait_until_ready(*[node.launch() for node in cluster])
+        sleeper(cluster["a"], "device", "cmd")  # it stays offline until the end
+        load = Load(cluster)
+
+        replace_all(cluster, load, None, __version__)
+        eventually(lambda: not only_in_memory(cluster), START_S, "all data on disk", lambda: only_in_memory(cluster))
+        if not has_key:
+            for node in cluster:
+                kill(node)
+            wait_until_ready(*[node.launch() for node in cluster])
+
+        replace_all(cluster, load, release, reported_version(LAST))
+        agree(cluster)
+        check_stored(cluster["b"], load.count)

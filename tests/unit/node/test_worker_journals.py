@@ -37,7 +37,9 @@ def left_by_workers(data: Path, *counts: int, generations: tuple[int, ...] = (0,
 
 def prepare(data: Path, workers: int = 1, name: str = "a", **sections: Any) -> None:
     node = {"name": name, "data_dir": str(data)}
-    prepare_journals(settings_from({"node": node, "realms": [{"name": "realm1"}], "listeners": [], **sections}), workers)
+    prepare_journals(
+        settings_from({"node": node, "realms": [{"name": "realm1"}], "listeners": [], **sections}), workers
+    )
 
 
 def stored(data: Path) -> tuple[list[int], int]:

@@ -40,7 +40,7 @@ async def serve_with_package() -> None:
         options = {"invoke": "roundrobin", "concurrency": PLAN["concurrency"]}
         await client.register(PLAN["procedure"], lambda call: work(*call.args), **options).ready()
         record("registered")
-        await asyncio.Event().wait()  # the package of 0.10.0 has no `serve`
+        await asyncio.Event().wait()
 
 
 async def serve_with_autobahn() -> None:

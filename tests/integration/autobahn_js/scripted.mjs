@@ -638,7 +638,7 @@ const badMessages = {
   },
 
   async "the answer to a canceled call is dropped"() {
-    const scene = await start(); // a node of 0.14.0 sends it, because it does not recognize AutobahnJS with the layer
+    const scene = await start(); // a router that does not recognize AutobahnJS sends it
     const call = scene.session.call("slow");
     watch(call);
     call.cancel();

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-import tomllib
 from pathlib import Path
 from typing import Final
 
@@ -18,6 +17,8 @@ NEW: Final = os.environ.get("RELEASED_NEW", "")  # empty for the working tree
 BUNDLE: Final = "examples/chat/www/wampha-client.js"  # another test compares it with its source
 PYTHON: Final = "clients/python/src"
 _PRODUCT: Final = ("wampha", "twisted", "crossbar.py", "clients", BUNDLE)
+# The rigs import the router's modules, so they must come from the same version.
+_RIGS: Final = ("tests/support", "tests/conftest.py", "tests/integration/conftest.py", "pyproject.toml")
 _INSTALLED: Final = (".venv", "clients/js/node_modules", "tests/integration/js/node_modules")
 _RUN_S: Final = 1800
 # These checks demand that the packages refuse an input. A later release may accept more.
@@ -43,9 +44,9 @@ def copy(commit: str, folder: Path, *paths: str) -> Path:
 
 
 def mixed(folder: Path) -> Path:
-    """Build a checkout with the old tests, pages and examples, and with the new router and packages."""
-    copy(OLD, folder, ".", *(f":!{path}" for path in _PRODUCT))
-    copy(NEW, folder, *_PRODUCT)
+    """Build a checkout with the old tests, pages and examples, and with the new router, packages and rigs."""
+    copy(OLD, folder, ".", *(f":!{path}" for path in (*_PRODUCT, *_RIGS)))
+    copy(NEW, folder, *_PRODUCT, *_RIGS)
     copy(OLD, folder, "clients/js/README.md", "clients/python/README.md")
     for path in _INSTALLED:
         (folder / path).symlink_to(ROOT / path)
@@ -60,10 +61,7 @@ def mixed(folder: Path) -> Path:
 def run_tests(checkout: Path, name: str, *options: str) -> None:
     """Run a file of the checkout's integration tests, and fail with its output."""
     file = checkout / "tests/integration" / name
-    # The old tests run with today's libraries, so they need today's list of harmless warnings.
-    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["pytest"]["ini_options"]
-    filters = "--override-ini=filterwarnings=" + "\n".join(settings["filterwarnings"])
-    command = [sys.executable, "-m", "pytest", "-q", "--tb=short", "--maxfail=3", filters, file, *options]
+    command = [sys.executable, "-m", "pytest", "-q", "--tb=short", "--maxfail=3", file, *options]
     environment = os.environ | {"PYTHONPATH": str(checkout)}
     done = subprocess.run(
         command, cwd=checkout, env=environment, capture_output=True, text=True, timeout=_RUN_S, check=False

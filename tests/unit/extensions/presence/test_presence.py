@@ -260,7 +260,7 @@ def test_a_reload_adds_and_removes_presence_for_existing_subscribers() -> None:
     world.clock.advance(0)
     watcher = world.watcher("a")
     world.run(1)
-    assert watcher.users() == {"ann"}  # b answers like an older release
+    assert watcher.users() == {"ann"}  # b cannot answer
     world.reload("b", REALM)
     world.run(1)
     assert watcher.users() == {"ann", "bob"}
@@ -321,7 +321,7 @@ def test_a_detached_session_stays_present_and_gets_a_new_list_when_it_resumes(no
 def test_a_watcher_that_migrates_is_authorized_before_its_list(allow: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     world, authorizer = authorizing(RESUMABLE)
     watcher = Tab(world["a"], "bob", "other", resumable=True)
-    with monkeypatch.context() as patch:  # an older release asks only about `subscribe`
+    with monkeypatch.context() as patch:  # the first node asks only about `subscribe`
         patch.setattr(type(world["a"].router._realms["app"].subscriptions), "_authorize_reserved", lambda *_: None)
         watcher.subscribe(FEED + "room.1")
         world.cluster.settle()

@@ -274,12 +274,9 @@ def test_a_reload_revokes_only_the_subscriptions_that_it_forbids(cluster: Cluste
 
 
 @pytest.mark.parametrize("dies", [False, True])
-@pytest.mark.parametrize("method", ["ticket", "anonymous", "older release"])
+@pytest.mark.parametrize("method", ["ticket", "anonymous"])
 def test_a_name_stays_verified_or_unverified_on_another_node(cluster: Cluster, method: str, dies: bool) -> None:
-    with pytest.MonkeyPatch.context() as patch:
-        if method == "older release":
-            patch.setattr("wampha.routing.access.resume_tokens._VERIFIED", "")
-        joe = Client(cluster["a"], authmethods=[method, "ticket"], resumable=True)
+    joe = Client(cluster["a"], authmethods=[method, "ticket"], resumable=True)
     reported(cluster)
     if dies:
         cluster.die("a")

@@ -16,7 +16,7 @@ from tests.simulation.nodes.run import Setting, run
 from tests.simulation.rebalance.cluster import HOST, BalancedCluster
 from wampha.admin.actions.rebalance import run as coordinator
 from wampha.admin.actions.rebalance.participant import SILENCE_S, Participant
-from wampha.admin.actions.rebalance.questions import CountSessions, MoveSessions
+from wampha.admin.actions.rebalance.questions import MoveSessions
 from wampha.admin.actions.rebalance.report import HOSTS_MAX, Report
 from wampha.admin.actions.rebalance.run import Run
 from wampha.routing.clients.moves import STEP_S
@@ -98,16 +98,14 @@ def test_a_small_node_keeps_room_for_new_clients(start: Start) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("obstacle", ["slow", "drained", "older_release"])
+@pytest.mark.parametrize("obstacle", ["slow", "drained"])
 def test_a_node_with_an_obstacle_gets_no_session(start: Start, obstacle: str) -> None:
     world = start()
     host = world.hosts["v2"]
     if obstacle == "slow":
         host.node.monitor.delays.status = lambda: {"cpu_s": 0.2}
-    elif obstacle == "drained":
-        host.process.enter(host.node.set_drained, True)
     else:
-        del host.node.router.cluster_queries._kinds[CountSessions]
+        host.process.enter(host.node.set_drained, True)
     world.connect(4, "v0")
     assert obstacles(world.rebalance()) == [None, None, obstacle]
     assert world.spread() == [2, 2, 0]

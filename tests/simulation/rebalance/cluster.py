@@ -56,7 +56,7 @@ class BalancedCluster(MovingCluster):
     def sections(self, name: str) -> dict[str, Any]:
         sections = super().sections(name)
         for section, keys in self._changes.get(name, {}).items():
-            sections[section] |= keys
+            sections[section] = sections.get(section, {}) | keys
         return sections
 
     def connect(

@@ -46,6 +46,7 @@ MAY_DIFFER = {
         limits.descriptors_reserved limits.memory_reserved_percent limits.link_queue_bytes_max
         limits.link_ring_bytes_max limits.link_handshakes_max limits.calls_bytes_max listeners.paths.threads""",
     "it has no effect in a cluster": "limits.standalone_event_bytes_max",
+    "its default depends on the node's directory and role": "limits.acknowledge_on_disk",
     "the note last_copy_unprotected names the voters that lack it": "cluster.require_intact_majority",
 }
 Build = Callable[[Any], Any]  # returns whole settings that have the given value in one place

@@ -101,7 +101,7 @@ def test_rule_217_no_node_serves_beside_an_outdated_member(old: set[str], monkey
     world.start("w0")
     assert world.run(2.0, lambda: not any(host.ledger.serving() for host in voters))
     assert not world.run(8.0, lambda: any(host.ledger.serving() for host in voters))
-    assert all("0.8.0 or earlier runs on w0" in host.ledger.status()["founding"] for host in voters)
+    assert all("a release that is too old runs on w0" in host.ledger.status()["founding"] for host in voters)
     world.kill("w0")
     world.until_serving(host.name for host in voters)
     well(world, voters)

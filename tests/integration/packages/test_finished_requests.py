@@ -56,22 +56,12 @@ PUBLISHERS: Final = {
 
 @pytest.fixture(scope="module")
 def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """A node without a queue, whose WELCOME therefore names no lifetime of keys."""
-    yield from serving(tmp_path_factory, [])
-
-
-@pytest.fixture(scope="module")
-def expiring_url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    yield from serving(tmp_path_factory, [{"name": "jobs", "uri": "jobs", "call": "work"}])
-
-
-def serving(tmp_path_factory: pytest.TempPathFactory, queues: list[dict[str, str]]) -> Iterator[str]:
     (port,) = free_ports(1)
     role = ALL_RIGHTS["name"]
     auth = {"anonymous": {"role": role}, "ticket": {"principals": {"web": {"ticket": "secret", "role": role}}}}
     settings = {
         "listeners": [{"endpoint": f"tcp:{port}:interface=127.0.0.1", "auth": auth}],
-        "realms": [{"name": REALM, "roles": [ALL_RIGHTS], "queues": queues}],
+        "realms": [{"name": REALM, "roles": [ALL_RIGHTS], "queues": [{"name": "jobs", "uri": "jobs", "call": "work"}]}],
     }
     with NodeProcess(tmp_path_factory.mktemp("node"), "node", port, settings).serving():
         yield f"ws://127.0.0.1:{port}/ws"
@@ -91,19 +81,20 @@ def test_the_python_package_frees_payloads_at_once(url: str, library: str) -> No
 
 @pytest.mark.parametrize("package", PUBLISHERS)
 def test_a_job_whose_key_never_expires_is_repeated_after_a_long_sleep(url: str, package: str) -> None:
-    outcome, seen = publish_jobs(url, package)
+    """WELCOME names no lifetime if the realm gets its first queue only later."""
+    outcome, seen = publish_jobs(url, package, hides_lifetime=True)
     assert outcome == "published"
     assert seen == [(job, False) for job in ("own", "patient", "cut", "cut", "cut asleep", "cut asleep")]
 
 
 @pytest.mark.parametrize("package", PUBLISHERS)
-def test_a_job_whose_key_may_have_expired_is_not_repeated(expiring_url: str, package: str) -> None:
-    outcome, seen = publish_jobs(expiring_url, package)
+def test_a_job_whose_key_may_have_expired_is_not_repeated(url: str, package: str) -> None:
+    outcome, seen = publish_jobs(url, package)
     assert outcome == "unknown"
     assert seen == [("own", False), ("patient", False), ("cut", True), ("cut", True), ("cut asleep", True)]
 
 
-def publish_jobs(url: str, package: str) -> tuple[str, list[tuple[str, bool]]]:
+def publish_jobs(url: str, package: str, *, hides_lifetime: bool = False) -> tuple[str, list[tuple[str, bool]]]:
     """Run a publisher. Return its last job's outcome, and a pair (job, its key expires) for each attempt."""
     seen: list[tuple[str, bool]] = []
 
@@ -118,7 +109,8 @@ def publish_jobs(url: str, package: str) -> tuple[str, list[tuple[str, bool]]]:
                     if job.startswith("cut") and seen.count(seen[-1]) == 1:
                         return
                 router.send(text)
-                client.send(router.recv(START_S))
+                answer = router.recv(START_S)
+                client.send(answer.replace("x_key_lifetime_s", "x_hidden") if hides_lifetime else answer)
 
     with serve(relay, "127.0.0.1", 0, subprotocols=["wamp.2.json"]) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()

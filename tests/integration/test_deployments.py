@@ -87,7 +87,7 @@ def backend(library: str, url: str) -> Iterator[subprocess.Popen[bytes]]:
 
 
 @pytest.mark.parametrize("library", COMMANDS)
-def test_a_backend_names_its_former_session_and_drains_at_an_older_node(library: str) -> None:
+def test_a_backend_names_its_former_session_and_unregisters_if_its_drain_is_refused(library: str) -> None:
     connections: Queue[Any] = Queue()
 
     def handle(connection: Any) -> None:

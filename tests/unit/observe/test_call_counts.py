@@ -114,7 +114,7 @@ def test_calls_that_wait_for_a_missing_backend_are_queued() -> None:
     assert shop.series() == {"realm1 p": 3} and shop.listed(realm="other")["count"] == 0
 
 
-def test_a_node_of_an_earlier_release_only_leaves_out_its_calls() -> None:
+def test_a_node_that_cannot_answer_only_leaves_out_its_calls() -> None:
     shop = WatchedShop(monitored="ab")
     shop.calls("aaa")
     found = shop.listed()

@@ -75,8 +75,6 @@ export const reporters: ClientOptions["onError"][] = [
   captureException,
   console.error,
   (error) => error,
-  (error: unknown, isFatal = false) => isFatal && error,
-  (error, isFatal = false) => isFatal && error,
   (error: unknown, label?: string) => [error, label],
   (error, origin) => [error, origin?.procedure],
   (error: unknown, origin?: Origin) => [error, origin],

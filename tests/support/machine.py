@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import json
 import os
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 import pytest
@@ -48,3 +51,9 @@ class Machine:
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(json.dumps({"realms": [REALM], "listeners": [listener("tcp:8080")], **sections}))
         return file
+
+
+@contextmanager
+def pretended_machine(monkeypatch: pytest.MonkeyPatch) -> Iterator[Machine]:
+    with TemporaryDirectory(prefix="", dir="/tmp") as root:  # short enough for a socket in the state directory
+        yield Machine(Path(root).resolve(), monkeypatch)

@@ -6,25 +6,22 @@ of a node with one process. The others lie in its subdirectories `worker-2` and 
 
 from __future__ import annotations
 
-import os
+from contextlib import suppress
 from pathlib import Path
 
 from wampha.config.schema import Settings
-from wampha.errors import StartError
 from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.forwarding_file import place_at_start
-from wampha.ledger.disk.journal_load import directory_error
 from wampha.ledger.disk.merge import merge_journals
-from wampha.ledger.disk.voter_files import VoterRecord, read_voter
-from wampha.names.workers import VOTERS, worker_directory
+from wampha.ledger.disk.voter_files import read_any_voter
+from wampha.names.workers import VOTERS, worker_directory, worker_name
 from wampha.system.directories import make_directory
 
 
 def worker_directories(data_dir: Path) -> list[Path]:
-    """Return the existing directories of a standalone node's further workers."""
-    place = place_at_start(data_dir)
-    paths = (place / worker_directory(number) for number in range(2, VOTERS + 1))
-    return [path for path in paths if os.path.isdir(path)]
+    """Return the directories in which a standalone node's further workers have voted."""
+    paths = {number: place_at_start(data_dir) / worker_directory(number) for number in range(2, VOTERS + 1)}
+    return [path for number, path in paths.items() if _standalone_node_of(path, number)]
 
 
 def prepare_journals(node: Settings, workers: int) -> None:
@@ -32,21 +29,22 @@ def prepare_journals(node: Settings, workers: int) -> None:
     if node.node.data_dir is None:
         return
     first = DataDirectory(Path(node.node.data_dir))
-    first.place = place_at_start(first.path)
+    place = place_at_start(first.path)
     others = [DataDirectory(path) for path in worker_directories(first.path)]
     has_voting_workers = node.cluster is None and workers > 1
-    try:
-        if has_voting_workers:
-            make_directory(first.place)  # a worker would create it as a parent, which is not private
-        if others and not (has_voting_workers and _belongs_to(first, node.node.name)):
-            merge_journals(first, others)
-    except OSError as error:
-        raise directory_error(first, error) from None
+    if others and not (has_voting_workers and _standalone_node_of(place, 1) == node.node.name):
+        merge_journals(first, others)
+    if has_voting_workers:
+        with suppress(OSError):  # worker 1 reports it
+            make_directory(place)  # another worker would create it as a parent, which is not private
 
 
-def _belongs_to(directory: DataDirectory, name: str) -> bool:
+def _standalone_node_of(directory: Path, number: int) -> str | None:
+    """Return the name of the standalone node whose worker `number` has voted in this directory, or None."""
     try:
-        read_voter(directory, VoterRecord(cluster=name, node=name))
-    except StartError:
-        return False
-    return True
+        voter = read_any_voter(DataDirectory(directory))
+    except OSError:
+        return None
+    if voter is None or voter.node != worker_name(voter.cluster, number):
+        return None
+    return voter.cluster

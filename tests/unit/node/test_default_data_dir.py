@@ -7,32 +7,33 @@ import json
 import os
 import re
 import shutil
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 from click.testing import CliRunner
 
-from tests.support.machine import Machine, listener
+from tests.support.machine import Machine, listener, pretended_machine
 from tests.unit.ledger.backups import backup_of, filled
 from tests.unit.ledger.storing import Process
 from wampha.cli import main
 from wampha.config.load import examine
 from wampha.errors import ConfigError
 from wampha.ledger.disk import forwarding_file
-from wampha.node.default_data_dir import check_default_data_dir, claim_default_data_dir
+from wampha.node.default_data_dir import check_default_data_dir, claim_default_directories
 
 
 @pytest.fixture
-def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
-    return Machine(tmp_path, monkeypatch)
+def machine(monkeypatch: pytest.MonkeyPatch) -> Iterator[Machine]:
+    with pretended_machine(monkeypatch) as pretended:
+        yield pretended
 
 
 def start(file: Path) -> Path:
     """Do what a starting node does, and return its data directory."""
     loaded = examine(file)
     check_default_data_dir(loaded)
-    claim_default_data_dir(loaded)
+    claim_default_directories(loaded)
     return Path(loaded.settings.node.data_dir)
 
 
@@ -152,10 +153,28 @@ def test_a_hundred_temporary_files_leave_nothing_in_the_home(machine: Machine) -
     assert not any((machine.root / "h").iterdir())
 
 
-@pytest.mark.parametrize("node", [{"data_dir": "data"}, {"data_dir": None}])
-def test_a_stated_directory_leaves_nothing_in_the_home(machine: Machine, node: dict[str, Any]) -> None:
-    claim_default_data_dir(examine(machine.file(node=node)))
+@pytest.mark.parametrize("data_dir", ["data", None])
+def test_stated_directories_leave_nothing_in_the_home(machine: Machine, data_dir: str | None) -> None:
+    claim_default_directories(examine(machine.file(node={"data_dir": data_dir, "run_dir": "run"})))
     assert not any((machine.root / "h").iterdir()) and os.listdir(machine.root / "app") == ["c.yaml"]
+
+
+@pytest.mark.parametrize("variable", ["STATE_DIRECTORY", "XDG_STATE_HOME"])
+def test_a_new_state_directory_is_refused_without_a_link(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch, variable: str
+) -> None:
+    file = machine.file()
+    store = with_data(file)
+    file.with_suffix(".data").unlink()
+    monkeypatch.setenv(variable, str(machine.root / "new"))
+    assert offered(file)[0] == store
+
+
+def test_the_link_to_the_run_directory_replaces_one_from_another_machine(machine: Machine) -> None:
+    file = machine.file(node={"data_dir": None})
+    file.with_suffix(".run").symlink_to(machine.root / "ann/c-0badc0de.run")
+    claim_default_directories(examine(file))
+    assert file.with_suffix(".run").readlink().parent == machine.state and file.with_suffix(".run").is_dir()
 
 
 @pytest.mark.parametrize("content", [b"", b"\xff", b"[]", b'{"format": 2}'])
@@ -193,7 +212,7 @@ def test_a_node_starts_if_it_cannot_write_its_note(machine: Machine, monkeypatch
 
     monkeypatch.setattr(Path, "replace", fail)
     store = start(machine.file())
-    assert os.listdir(machine.state) == [store.name]
+    assert sorted(os.listdir(machine.state)) == [store.name, store.with_suffix(".run").name]
 
 
 def test_a_link_from_another_machine_is_refused(machine: Machine) -> None:

@@ -133,7 +133,7 @@ def test_the_next_start_completes_a_failed_merge(
         with pytest.raises(StartError, match=r"cannot merge .*: No space left"):
             prepare(tmp_path)
     prepare(tmp_path)
-    assert stored(tmp_path) == ([1, 2, 3], 1) and not (tmp_path / "worker-3").exists()
+    assert stored(tmp_path) == ([1, 2, 3], 1) and not list(tmp_path.glob("worker-*/journal"))
 
 
 def test_the_journal_of_a_running_worker_stays(tmp_path: Path) -> None:
@@ -152,3 +152,22 @@ def test_a_journal_of_a_later_release_stops_the_merge(tmp_path: Path) -> None:
     with pytest.raises(StartError, match="a newer release wrote it"):
         prepare(tmp_path)
     assert (tmp_path / "worker-2/journal").exists()
+
+
+def test_only_a_workers_own_files_are_deleted(tmp_path: Path) -> None:
+    left_by_workers(tmp_path, 1, 2, 2)
+    (tmp_path / "worker-2/main.py").touch()
+    prepare(tmp_path)
+    assert sorted(os.listdir(tmp_path / "worker-2")) == [".gitignore", "lock", "main.py"]
+    assert not (tmp_path / "worker-3").exists()
+
+
+def test_another_nodes_directory_is_not_taken_for_a_workers(tmp_path: Path) -> None:
+    filled(tmp_path / "worker-2")
+    voter = Voter(tmp_path / "worker-3", "blue", "worker-3")
+    voter.storage.pledge(GENERATION)
+    voter.found()
+    voter.end()
+    before = sorted(tmp_path.rglob("*"))
+    prepare(tmp_path)
+    assert sorted(tmp_path.rglob("*")) == before

@@ -20,8 +20,12 @@ from wampha.ledger.disk.kept_journals import FORMER, kept_journals
 from wampha.ledger.disk.stored_data import NO_DATA, StoredData, persistent_part
 from wampha.ledger.disk.voter_files import INCOMPLETE, LINEAGE_FILE, VOTER_FILE, VoterRecord
 from wampha.state.machine import Machine
+from wampha.system.logger import Logger
 
 _NEW: Final = f"{FILE}.new"  # a starting node removes it
+_VOTER_FILES: Final = (FORMER, INCOMPLETE, LINEAGE_FILE, VOTER_FILE)  # the last one marks a worker's directory
+_OTHER_FILES: Final = {"lock", ".gitignore", "decoy.key"}  # they are useless without a journal
+_log: Final = Logger(namespace="wampha.ledger")
 
 
 def merge_journals(first: DataDirectory, others: Sequence[DataDirectory]) -> None:
@@ -36,16 +40,17 @@ def merge_journals(first: DataDirectory, others: Sequence[DataDirectory]) -> Non
                 locked.callback(directory.unlock)
         try:
             _write_newest(first, others)
-            for name in (VOTER_FILE, LINEAGE_FILE, INCOMPLETE, FORMER):
+            for name in _VOTER_FILES:
                 first.remove(name)
             for directory in others:
                 _move_kept_journals(directory, first)
-                shutil.rmtree(directory.place)
+                _delete(directory)
         except OSError as error:
             raise StartError(
                 f"node.data_dir: cannot merge the journals of the former workers in {first.place}: {error.strerror}; "
                 "check the disk and its free space"
             ) from None
+    _log.info("merged the journals of the former workers into {path}", path=first.place / FILE)
 
 
 def _write_newest(first: DataDirectory, others: Sequence[DataDirectory]) -> None:
@@ -88,3 +93,11 @@ def _move_kept_journals(source: DataDirectory, target: DataDirectory) -> None:
         if name != FORMER:
             (source.place / name).rename(target.place / f"{name}-{source.path.name}")
     target.sync_names()
+
+
+def _delete(directory: DataDirectory) -> None:
+    """Delete a worker's files, and its directory unless that has other files too."""
+    for name in (FILE, _NEW, *_VOTER_FILES):
+        directory.remove(name)
+    if _OTHER_FILES.issuperset(directory.names()):
+        shutil.rmtree(directory.place)

@@ -17,8 +17,8 @@ from wampha.observe.status import cluster_status
 from wampha.routing.rpc.choice.away_callees import AwayCallees
 from wampha.routing.rpc.choice.callee_health import CalleeHealth
 from wampha.routing.rpc.waiting import free_slots
-from wampha.routing.rpc.waiting.for_any_slot import CallQueues
 from wampha.routing.rpc.waiting.free_slots import FreeSlots
+from wampha.routing.rules.procedure_rules import ProcedureRules
 from wampha.routing.storage.event_store_writer import EventStoreWriter
 
 Patch = pytest.MonkeyPatch
@@ -85,7 +85,7 @@ def _silent_about_callees(patch: Patch) -> None:
 
 
 def _queues_at_callees(patch: Patch) -> None:
-    patch.setattr(CallQueues, "is_supported", lambda _: False)
+    patch.setattr(ProcedureRules, "has_one_queue", lambda *_: False)
 
 
 def _local_calls_first(patch: Patch) -> None:

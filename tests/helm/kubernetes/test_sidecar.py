@@ -37,8 +37,8 @@ def deploy_application(release: Release, observer_image: str) -> None:
     release.shell(re.sub(r"(?m)^\$ ", "", commands))
 
 
-def problems(release: Release) -> list[str]:
-    return [problem["kind"] for problem in release.status().get("problems", ())]
+def problems(release: Release) -> set[str]:
+    return {problem["kind"] for problem in release.status().get("problems", ())}
 
 
 def log_of(release: Release, pod: str) -> str:
@@ -103,7 +103,9 @@ def test_an_application_beside_a_sidecar_notices_no_upgrade(release: Release) ->
     release.apply(values | image("-earlier"), earlier_chart(release.directory))
     with unnoticed(release):
         release.apply(values)
-        release.until(lambda: problems(release) == ["versions_differ"], "only the observers' version is a problem")
+        # The observers of the last release also compare their digest of the configuration with the voters'.
+        expected = {"versions_differ", "config_differs"}
+        release.until(lambda: problems(release) == expected, "only the observers' version is a problem")
     release.kubectl("set", "image", "statefulset/app", f"observer={IMAGE}")
     with unnoticed(release):
         release.apply(values | {"podAnnotations": {"restart": "1"}})

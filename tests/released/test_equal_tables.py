@@ -13,10 +13,11 @@ import pytest
 
 from tests.support import releases
 from wampha.base.metrics import Counters
-from wampha.state import apply_histories, commands
+from wampha.state import apply_histories, commands, inbox_requests
 from wampha.state.commands import FAILED_JOBS, JOB_KEYS, JOBS, ExtendedHistorySpec, Incarnation
 from wampha.state.event_table import Archive, EventTable
 from wampha.state.machine import Machine
+from wampha.state.stored_event import INBOX_COPY, is_inbox_copy, weight
 
 OWNER = Incarnation("a", 1)
 REALMS = [f"tenant.{number}" for number in range(6)]
@@ -25,6 +26,7 @@ SPECS = [
     ExtendedHistorySpec("prefix", "a.", 2, 900, ordered=True),
     ExtendedHistorySpec(JOBS, "mail", 900, 900),
 ]
+INBOXES = [f"device{number}" for number in range(5)]
 ENTRIES = 4000
 EMPTY_MAX = 2
 
@@ -79,6 +81,52 @@ def test_each_entry_gives_equal_snapshots_and_leaves_nothing_empty(tmp_path: Pat
     assert machine.tables.kept.ordering.floor
 
     installs = {index: snapshots[index] for index in range(700, ENTRIES, 700)}
+    their_limit, theirs = replayed_by_last_release(entries, installs, tmp_path)
+    assert their_limit == limit
+    assert not [index for index, snapshot in snapshots.items() if snapshot != theirs[index - 1]]
+
+
+def random_inbox_request(rng: Random) -> Any:
+    name = rng.choice(INBOXES)
+    lists = rng.choice([b"", msgspec.msgpack.encode({INBOX_COPY: True})])
+    data = bytes(rng.choice([1, 1, 5000]))  # the largest fits into no queue
+    event = commands.KeptEvent(
+        rng.randrange(1, 2**53), rng.choice(["a.b", "b", "c"]), 0, 1, True, lists, b"", 1, 1, data
+    )
+    names = tuple(rng.sample(INBOXES, rng.randint(0, 3)))
+    posted = commands.Posted("realm", event, False, (), names=names, is_only=bool(lists) or rng.random() < 0.5)
+    limits = inbox_requests.InboxLimits(9, 4000, 10**6, is_extended=True)
+    opening = inbox_requests.Open("realm", name, rng.choice([0, 1]), 1, ("", "", "", False), 9, True, limits)
+    listen = inbox_requests.Listen("realm", name, 1, (inbox_requests.Filter(rng.choice(["a.b", "a.#", "b"])),))
+    save = inbox_requests.Save("realm", name, 1, rng.choice([50, 1 << 62]), b"")
+    return rng.choice([opening, listen, listen, save, *8 * [posted]])
+
+
+def test_copies_for_some_inboxes_give_equal_snapshots(tmp_path: Path) -> None:
+    rng = Random(1)
+    machine = Machine(Counters())
+    fixed = {1: commands.Up(OWNER, (), "", "", commands.VERSION), 2: commands.ExtendInboxes(1)}
+    entries = []
+    snapshots = []
+    copy_sizes = set()
+    for index in range(1, 500):
+        requests = tuple(random_inbox_request(rng) for _ in range(3))
+        batch = commands.InboxStoreBatch(OWNER, machine.tables.kept.handled_of(OWNER).number + 1, 9, 900, requests)
+        entries.append(commands.encode(fixed.get(index, batch)))
+        assert machine.apply(index, entries[-1]) is commands.Outcome.OK
+        snapshots.append(machine.snapshot())
+        if index % 50 == 0:
+            machine.restore(snapshots[-1])
+        for table in machine.tables.kept.inboxes.values():
+            events = (stored.event for _, stored in table.events.newest_first())
+            assert table.copy_bytes == sum(map(weight, filter(is_inbox_copy, events)))
+            copy_sizes.add(table.copy_bytes)
+    assert len(copy_sizes) > 10
+    _, theirs = replayed_by_last_release(entries, {}, tmp_path)
+    assert theirs == snapshots
+
+
+def replayed_by_last_release(entries: list[bytes], installs: dict[int, Any], tmp_path: Path) -> Any:
     replayed = subprocess.run(
         [sys.executable, str(Path(__file__).with_name("replay.py"))],
         input=msgspec.msgpack.encode((entries, installs, EMPTY_MAX)),
@@ -86,6 +134,4 @@ def test_each_entry_gives_equal_snapshots_and_leaves_nothing_empty(tmp_path: Pat
         stdout=subprocess.PIPE,
         check=True,
     )
-    their_limit, theirs = msgspec.msgpack.decode(replayed.stdout)
-    assert their_limit == limit
-    assert not [index for index, snapshot in snapshots.items() if snapshot != theirs[index - 1]]
+    return msgspec.msgpack.decode(replayed.stdout)

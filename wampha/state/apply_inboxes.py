@@ -12,7 +12,7 @@ from wampha.state.commands import Command, ExtendInboxes, Incarnation, Outcome, 
 from wampha.state.event_table import EventTable
 from wampha.state.inbox_requests import Close, InboxRequest, Open, Save, Trim
 from wampha.state.inbox_table import DROPPING_COST, FREEING_COST, InboxChanges, InboxTable
-from wampha.state.stored_event import OVERHEAD_BYTES, weight
+from wampha.state.stored_event import OVERHEAD_BYTES, is_inbox_copy, weight
 
 REFERENCES_PER_CHANGE: Final = 20  # they take about as long as one `Change`
 _PENDING_BYTES: Final = 2 << 20  # a queue may grow by this much before a new request is applied
@@ -50,6 +50,8 @@ def cost_of(kept: EventTable, request: InboxRequest | Posted) -> int:
 
 def _posting_cost(table: InboxTable, request: Posted) -> int:
     """Count a reference for each target. In a full queue, the event also pushes out smaller ones of its own size."""
+    if request.is_only and is_inbox_copy(request.event):
+        return len(request.names)
     cost = 0
     nearly_full = table.limits.queue_bytes_max - _PENDING_BYTES
     for members in table.index.match(request.event.topic):

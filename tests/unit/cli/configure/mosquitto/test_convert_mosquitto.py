@@ -129,10 +129,10 @@ def test_listeners_and_their_logins(tmp_path: Path, text: str, listeners: dict[s
     assert found.text("")
 
 
-def test_persistence_needs_durable_sessions_and_a_data_dir(tmp_path: Path) -> None:
-    found: Any = converted(tmp_path, OPEN + "persistence true").settings
-    assert found["node"]["data_dir"] and found["listeners"][0]["mqtt"]["durable_sessions"]
-    assert "node" not in converted(tmp_path, OPEN + "persistence false").settings
+@pytest.mark.parametrize("persistence", ["true", "false"])
+def test_the_result_uses_the_default_data_directory(tmp_path: Path, persistence: str) -> None:
+    conversion = converted(tmp_path, f"{OPEN}persistence {persistence}")
+    assert "node" not in conversion.settings and not conversion.missing
 
 
 def test_an_included_file_does_not_continue_the_listener_before_it(tmp_path: Path) -> None:

@@ -28,7 +28,7 @@ async def check(url: str) -> None:
         async with Client([url], realm="realm1", authid="ann", ticket="any", authextra={"room": 7}) as user:
             session = await user.ready()
             assert session.extra == {"room": 8}
-            assert list(asdict(session)) == list(vars(session)) == ["id", "authid", "authrole", "url", "node"]
+            assert list(asdict(session)) == list(vars(session)) == ["id", "authid", "authrole", "url", "node", "extra"]
             assert deepcopy(session) == session
             assert await user.call("com.example.who") == session.id
             await user.publish("com.example.news")

@@ -81,21 +81,21 @@ def test_a_jump_of_all_clocks_ends_no_lifetime_early_even_after_a_rolling_restar
     assert errors_s(world, 2) == {WEEK_S}  # such data is newer than the jump
 
 
-@pytest.mark.parametrize(("older", "error_s"), [(1, 0), (2, WEEK_S)])
-def test_the_leader_decides_alone_only_if_no_other_voter_reports_a_clock(
-    ahead: dict[str, int], monkeypatch: pytest.MonkeyPatch, older: int, error_s: int
+@pytest.mark.parametrize("count", [1, 2])
+def test_the_leader_never_decides_alone_while_voters_report_no_clock(
+    ahead: dict[str, int], monkeypatch: pytest.MonkeyPatch, count: int
 ) -> None:
     world, ping = started(), RaftMember.ping
-    silent = [each.member for each in world.followers if each.name != "w0"][:older]
+    silent = [each.member for each in world.followers if each.name != "w0"][:count]
 
-    def older_ping(member: RaftMember, *args: Any, **options: Any) -> Ping:
+    def ping_without_clock(member: RaftMember, *args: Any, **options: Any) -> Ping:
         found = ping(member, *args, **options)
         return msgspec.structs.replace(found, wall=None) if member in silent else found
 
-    monkeypatch.setattr(RaftMember, "ping", older_ping)
+    monkeypatch.setattr(RaftMember, "ping", ping_without_clock)
     ahead[world.leader.name] = WEEK_S
     world.run(SETTLE_S + 2)
-    assert (errors_s(world), errors_s(world, 300)) == ({error_s}, {0})
+    assert errors_s(world) == errors_s(world, 300) == {0}
 
 
 def test_a_restart_of_all_nodes_counts_the_time_in_between(ahead: dict[str, int]) -> None:

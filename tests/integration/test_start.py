@@ -41,9 +41,9 @@ def test_without_configuration_it_is_a_development_node_on_8080(tmp_path: Path) 
                 session.publish("test.topic", ["hello"], exclude_me=False)
                 assert session.next(EVENT)[4] == ["hello"]
     said = [line for line in log.read_text().splitlines() if line[:1] != "{"]  # skip the JSON log lines
-    assert len(said) == 4, said
+    assert len(said) == 5, said
     assert "DEVELOPMENT" in said[0]
-    assert "http://127.0.0.1:9180/" in said[3]
+    assert "until the node stops" in said[3] and "http://127.0.0.1:9180/" in said[4]
     assert "ws://127.0.0.1:8080/ws" in said[1] and "RawSocket" in said[1] and "realm1" in said[1]
     assert not error_lines(log.read_text())
 

@@ -219,7 +219,7 @@ def test_a_procedure_is_released_as_soon_as_its_callee_is_drained(
 
 def test_p6_calls_to_and_from_a_node_that_stops_end_once(fresh_cluster: Callable[[], Cluster]) -> None:
     cluster = fresh_cluster()
-    leaving = draining(cluster["a"], answer_s=1.0)
+    leaving = draining(cluster["a"], answer_s=1.0, spread_s=1.0, deadline_s=10.0)  # no further time for the calls
     cluster.start()
     with leaving.session() as inside, cluster["b"].session() as outside:
         inside.register("test.inside")

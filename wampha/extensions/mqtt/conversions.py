@@ -83,6 +83,7 @@ class Conversions:
             self._timer.cancel()
         self._timer = None
         self._plans.clear()
+        self._moves.copying = ()
 
     def _plan_round(self) -> None:
         if self._timer is None and self._plans:
@@ -246,7 +247,9 @@ class _Group:
                 for attempt in running:
                     written[attempt].append(publication)
         if requests:
+            self._moves.copying = {attempt.session for attempt in written}
             await self._waiting.callback(partial(self._host.router.inboxes.post_copies, requests))
+            self._moves.copying = ()
         for attempt, publications in written.items():
             if attempt in self._running:
                 with self._ending_on_failure(attempt):

@@ -247,3 +247,9 @@ def test_a_restore_links_the_directory_or_warns(
     assert (file.with_suffix(".data") / "journal").exists() is can_link
     assert ("cannot create the link" in result.stderr) is not can_link
     assert (start(file) / "journal").exists()
+
+
+def test_a_node_without_a_run_directory_gets_its_data_directory(machine: Machine) -> None:
+    store = start(machine.file(node={"run_dir": None}))
+    assert (machine.root / "app/c.data").readlink() == store
+    assert not os.path.lexists(machine.root / "app/c.run")

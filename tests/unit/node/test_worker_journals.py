@@ -108,8 +108,9 @@ def test_a_damaged_journal_loses_and_is_kept(tmp_path: Path) -> None:
     left_by_workers(tmp_path, 1, 3, 3)
     journal = tmp_path / "worker-2/journal"
     journal.write_bytes(damaged := journal.read_bytes().replace(b"com.h.2", b"com.h.9"))
+    (tmp_path / "journal.damaged-worker-2").write_bytes(b"earlier")
     prepare(tmp_path)
-    assert (tmp_path / "journal.damaged-worker-2").read_bytes() == damaged
+    assert [file.read_bytes() for file in sorted(tmp_path.glob("journal.damaged*"))] == [b"earlier", damaged]
     assert stored(tmp_path) == ([1, 2, 3], 1)
 
 

@@ -1,11 +1,13 @@
-"""Find values in the raw document, which may lack keys or have values of the wrong type."""
+"""Find values in the raw document, which may lack keys or have values of the wrong type.
+
+`wampha status` uses this module, so it must not import the schema, which is slow.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from typing import Any, Final
 
-from wampha.config.mqtt import MQTT
 from wampha.config.yaml_document import PathInFile
 
 EACH: Final = "*"
@@ -35,7 +37,7 @@ def of_realms(data: Any, *steps: str | int) -> Iterator[Found]:
 
 def of_auths(data: Any, *steps: str | int) -> Iterator[Found]:
     """Yield (path, value) for each value at `steps` below the `auth` section of any listener, path or `mqtt`."""
-    for within in ((), ("paths", EACH), (MQTT,)):
+    for within in ((), ("paths", EACH), ("mqtt",)):
         yield from select(data, "listeners", EACH, *within, "auth", *steps)
 
 

@@ -39,14 +39,20 @@ def keep_damaged(directory: DataDirectory) -> str:
     return _keep(directory, DAMAGED)
 
 
+def free_name(directory: DataDirectory, first_name: str) -> str:
+    """Return `first_name` for a journal that is set aside, with a number if that name is taken."""
+    taken = kept_journals(directory)
+    names = (f"{first_name}-{number}" if number > 1 else first_name for number in count(1))
+    return next(name for name in names if name not in taken)
+
+
 def _keep(directory: DataDirectory, first_name: str) -> str:
     """Preserve the journal under a free name, unless a kept file of this name already has the same content."""
     taken = [name for name in kept_journals(directory) if name == first_name or name.startswith(f"{first_name}-")]
     for name in taken:
         if directory.is_copy(name, FILE):
             return name
-    names = (f"{first_name}-{number}" if number > 1 else first_name for number in count(1))
-    name = next(name for name in names if name not in taken)
+    name = free_name(directory, first_name)
     directory.keep(FILE, name)
     directory.sync_names()
     return name

@@ -16,7 +16,7 @@ from wampha.ledger.disk.backup_file import frames_of
 from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.journal_file import FILE, HEADS
 from wampha.ledger.disk.journal_load import JournalLoad, LoadedJournal, opening
-from wampha.ledger.disk.kept_journals import FORMER, kept_journals
+from wampha.ledger.disk.kept_journals import FORMER, free_name, kept_journals
 from wampha.ledger.disk.stored_data import NO_DATA, StoredData, persistent_part
 from wampha.ledger.disk.voter_files import INCOMPLETE, LINEAGE_FILE, VOTER_FILE, VoterRecord
 from wampha.state.machine import Machine
@@ -91,7 +91,7 @@ def _move_kept_journals(source: DataDirectory, target: DataDirectory) -> None:
     """Move the journals that only the operator may delete, so that the status still reports them."""
     for name in kept_journals(source):
         if name != FORMER:
-            (source.place / name).rename(target.place / f"{name}-{source.path.name}")
+            (source.place / name).rename(target.place / free_name(target, f"{name}-{source.path.name}"))
     target.sync_names()
 
 

@@ -39,7 +39,7 @@ class Interrupted(Exception):
 
 
 class Attempt:
-    """One attempt to copy a session into a new inbox. Its steps raise StaysInMemory or Interrupted."""
+    """An attempt to copy a session into a new inbox. Its steps raise StaysInMemory or Interrupted."""
 
     _inbox: OwnedInbox
 

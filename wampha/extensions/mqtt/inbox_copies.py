@@ -68,7 +68,7 @@ class SharedEvents:
 
 
 class MergedQueues(Generic[_Owner]):
-    """One sequence of events that keeps the order of several queues.
+    """The events of several queues, merged into a sequence that keeps the order of each queue.
 
     An event appears once, unless the queues disagree about the order.
     """

@@ -38,11 +38,6 @@ def refusal(code: int, request: int, error: WampError) -> Error:
     )
 
 
-def partly_delivered(request: int, uri: str, message: str) -> Error:
-    """Return the ERROR for an event that was published, but that some receiver misses."""
-    return Error(PUBLISH, request, NO_OPTIONS, uri, Payload.of([message], {"outcome": "published"}))
-
-
 def was_published(answer: object) -> bool:
     """Return True if the answer to a PUBLISH shows that a repeat would duplicate the event."""
     if isinstance(answer, Error):

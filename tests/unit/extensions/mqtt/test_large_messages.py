@@ -1,4 +1,4 @@
-"""A message that is too large to keep still reaches connected subscribers (docs/reference/mqtt.md)."""
+"""A message that is too large for a durable queue is refused before anybody gets it (protocol rule 580)."""
 
 from __future__ import annotations
 
@@ -6,33 +6,163 @@ import pytest
 
 from tests.support.default_rules import limits_with
 from tests.support.disruptions import disruption_counts, largest_share
-from tests.unit.extensions.mqtt.durable import durable, inboxes, subscriber, taken
+from tests.unit.extensions.mqtt.durable import durable, inboxes, publish, returned, subscriber, successor, taken
 from wampha.limits import KIB, Limits
 from wampha.messages.model import Published
 from wampha.messages.payload import Payload
 from wampha.state.stored_event import OVERHEAD_BYTES
 
-LIMITS = Limits(kept_event_bytes_max=64 * KIB, standalone_event_bytes_max=0)
-ONLY_WITH_ITS_TOPIC = 64 * KIB - OVERHEAD_BYTES - 10  # the payload alone would fit
+HOUR_S = 3600
+WEEK_S = 7 * 24 * HOUR_S
+LARGE = "x" * 70 * KIB
+ONLY_WITH_ITS_TOPIC = "x" * (64 * KIB - OVERHEAD_BYTES - 2)  # the payload alone would fit
+TOO_LARGE = "wamp.error.payload_size_exceeded"
+
+each_limit = pytest.mark.parametrize("limit", ["kept_event_bytes_max", "client_queue_bytes_max"])
+each_queue = pytest.mark.parametrize("topic_filter", ["#", "$share/printers/cmd"])
 
 
-@pytest.mark.parametrize("size", [ONLY_WITH_ITS_TOPIC, 200 * KIB])
-@pytest.mark.parametrize(("version", "qos"), [(4, 1), (5, 0), (5, 1), (5, 2)])
-@pytest.mark.parametrize("retain", [False, True])
-def test_each_kind_of_connected_subscriber_gets_it_once(retain, version, qos, size):
-    node, topic, large = durable(LIMITS), "zigbee2mqtt/bridge/devices", "x" * size
-    readers = [
-        subscriber(node, topic),
-        subscriber(node, topic, name="passing", clean=True, session_expiry=0),
-        subscriber(node, f"$share/g/{topic}", name="member"),
-    ]
-    with node.connect("bridge", version, clean=False) as publisher:
-        assert publisher.publish(topic, "old", 1, retain) == 0
-        assert [taken(node, each) for each in readers] == [["old"]] * 3
-        assert publisher.publish(topic, large, qos, retain) == (0x97 if retain and qos and version == 5 else 0)
-        assert [[*map(len, taken(node, each))] for each in readers] == [[size]] * 3
-        publisher.subscribe(topic)
-        assert publisher.pending() == []
+def small_node(limit="kept_event_bytes_max"):
+    return durable(limits_with(**{"kept_event_bytes_max": 128 * KIB, "standalone_event_bytes_max": 0, limit: 64 * KIB}))
+
+
+def leave(node, topic_filter="cmd", name="laptop"):
+    subscriber(node, topic_filter, name=name, session_expiry=WEEK_S).disconnect()
+
+
+def answer_to(node, text, **options):
+    backend = node.core.join()
+    backend.publish("cmd", Payload.of([text]), acknowledge=True, **options)
+    node.pass_time(0.15)
+    return backend.one()
+
+
+def wait(node, seconds):
+    node.pass_time(seconds, seconds)
+
+
+def passing_reader(node):
+    return subscriber(node, name="passing", clean=True, session_expiry=0)
+
+
+@each_limit
+@each_queue
+@pytest.mark.parametrize("is_connected", [False, True])
+def test_a_refused_event_reaches_no_subscriber_and_replaces_no_retained_one(limit, topic_filter, is_connected):
+    node = small_node(limit)
+    reader = passing_reader(node)
+    device = subscriber(node, topic_filter, name="laptop")
+    if not is_connected:
+        device.disconnect()
+    assert type(answer_to(node, "old", retain=True)) is Published
+    assert answer_to(node, LARGE, retain=True).error == TOO_LARGE
+    assert answer_to(node, LARGE).error == TOO_LARGE
+    assert taken(node, reader) == ["old"]
+    assert taken(node, device if is_connected else returned(node, "laptop")) == ["old"]
+    assert taken(node, subscriber(node, name="late")) == ["old"]
+    assert node.core.counters["inbox_events_dropped"] == 0
+
+
+@each_limit
+@each_queue
+def test_the_error_names_the_session_and_only_the_status_names_its_client(limit, topic_filter):
+    node = small_node(limit)
+    leave(node, topic_filter)
+    (message,) = answer_to(node, LARGE).payload.args()
+    (session,) = (inbox.holder for inbox in inboxes(node).values() if inbox.holder)
+    assert f"session {session}:" in message
+    assert f"limits.{limit} (65536)" in message
+    assert "laptop" not in message
+    share = largest_share(node.core.counters, "mqtt_messages_refused")
+    assert (share.count, share.uri) == (1, "cmd")
+    assert "laptop" in share.cause
+    assert f"limits.{limit} (65536)" in share.cause
+
+
+@pytest.mark.parametrize("text", [ONLY_WITH_ITS_TOPIC, LARGE], ids=len)
+@pytest.mark.parametrize("qos", [1, 2])
+def test_an_mqtt_publisher_is_refused_and_can_go_on(qos, text):
+    node = small_node()
+    device = subscriber(node)
+    with node.connect("bridge", clean=False, session_expiry=60) as publisher:
+        assert publisher.publish("cmd", text, qos) >= 0x80
+        assert publisher.publish("cmd", "next", qos) == 0
+    assert taken(node, device) == ["next"]
+
+
+@each_limit
+def test_subscribers_that_queue_nothing_get_a_large_event(limit):
+    node = small_node(limit)
+    member = subscriber(node, "$share/g/other", "cmd", name="member", clean=True, session_expiry=0)
+    readers = [passing_reader(node), subscriber(node, qos=0), member]
+    assert type(answer_to(node, LARGE)) is Published
+    assert [taken(node, each) for each in readers] == [[LARGE]] * 3
+
+
+@each_queue
+def test_a_large_message_without_an_acknowledgement_is_delivered(topic_filter):
+    node = small_node()
+    device = subscriber(node, topic_filter)
+    publish(node, LARGE, qos=0)
+    assert taken(node, device) == [LARGE]
+
+
+@each_queue
+def test_only_a_session_that_the_event_addresses_causes_a_refusal(topic_filter):
+    node = small_node()
+    leave(node, topic_filter)
+    (inbox,) = (each for each in inboxes(node).values() if each.holder)
+    authid, role, *_ = inbox.user
+    for options in ({"eligible": [1]}, {"eligible_authid": ["other"]}, {"exclude_authrole": [role]}):
+        assert type(answer_to(node, LARGE, **options)) is Published
+    assert disruption_counts(node.core.counters) == {}
+    for options in ({"exclude": [1]}, {"eligible_authid": [authid]}, {"exclude_authrole": ["other"]}):
+        assert answer_to(node, LARGE, **options).error == TOO_LARGE
+
+
+@pytest.mark.limit("_FORGOTTEN_MS")
+@each_limit
+@each_queue
+def test_a_session_that_has_been_away_for_an_hour_stops_nobody_and_the_status_names_it(limit, topic_filter):
+    node = small_node(limit)
+    leave(node, topic_filter)
+    wait(node, HOUR_S - 10)
+    assert answer_to(node, LARGE).error == TOO_LARGE
+    wait(node, 10)
+    reader = passing_reader(node)
+    assert type(answer_to(node, LARGE)) is Published
+    assert taken(node, reader) == [LARGE]
+    assert node.core.counters["inbox_events_dropped"] == 1
+    assert "laptop" in largest_share(node.core.counters, "mqtt_messages_unqueued").cause
+
+
+def test_a_group_stops_nobody_once_its_last_member_has_been_away_for_an_hour():
+    node = small_node()
+    leave(node, "$share/g/cmd", "first")
+    wait(node, HOUR_S / 2)
+    leave(node, "$share/g/cmd", "second")
+    wait(node, HOUR_S / 2)
+    assert answer_to(node, LARGE).error == TOO_LARGE
+    wait(node, HOUR_S / 2)
+    assert type(answer_to(node, LARGE)) is Published
+
+
+def test_a_restart_does_not_renew_the_hour():
+    node = small_node()
+    leave(node)
+    other = successor(node)
+    wait(other, HOUR_S - 10)
+    last = successor(other)
+    wait(last, HOUR_S + 1)  # each node's clock starts at the same time
+    assert type(answer_to(last, LARGE)) is Published
+
+
+def test_a_full_queue_refuses_nobody():
+    node = small_node("client_queue_bytes_max")
+    leave(node)
+    texts = [str(number) * 20 * KIB for number in range(6)]
+    assert {type(answer_to(node, text)) for text in texts} == {Published}
+    assert taken(node, returned(node, "laptop")) == texts[-3:]
 
 
 def test_a_message_that_was_not_retained_ends_its_exchange():
@@ -44,57 +174,3 @@ def test_a_message_that_was_not_retained_ends_its_exchange():
             device.subscribe("b")
             assert device.publish("b", "on", 2, True) == 0x97
         assert taken(node, reader) == ["on"]
-
-
-@pytest.mark.parametrize("retain", [False, True])
-def test_its_loss_is_counted_for_an_offline_session(retain):
-    node = durable(LIMITS)
-    subscriber(node).disconnect()
-    with node.connect() as publisher:
-        assert publisher.publish("cmd", "x" * 200 * KIB, 1, retain) == 0x97
-    assert len(inboxes(node)) == 1
-    assert node.core.counters["inbox_events_dropped"] == 1
-
-
-@pytest.mark.parametrize("limit", ["kept_event_bytes_max", "client_queue_bytes_max"])
-@pytest.mark.parametrize(("topic_filter", "name"), [("#", "laptop"), ("$share/printers/cmd", "printers")])
-def test_an_absent_subscriber_fails_no_publication_and_the_status_names_it(limit, topic_filter, name):
-    node = durable(limits_with(**{"kept_event_bytes_max": 128 * KIB, limit: 64 * KIB}))
-    backend = node.core.join()
-    device = subscriber(node, topic_filter, name="laptop")
-    large = Payload.of(["x" * 70 * KIB])
-    backend.publish("cmd", large, acknowledge=True)
-    assert len(taken(node, device)) == 1
-    assert disruption_counts(node.core.counters) == {}
-    device.disconnect()
-    backend.publish("cmd", large, acknowledge=True)
-    node.pass_time(0.15)
-    assert [type(each) for each in backend.take()] == [Published, Published]
-    share = largest_share(node.core.counters, "mqtt_messages_unqueued")
-    assert (share.count, share.uri) == (1, "cmd")
-    assert name in share.cause
-    assert f"{len(large.data)} bytes needs a higher limits.{limit}" in share.cause
-
-
-@pytest.mark.limit("report_unqueued_events")
-@pytest.mark.parametrize("reports", [False, True])
-@pytest.mark.parametrize("limit", ["kept_event_bytes_max", "client_queue_bytes_max"])
-def test_a_wamp_publisher_learns_that_an_offline_session_misses_it(limit, reports):
-    node = durable(Limits(report_unqueued_events=reports, **{limit: 64 * KIB}))
-    backend = node.core.join()
-    online = subscriber(node, name="online")
-
-    def answer_to(text):
-        backend.publish("cmd", Payload.of([text]), acknowledge=True)
-        assert taken(node, online) == [text]
-        return backend.one()
-
-    large = "x" * 70 * KIB
-    assert type(answer_to(large)) is Published
-    subscriber(node).disconnect()
-    if reports:
-        answer = answer_to(large)
-        assert (answer.error, answer.payload.kwargs()) == ("wamp.error.payload_size_exceeded", {"outcome": "published"})
-    else:
-        assert type(answer_to(large)) is Published
-    assert type(answer_to("small")) is Published

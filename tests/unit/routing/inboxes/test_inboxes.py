@@ -129,12 +129,9 @@ def test_a_holder_takes_the_live_copy_of_exactly_those_events_that_its_inbox_lac
     post(publisher, "queued")
     post(publisher, "for another inbox", "dev.other")
     says(publisher, "retained", "dev.cmd", retain=True)
-    post(publisher, large := "x" * 70_000)
     fleet.run(1.1)
-    assert (taken, holder.texts()) == (["for another inbox", "retained", large], ["queued"])
+    assert (taken, holder.texts()) == (["for another inbox", "retained"], ["queued"])
     assert not fleet["b"].router.inboxes.queued
-    drops = [fields for kind, fields in fleet["a"].audit if kind == "inbox_events_dropped"]
-    assert drops == [{"realm": "realm1", "events": 1, "inboxes": 1, "most": {"e": 1}, "cause": "too_large"}]
 
 
 def test_a_receipt_is_stored_with_its_event_and_only_for_the_holder(fleet: Fleet) -> None:
@@ -410,11 +407,10 @@ def test_a_full_inbox_drops_its_oldest_events_and_stays(wanted: Filter) -> None:
     publisher = fleet["a"].join()
     for number in range(10):
         post(publisher, number)
-    post(publisher, "x" * 1000)
     fleet.run(1.1)
-    assert max(fleet.queued().values()) == [7, 8, 9] and len(publisher.take()) == 11
-    assert fleet.total("inbox_events_dropped") == 8 and fleet.problems() == {"inbox_events_dropped", "queue_filling"}
-    assert sum(fields["events"] for kind, fields in fleet["a"].audit if kind == "inbox_events_dropped") == 8
+    assert max(fleet.queued().values()) == [7, 8, 9] and len(publisher.take()) == 10
+    assert fleet.total("inbox_events_dropped") == 7 and fleet.problems() == {"inbox_events_dropped", "queue_filling"}
+    assert sum(fields["events"] for kind, fields in fleet["a"].audit if kind == "inbox_events_dropped") == 7
     assert fleet.open("c", "d").held.present
 
 

@@ -508,22 +508,12 @@ def test_a_webhook_publishes_any_content_type() -> None:
     assert (event["body"], event["headers"]["X-Kind"]) == ("a=1&b=2", ["push"])
 
 
-REPORTING = {"limits": Limits(report_unqueued_events=True, kept_event_bytes_max=2000), "reports_sessions": True}
-
-
-def test_an_event_that_an_offline_device_misses_gets_413_with_its_outcome() -> None:
-    web = Web(node=REPORTING)
+def test_an_event_that_is_too_large_for_an_offline_device_gets_413() -> None:
+    web = Web(node={"limits": Limits(kept_event_bytes_max=2000), "reports_sessions": True})
     leave_inbox(web.node, web.node.join(), "cmd", web.clock.advance)
     answer = web.ask("/publish", {"topic": "cmd", "args": ["x" * 2000]})
-    assert (answer.status, document_of(answer)["kwargs"]) == (413, {"outcome": "published"})
-
-
-def test_a_webhook_accepts_an_event_that_an_offline_device_misses() -> None:
-    """Its sender would repeat the event after a 500."""
-    web, subscriber = hook(REPORTING)
-    leave_inbox(web.node, web.node.join(), "com.hook", web.clock.advance)
-    assert web.ask("/hook", "x" * 2000).status == 202
-    assert subscriber.one() and web.node.counters["inbox_events_dropped"] == 1
+    assert answer.status == 413
+    assert "was not published" in document_of(answer)["args"][0]
 
 
 PARENT = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"

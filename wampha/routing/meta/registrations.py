@@ -18,6 +18,7 @@ from wampha.routing.ports import Ports
 from wampha.routing.queries.cluster_queries import ClusterQueries, Question
 from wampha.routing.realms.realm import Realm
 from wampha.routing.rpc.meta_procedures import MetaCall
+from wampha.routing.rpc.signature import Signature
 from wampha.state.apply_registrations import MOVED
 from wampha.state.changes import RegistrationAdded, RegistrationRemoved
 from wampha.state.tables import Registration
@@ -56,7 +57,8 @@ class RegistrationApi:
             ("count_callees", self.count_callees),
         ):
             add(f"wamp.registration.{name}", handler, reads=True)
-        add("wamp.registration.remove_callee", self.remove_callee, changes=True, removes=True)
+        removal = Signature(ids=("registration", "callee"), arguments=("reason",), is_crossbars=True)
+        add("wamp.registration.remove_callee", self.remove_callee, changes=True, removes=True, signature=removal)
 
     def list_all(self, call: MetaCall) -> None:
         """Answer with the ids of the realm's registrations on all nodes, grouped by match policy."""

@@ -11,7 +11,7 @@ from wampha.messages.payload import Payload
 from wampha.messages.values import Family, dump
 from wampha.names.uri import EXACT
 from wampha.routing.meta.auditing import deletion
-from wampha.routing.meta.history_clear import deletion_options
+from wampha.routing.meta.history_clear import CLEAR_SIGNATURE, deletion_options
 from wampha.routing.meta.listing import match_of
 from wampha.routing.order.kinds import STORE_QUERY
 from wampha.routing.ports import Ports
@@ -34,7 +34,7 @@ class RetainedApi:
 
     def add_procedures(self) -> None:
         self._realm.procedures.add(LIST, self.list_topics, kind=STORE_QUERY)
-        self._realm.procedures.add(CLEAR, self.clear, changes=True, audited=deletion)
+        self._realm.procedures.add(CLEAR, self.clear, changes=True, audited=deletion, signature=CLEAR_SIGNATURE)
 
     def list_topics(self, call: MetaCall) -> None:
         """Answer with the matching topics that have a retained event. Fail the call if they exceed `meta_list_max`."""
@@ -72,8 +72,8 @@ class RetainedApi:
 
         With the option `erase`, the voters then remove the events from their files too.
         """
+        rewrites = deletion_options(call).get("erase")
         clear = Clear(self._realm.name, *self._pattern(call))
-        rewrites = deletion_options(call, self._ports.audit).get("erase")
         done: Callable[[], None] = partial(self._mark, call) if rewrites else call.answer
         try:
             self._realm.event_store_writer.check_room()

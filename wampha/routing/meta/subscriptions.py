@@ -19,6 +19,7 @@ from wampha.routing.pubsub.subscription_events import ON_SUBSCRIBE, ON_UNSUBSCRI
 from wampha.routing.queries.cluster_queries import ClusterQueries, QueryResult, Question
 from wampha.routing.realms.realm import Realm
 from wampha.routing.rpc.meta_procedures import MetaCall
+from wampha.routing.rpc.signature import Signature
 from wampha.routing.sessions.session import Session
 from wampha.state.changes import RouteAdded, RouteRemoved, SubscriberChanged
 from wampha.state.tables import Route
@@ -71,7 +72,10 @@ class SubscriptionApi:
             add(f"wamp.subscription.{name}", handler, reads=True)
         add("wamp.subscription.list_subscribers", self.list_subscribers)
         add("wamp.subscription.count_subscribers", self.count_subscribers)
-        add("wamp.subscription.remove_subscriber", self.remove_subscriber, changes=True, removes=True)
+        removal = Signature(ids=("subscription", "subscriber"), arguments=("reason",), is_crossbars=True)
+        add(
+            "wamp.subscription.remove_subscriber", self.remove_subscriber, changes=True, removes=True, signature=removal
+        )
 
     # ---- answers from the tables
 

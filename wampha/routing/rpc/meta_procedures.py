@@ -24,6 +24,7 @@ from wampha.routing.rpc import call_limit
 from wampha.routing.rpc.call_history import not_registered
 from wampha.routing.rpc.call_states import InRouter, PendingCall
 from wampha.routing.rpc.calls import Calls
+from wampha.routing.rpc.signature import Signature
 from wampha.routing.sessions.readindex import ReadIndex
 from wampha.routing.sessions.realm_scope import RealmScope
 from wampha.routing.sessions.session import Session, audit_fields
@@ -172,6 +173,11 @@ class MetaCall:
         value = self.args[position] if 0 <= position < len(self.args) else None
         return self.kwargs.get(name) if value is None else value
 
+    def check(self, signature: Signature) -> None:
+        """Refuse a call that has an argument, keyword or option which its handler would ignore."""
+        if problem := signature.problem(self.args, self.kwargs):
+            raise InvalidArgument(f"{self.procedure} has changed nothing. {problem} {signature.describe()}")
+
     def _required(self, position: int, name: str, expected: str) -> Any:
         if position < len(self.args):
             return self.args[position]
@@ -194,6 +200,7 @@ class _Procedure(NamedTuple):
     kind: str
     shortcut: Shortcut | None
     audited: Audited | None
+    signature: Signature | None
 
 
 class Procedures:
@@ -219,6 +226,7 @@ class Procedures:
         kind: str = "",
         shortcut: Shortcut | None = None,
         audited: Audited | None = None,
+        signature: Signature | None = None,
     ) -> None:
         """Register the handler of one of the router's own procedures.
 
@@ -231,12 +239,16 @@ class Procedures:
 
         For a frequent call without options, `shortcut` may return the result from the undecoded arguments. If it
         returns None, the handler runs. `audited` returns the fields with which the audit log names a change's target.
+
+        With a `signature`, the handler gets no call that has other arguments. Each procedure that `changes` or deletes
+        something needs one.
         """
         assert is_reserved(procedure) and procedure not in self._procedures, (
             f"{procedure!r} must be reserved and not yet registered"
         )
+        assert signature is not None or not changes, f"{procedure!r} must declare its arguments"
         self._procedures[procedure] = _Procedure(
-            handler, changes, reads, removes, kind or (procedure if changes else QUERY), shortcut, audited
+            handler, changes, reads, removes, kind or (procedure if changes else QUERY), shortcut, audited, signature
         )
 
     def kind_of(self, name: str) -> str:
@@ -277,6 +289,8 @@ class Procedures:
             if procedure.changes:
                 pending.caller.permissions.require_explicit("call", name)
             call = self._decoded(procedure, pending, state)
+            if procedure.signature is not None:
+                call.check(procedure.signature)
         except WampError as error:
             self._counters.add("meta_calls_refused")
             self._calls.refuse(pending, error)

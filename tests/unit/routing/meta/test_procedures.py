@@ -11,6 +11,7 @@ from wampha.errors import NoSuchSubscription
 from wampha.messages.model import Error, Result
 from wampha.messages.payload import NOTHING, Family, Payload
 from wampha.routing.rpc.meta_procedures import MetaCall
+from wampha.routing.rpc.signature import Signature
 from wampha.routing.rules.permissions import Permission
 
 CALL = frozenset(("call",))
@@ -19,7 +20,9 @@ CALL = frozenset(("call",))
 def offer(
     node: Node, handler: Callable[[MetaCall], None], name: str = "wamp.test.try", *, changes: bool = False
 ) -> str:
-    node.router._realms["realm1"].procedures.add(name, handler, changes=changes)
+    node.router._realms["realm1"].procedures.add(
+        name, handler, changes=changes, signature=Signature() if changes else None
+    )
     return name
 
 

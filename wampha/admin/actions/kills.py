@@ -49,7 +49,7 @@ class Kills:
 
     def routes(self) -> Routes:
         kill = Action(self._kill, targets=("session",), options=("message",), realm_of=self._affected_realm)
-        kill_durable = Action(self._kill_durable, ("which",), ("realm", "user"), is_strict=True, realm_of=named_realm)
+        kill_durable = Action(self._kill_durable, ("which",), ("realm", "user"), realm_of=named_realm)
         return {"/kill": {"POST": kill}, "/kill-durable": {"POST": kill_durable}}
 
     def _affected_realm(self, request: HttpRequest) -> str | None:

@@ -58,12 +58,14 @@ class StoredDeletion:
     _log = Logger(namespace="wampha.admin")
 
     def routes(self) -> Routes:
-        # Ignoring a misspelled `history` would delete the whole realm.
         options = ("history", "retained", "match", "publication", "erase")
-        action = Action(self._delete, ("realm",), options, is_strict=True, realm_of=named_realm)
+        action = Action(self._delete, ("realm",), options, realm_of=named_realm)
         return {"/stored/delete": {"POST": action}}
 
     def _delete(self, request: HttpRequest, respond: Respond) -> None:
+        if request.query.get("erase", "true") not in ("true", "false"):
+            respond(text("The parameter `erase` must be true or false.", HTTPStatus.BAD_REQUEST))
+            return
         found = self._target(request.query)
         if isinstance(found, HttpResponse):
             respond(found)

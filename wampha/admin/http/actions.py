@@ -22,8 +22,7 @@ def named_realm(request: HttpRequest) -> str | None:
 class Action:
     """The handler of a POST route, and the names of its URL parameters. Handler and audit log see only these.
 
-    An action without `targets` affects the contacted node by default. So it refuses any input that it would ignore,
-    which may be an attempt to name another node.
+    An action refuses any input that it would ignore. That input may be meant to delete less, or to name another node.
     """
 
     handler: Handler
@@ -31,7 +30,7 @@ class Action:
     options: tuple[str, ...] = ()
     flags: tuple[str, ...] = ()  # options that mean yes or no
     own_node: Callable[[], str] | None = None  # returns the default of the option `node`
-    is_strict: bool = False  # it refuses unused input although it has `targets`
+    has_body: bool = False  # the handler reads the request's body
     realm_of: Callable[[HttpRequest], str | None] | None = None  # returns the only realm that a request affects, if any
 
     @staticmethod
@@ -69,15 +68,15 @@ class Action:
         for name in self.flags:
             if request.query.get(name, "").lower() not in (*YES, *NO):
                 return f"The parameter `{name}` must be 1 or 0."
-        return None if self.targets and not self.is_strict else self._unused_input(request)
+        return self._unused_input(request)
 
     def _unused_input(self, request: HttpRequest) -> str | None:
         own = (*self.targets, *self.options, *self.flags)
-        takes = f"only the URL parameter `{'` and `'.join(own)}`" if own else "no parameters"
+        takes = f"only these URL parameters: {', '.join(own)}" if own else "no parameters"
         scope = "" if self.own_node or self.targets else ", and affects only the node that gets the request"
         if unknown := [name for name in request.query if name not in own]:
             return f"The parameter {unknown[0]!r} is unknown. This action takes {takes}{scope}."
-        if request.body.strip() not in _EMPTY_BODIES:
+        if not self.has_body and request.body.strip() not in _EMPTY_BODIES:
             return f"The request must have no body. This action takes {takes}{scope}."
         if request.repeats:
             return "A parameter is given twice. Send one request for each value."

@@ -129,12 +129,13 @@ class Live:
 
     def routes(self) -> Routes:
         watch = Action(self._watch, ("realm",), options=("topic", "match"), flags=("stored",), realm_of=named_realm)
+        publish = Action(self._publish, ("realm", "topic"), flags=("retain",), has_body=True, realm_of=named_realm)
         return {
             "/watch": {"POST": watch},
             "/events": {"GET": self._events},
             "/unwatch": {"POST": Action(self._unwatch, ("watch",), realm_of=_operators_realm)},
-            "/publish": {"POST": Action(self._publish, ("realm", "topic"), flags=("retain",), realm_of=named_realm)},
-            "/call": {"POST": Action(self._call, ("realm", "procedure"), realm_of=named_realm)},
+            "/publish": {"POST": publish},
+            "/call": {"POST": Action(self._call, ("realm", "procedure"), has_body=True, realm_of=named_realm)},
         }
 
     def _publish(self, request: HttpRequest, respond: Respond) -> None:

@@ -41,6 +41,7 @@ class Place:
         ({"realm": "realm1", "history": "com.y"}, 404),
         ({"realm": "realm1", "history": "com.x"}, 400),
         ({"realm": "realm1", "match": "prefix"}, 400),
+        ({"realm": "realm1", "retained": "com.x", "erase": "0"}, 400),
         ({"realm": "realm1", "history": "com.x", "match": "regex"}, 400),
         ({"realm": "realm1", "publication": "7"}, 400),
         ({"realm": "realm1", "history": "", "match": "below"}, 400),

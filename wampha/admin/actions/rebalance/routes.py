@@ -59,8 +59,8 @@ class Rebalancing:
 
     def routes(self) -> Routes:
         return {
-            "/rebalance": {"GET": self._show, "POST": Action(self._start, targets=("hosts",), is_strict=True)},
-            "/rebalance-stop": {"POST": Action(self._cancel, targets=("run",), is_strict=True)},
+            "/rebalance": {"GET": self._show, "POST": Action(self._start, targets=("hosts",))},
+            "/rebalance-stop": {"POST": Action(self._cancel, targets=("run",))},
         }
 
     def _show(self, request: HttpRequest, respond: Respond) -> None:

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 from http import HTTPStatus
-from typing import Any
+from typing import Any, Final
 
-from msgspec import Raw
+from msgspec import Raw, json
 
 from wampha.config.paths import CallerPath
 from wampha.extensions.web.bridge.bridge import Bridge, error_document, payload_fields
 from wampha.extensions.web.bridge.json_post import send_json
-from wampha.messages.model import Error, Result
+from wampha.extensions.web.refusal import Refused
+from wampha.messages.model import Call, Error, InvalidPayload, Publish, Result
 from wampha.messages.payload import Untranscodable
 from wampha.routing.replies import CALL
 from wampha.transport.http.local_client import Reply
+
+_KEYS: Final = ("procedure", "args", "kwargs", "options")
 
 
 class Caller(Bridge):
@@ -27,6 +30,25 @@ class Caller(Bridge):
     @property
     def timeout_s(self) -> float:
         return self.settings.timeout_s
+
+    def build_message(self, request_id: int, body: bytes, request: Any) -> Publish | Call | InvalidPayload:
+        message = super().build_message(request_id, body, request)
+        if isinstance(message, Call) and message.procedure.startswith("wampha."):  # Crossbar.io has none of these
+            self._refuse_unknown_names(body)
+        return message
+
+    def _refuse_unknown_names(self, body: bytes) -> None:
+        """Raise Refused for a key or option that the bridge would ignore. It may be meant to limit a deletion."""
+        document = json.decode(body.decode(errors="replace"), type=dict[str, Raw])
+        options = json.decode(document.get("options", b"{}")) or {}
+        unknown = [name for name in document if name not in _KEYS]
+        unknown += [name for name in options if name not in self.OPTIONS]
+        if unknown:
+            raise Refused(
+                HTTPStatus.BAD_REQUEST,
+                f"{unknown[0]!r:.80} is unknown. The keys are {', '.join(_KEYS)}, and the only option is disclose_me. "
+                "Put the procedure's own options into `args` or `kwargs`.",
+            )
 
     def send_reply(self, request: Any, reply: Reply) -> None:
         if isinstance(reply, Error):

@@ -222,6 +222,20 @@ def test_errors_of_a_call_are_answered_with_200_as_clients_expect() -> None:
     assert (answer.status, document_of(answer)["error"]) == (200, "wamp.error.no_such_procedure")
 
 
+@pytest.mark.parametrize("extra", [b'"weeks": 4', b'"options": {"weeks": 4}', b'"weeks\xff": 4'])
+def test_only_wamphas_own_procedures_refuse_an_unknown_key_or_option(extra: bytes) -> None:
+    web = Web()
+    refused = web.ask("/call", b'{"procedure": "wampha.history.clear", "args": ["com.a"], %b}' % extra)
+    assert refused.status == 400 and "'weeks" in document_of(refused)["error"]
+    assert web.ask("/call", b'{"procedure": "com.nobody", %b}' % extra).status == 200
+
+
+@pytest.mark.parametrize("options", [None, [], {"disclose_me": True}])
+def test_wamphas_own_procedures_accept_the_known_keys(options: Any) -> None:
+    document = {"procedure": "wampha.retained.list", "args": ["com.a"], "kwargs": {}, "options": options}
+    assert document_of(Web().ask("/call", document)) == {"args": [[]]}
+
+
 def test_a_call_times_out_and_its_callee_is_interrupted() -> None:
     web = Web(timeout_s=5.0)
     adder = web.node.join(features={"callee": ("call_canceling",)})

@@ -9,10 +9,11 @@ import click
 
 from wampha.cli.operate.admin import socket_options, socket_path
 from wampha.cli.operate.admin_client import admin_request
+from wampha.cli.operate.strict_command import StrictCommand
 from wampha.cli.values import print_note
 
 
-@click.command("accept-loss")
+@click.command("accept-loss", cls=StrictCommand)
 @click.argument("voters", nargs=-1)
 @socket_options
 def accept_loss(voters: tuple[str, ...], path: Path | None, config: Path | None) -> None:

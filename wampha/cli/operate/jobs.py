@@ -16,6 +16,7 @@ from wampha.cli.operate.admin_client import admin_request, fetch_list
 from wampha.cli.operate.job_tables import show_job, show_list
 from wampha.cli.operate.operator_login import OperatorLogin
 from wampha.cli.operate.status import reading_response
+from wampha.cli.operate.strict_command import StrictCommand
 from wampha.cli.values import Printer, print_note, to_json
 
 _STATES: Final = ("waiting", "delayed", "running", "repeating", "failed")
@@ -29,7 +30,7 @@ class _Changed(NamedTuple):
     state: str | None = None  # of a job that was deleted by its id
 
 
-@click.command()
+@click.command(cls=StrictCommand)
 @click.argument("queue", default="")
 @click.option("--realm", help="only this realm; one job or a change needs it if several realms have the queue")
 @click.option("--state", type=click.Choice(_STATES), help="list only the jobs in this state, up to 100")
@@ -86,6 +87,8 @@ def _chosen_action(queue: str, options: _Options) -> str | None:
         return None
     if len(actions) > 1 or not queue:
         raise click.UsageError("give a QUEUE, and only one of --show, --repeat and --delete")
+    if options["realm"] == "":  # as from an unset shell variable; it would select any realm that has the queue
+        raise click.UsageError("--realm is empty; name a realm, or omit the option")
     if options["state"]:
         raise click.UsageError(f"--state only filters the list, so it does not work with --{actions[0]}")
     return actions[0]

@@ -10,6 +10,7 @@ import click
 from wampha.cli.operate.admin import node_options
 from wampha.cli.operate.admin_client import admin_request
 from wampha.cli.operate.operator_login import OperatorLogin
+from wampha.cli.operate.strict_command import StrictCommand
 from wampha.cli.values import print_note
 
 
@@ -17,7 +18,7 @@ class SessionId(click.IntRange):
     name = "session ID; `wampha sessions AUTHID` shows a client's ID"  # click prints "'x' is not a valid NAME."
 
 
-@click.command()
+@click.command(cls=StrictCommand)
 @click.argument("session", type=SessionId(1, 2**53), required=False)
 @click.option("--message", default="", help="a message to send to the client in GOODBYE")
 @click.option("--durable", type=click.Choice(["offline", "all"]), help="instead, delete these durable MQTT sessions")

@@ -18,6 +18,7 @@ from wampha.cli.operate.kill import SessionId
 from wampha.cli.operate.largest_users import largest_user_lines
 from wampha.cli.operate.operator_login import OperatorLogin
 from wampha.cli.operate.status import format_duration, reading_response
+from wampha.cli.operate.strict_command import StrictCommand
 from wampha.cli.operate.table import table
 from wampha.cli.values import Printer, escaped, print_note, to_json
 
@@ -108,7 +109,7 @@ def procedures(search: str, **options: Any) -> None:
     _show("procedures", search, ("PROCEDURE", "MATCH", "REALM", "POLICY", "CALLEES", "WHO"), _procedure_row, options)
 
 
-@click.command()
+@click.command(cls=StrictCommand)
 @click.argument("search", default="")
 @_options("uri", "size", "last")
 @click.option(

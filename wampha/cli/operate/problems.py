@@ -14,6 +14,7 @@ from wampha.cli.operate.admin import JSON_OPTION, StatusSource, node_options, st
 from wampha.cli.operate.admin_client import admin_request, fetch_list
 from wampha.cli.operate.operator_login import OperatorLogin, login_options
 from wampha.cli.operate.status import reading_response
+from wampha.cli.operate.strict_command import StrictCommand
 from wampha.cli.operate.table import table
 from wampha.cli.values import Printer, print_note, to_json
 
@@ -63,7 +64,7 @@ def _local_time(at_ms: int) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(at_ms / 1000))
 
 
-@click.command()
+@click.command(cls=StrictCommand)
 @click.argument("node")
 @node_options
 def forget(node: str, where: str | Path, login: OperatorLogin) -> None:

@@ -22,6 +22,8 @@ ALL = "/jobs/delete?realm=shop&queue=mail&jobs=all"
         (["--delete", "all", "--session", ""], 0, [f"{ALL}&session="]),
         (["--delete", "all", "--publisher", "bob", "--session", "7"], 2, []),
         (["--delete", "7", "--publisher", "bob"], 2, []),
+        (["--delete", "all", "--realm", ""], 2, []),
+        (["--delete", "7", "--delete", "all"], 2, []),
         (["--delete", "all"], 0, [ALL]),
     ],
 )

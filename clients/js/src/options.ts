@@ -8,14 +8,15 @@ const RECEIVER_LIST = /^(el+[ie]g|exclud(?!e_?me$))/i; // also a misspelt one
 /**
  * Return the usable options, and warn of those that are unknown or have another type.
  * Throws a TypeError instead for a publication's receiver list, because ignoring it would expose the event.
+ * With `isStrict`, it throws for any such option.
  */
-export function readOptions<T extends object>(options: T, types: Record<string, Type>, host: Pick<Host, "warn">): T {
+export function readOptions<T extends object>(options: T, types: Record<string, Type>, host: Pick<Host, "warn">, isStrict = false): T {
   const [given, usable]: Kwargs[] = [Object(options), {}];
   const reject = (name: string, problem: string) => {
-    if (types.eligible && RECEIVER_LIST.test(name)) throw new TypeError(problem);
+    if (isStrict || (types.eligible && RECEIVER_LIST.test(name))) throw new TypeError(problem);
     host.warn(`${problem} The client ignores it.`);
   };
-  if (typeof options !== "object") host.warn("The options must be an object. The client ignores them.");
+  if (typeof options !== "object") reject("", "The argument `options` must be an object.");
   else {
     const unknown = Object.keys(given).filter((name) => !Object.hasOwn(types, name) && given[name] !== undefined);
     for (const name of unknown) reject(name, `\`${name}\` is no option here. Use ${Object.keys(types).join(", ")}.`);

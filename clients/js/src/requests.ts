@@ -19,6 +19,7 @@ const DROPPED = 0; // in place of a volatile publication's id
 const REPEAT_PAUSE_S = 0.5;
 const DELAY_MAX_S = 366 * 86_400;
 const OTHER_LOGIN = "The session ended before its node took the request, which was not meant for the next login.";
+const ROUTER_PROCEDURE = /^wamp(ha)?\./; // an ignored option may be meant to limit a deletion
 const STREAM_OPTIONS = { kwargs: "any", meta: "object", signal: "signal", timeoutS: "number" } as const;
 const CALL_OPTIONS = { ...STREAM_OPTIONS, repeatable: "boolean" } as const;
 const PUBLISH_OPTIONS = {
@@ -103,13 +104,13 @@ export class Requests {
   }
 
   call(uri: string, args: Args, given: CallOptions): Promise<any> {
-    const options = readOptions(given, CALL_OPTIONS, this.#host);
+    const options = readOptions(given, CALL_OPTIONS, this.#host, ROUTER_PROCEDURE.test(uri));
     return this.#add(args, options, { uri, repeatable: options.repeatable });
   }
 
   /** Yield a call's progressive results, and its final result if that has a value. */
   async *stream(uri: string, args: Args, given: StreamOptions): AsyncGenerator<any, void> {
-    const options = readOptions(given, STREAM_OPTIONS, this.#host);
+    const options = readOptions(given, STREAM_OPTIONS, this.#host, ROUTER_PROCEDURE.test(uri));
     const parts: [value: unknown, size: number][] = [];
     const hasNews = new Flag();
     let [unread, isDone] = [0, false];

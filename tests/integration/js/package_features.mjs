@@ -69,6 +69,11 @@ const checks = {
   async "errors for bad options and values"(ann) {
     const options = [{ eligible_authid: ["ann"] }, { elligible: [1] }, { eligibleAuthid: "ann" }, { eligible: null }, { exclude: ["1"] }, { key: 1 }];
     for (const each of options) await assert.rejects(ann.publish("js.bad", [], each), TypeError);
+    for (const procedure of ["wampha.history.clear", "wamp.session.kill_all"]) {
+      await assert.rejects(ann.call(procedure, ["js.bad"], { weeks: 4 }), { name: "TypeError", message: /`weeks` is no option here. Use .*kwargs/ });
+      await assert.rejects(ann.stream(procedure, ["js.bad"], { weeks: 4 }).next(), TypeError);
+      for (const each of [{ kwargs: "weeks" }, 4]) await assert.rejects(ann.call(procedure, ["js.bad"], each), TypeError);
+    }
     const warnings = [];
     console.warn = (message) => warnings.push(message);
     const values = [NaN, Infinity, new Map(), new Set(), new Blob([]), new Float32Array(1), new Date(NaN), new Error(), () => {}];

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from wampha.limits import KIB, Limits
+from wampha.limits import CLUSTER_EVENT_BYTES, KIB, STANDALONE_EVENT_BYTES, Limits
 
 FIELDS: Final = ("traceparent", "tracestate", "baggage")
 OPTIONS: Final = frozenset(f"_{name}" for name in FIELDS)
@@ -74,7 +74,8 @@ def trace_id_of(options: Mapping[str, Any]) -> str:
 
 def room_beside(size: int, limits: Limits) -> int:
     """Return the bytes that a context may add to a message of `size` bytes, so that it exceeds no further limit."""
-    sizes_max = (limits.kept_event_bytes_max, limits.standalone_event_bytes_max, limits.message_bytes_max)
+    stated = limits.kept_event_bytes_max
+    sizes_max = (stated or CLUSTER_EVENT_BYTES, stated or STANDALONE_EVENT_BYTES, limits.message_bytes_max)
     return min((size_max - size - _MARGIN_BYTES for size_max in sizes_max if size_max >= size), default=0)
 
 

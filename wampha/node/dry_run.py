@@ -190,7 +190,7 @@ class DryRun:
             planned = future.of(realm)
             may_shrink = bool(stores.unknown) or planned.histories_by_file != stores.of(realm).histories_by_file
             if archive is not None and may_shrink:
-                yield from count_deletions(archive, planned, ledger.time)
+                yield from count_deletions(archive, future, realm, ledger.time)
             yield 0
 
 

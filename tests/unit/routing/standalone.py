@@ -53,7 +53,7 @@ class Alone:
                 limits=limits_with(acknowledge_on_disk=False, **limits),
                 counters=self.counters,
                 node=FakeLocalNode(),
-                stores=Stores(),
+                stores=Stores(is_standalone=True),
                 standalone=True,
             ),
             realms=[rules_with("realm1", {"user": Permissions([ALL])}, histories=histories)],

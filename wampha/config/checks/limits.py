@@ -11,7 +11,7 @@ from pydantic import BaseModel, ValidationError
 from wampha.config.checks.selection import EACH, Problem, of_realms, select
 from wampha.config.node import Drain
 from wampha.config.yaml_document import Document
-from wampha.limits import KIB, Limits
+from wampha.limits import CLUSTER_EVENT_BYTES_MAX, KIB, Limits
 
 DRAIN_END_S: Final = 5.0  # to leave the cluster, close connections and flush links
 _BURST_S: Final = 2  # an inherited burst gets a warning if it holds more than this many seconds of messages
@@ -50,6 +50,17 @@ def check_limits(data: Any) -> Iterator[Problem]:
         )
     if link_queue < 2 * frame:  # senders pause at a quarter; one more frame and unpaused traffic must fit
         yield ("limits", "link_queue_bytes_max"), f"should be at least twice link_frame_bytes_max ({2 * frame})"
+    stored_event = _valid(data, Limits, "limits", "kept_event_bytes_max")
+    if stored_event is not None and stored_event > CLUSTER_EVENT_BYTES_MAX and _has_several_processes(data):
+        yield (
+            ("limits", "kept_event_bytes_max"),
+            f"should be at most {CLUSTER_EVENT_BYTES_MAX} in a cluster, or with several router processes",
+        )
+
+
+def _has_several_processes(data: Any) -> bool:
+    has_cluster = any(section is not None for _, section in select(data, "cluster"))
+    return has_cluster or any(str(workers) != "1" for _, workers in select(data, "node", "workers"))
 
 
 def warn_of_bursts(document: Document) -> Iterator[Problem]:

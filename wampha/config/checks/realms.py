@@ -6,13 +6,11 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from wampha.config.checks.selection import EACH, Problem, of_realms, select, string, strings
-from wampha.config.realms import HistorySettings
 from wampha.config.section import parse_stars
 from wampha.config.yaml_document import Document, PathInFile
 from wampha.limits import MIB
 
 HISTORIES_BYTES_MAX: Final = 1024 * MIB  # per realm; every node keeps them in memory
-_HISTORY_BYTES: Final[int] = HistorySettings.model_fields["bytes_max"].default
 
 _GRANT: Final = "permissions, as in: permissions: [{uri: 'com.example.*', allow: {call: true, subscribe: true}}]"
 
@@ -73,7 +71,7 @@ def check_procedures(data: Any) -> Iterator[Problem]:
 
 
 def check_histories(data: Any) -> Iterator[Problem]:
-    """Reject a realm's event histories if two have the same pattern, or their `bytes_max` total over 1 GiB."""
+    """Reject a realm's event histories if two have the same pattern, or the stated `bytes_max` total over 1 GiB."""
     for realm, _ in of_realms(data, "history"):
         seen = set()
         room = HISTORIES_BYTES_MAX
@@ -85,7 +83,7 @@ def check_histories(data: Any) -> Iterator[Problem]:
                 yield (*path, "uri"), f'the realm has a history of "{pattern[1]}" already'
             seen.add(pattern)
             fits = room >= 0
-            _, bytes_max = next(select(data, *path, "bytes_max"), ((), _HISTORY_BYTES))
+            _, bytes_max = next(select(data, *path, "bytes_max"), ((), 0))
             room -= bytes_max if type(bytes_max) is int and bytes_max > 0 else 0
             if fits and room < 0:
                 yield (

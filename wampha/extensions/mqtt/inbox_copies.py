@@ -134,7 +134,7 @@ def _event_of(copy: Copy, session: MqttSession, role: str | None) -> KeptEvent:
         count=decoded.payload.count,
         data=decoded.payload.data,
     )
-    if weight(event) > min(host.router.stores.limits.kept_event_bytes_max, WHOLE_EVENT_BYTES):
+    if weight(event) > min(host.router.stores.event_bytes_max, WHOLE_EVENT_BYTES):
         raise StaysInMemory(_TOO_LARGE)
     return event
 

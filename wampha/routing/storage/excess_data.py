@@ -11,7 +11,7 @@ from wampha.base.problems import PROBLEMS_MAX, Problem
 from wampha.names.workers import node_of
 from wampha.routing.ports import Ports
 from wampha.routing.runtime.work import Steps, Task
-from wampha.routing.storage.large_events import limited_bytes, limited_retained_bytes
+from wampha.routing.storage.large_events import limited_bytes
 from wampha.routing.storage_settings.store_settings import Pattern
 from wampha.state.commands import ExtendedHistorySpec
 from wampha.state.history import History
@@ -67,7 +67,7 @@ class ExcessData:
         effect = "the next event deletes the oldest ones"
         if len(history.events) > spec.events_max:
             return f"{len(history.events)} events, but its limit is {spec.events_max}, so {effect}"
-        size = limited_bytes(self._stores, history)
+        size = limited_bytes(self._stores, spec, history)
         if size > spec.bytes_max:
             return f"{size} bytes, but its bytes_max is {spec.bytes_max}, so {effect}"
         if spec.topic_events_max:
@@ -95,7 +95,7 @@ class ExcessData:
         if archive is None:
             return
         limits = self._stores.limits
-        size = limited_retained_bytes(self._stores, archive)
+        size = archive.retained_bytes - archive.large_bytes
         if len(archive.retained) > limits.retained_topics_max:
             excess = f"{len(archive.retained)} topics, but limits.retained_topics_max is {limits.retained_topics_max}"
         elif size > limits.retained_bytes_max:

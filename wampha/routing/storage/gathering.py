@@ -12,8 +12,6 @@ from typing import Final
 from wampha.base.clock import Cancellable
 from wampha.messages.model import Publish
 from wampha.routing.ports import Ports
-from wampha.routing.sessions.message_steps import weight_of
-from wampha.state.stored_event import LARGE_BYTES
 
 _ALONE: Final = 3  # publishers per event-loop iteration whose events are stored at once, which is cheaper for so few
 _GATHER_S: Final = 0.005  # the longest wait for further events
@@ -80,10 +78,7 @@ class BatchingDelay:
 def may_wait(publish: Publish) -> bool:
     """Return True if an event may share its log entry with those of other publishers.
 
-    Only an event that is stored at once gets PUBLISHED before its publisher gets the event. A large event must be in
-    the tables before the next one is prepared, because their limits depend on it (`large_events.py`).
+    Only an event that is stored at once gets PUBLISHED before its publisher gets the event.
     """
     options = publish.options
-    if options.get("exclude_me") is False and options.get("acknowledge") is True:
-        return False
-    return weight_of(publish.topic, options, publish.payload) < LARGE_BYTES // 2
+    return not (options.get("exclude_me") is False and options.get("acknowledge") is True)

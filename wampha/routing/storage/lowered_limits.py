@@ -35,7 +35,7 @@ def without_exceeded(stores: Stores, archive: Archive | None, spec: HistorySpec,
         return spec
     if len(history.events) > spec.events_max:
         spec = replace(spec, events_max=_NO_LIMIT)
-    if limited_bytes(stores, history) > spec.bytes_max:
+    if limited_bytes(stores, spec, history) > spec.bytes_max:
         spec = replace(spec, bytes_max=_NO_LIMIT)
     if isinstance(spec, ExtendedHistorySpec) and history.count_of(topic) > spec.topic_events_max:
         spec = replace(spec, topic_events_max=0)

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import partial
-from typing import Final
+from functools import reduce
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -23,6 +23,7 @@ from wampha.state.commands import (
     EventToStore,
     Expire,
     ExtendedEventToStore,
+    KeptEvent,
     Leave,
     Report,
     StoreBatch,
@@ -32,7 +33,7 @@ from wampha.state.event_table import EventTable
 from wampha.state.inbox_requests import AnyInboxRequest
 from wampha.state.retained_table import RetainedTable
 from wampha.state.session_updates import Bequeath, Claim
-from wampha.state.stored_event import StoredEvent, weight, weights
+from wampha.state.stored_event import LARGE_BYTES, StoredEvent, weight, weights
 from wampha.state.tables import Tables
 
 StoreRequest = EventToStore | Clear | Expire | AnyInboxRequest
@@ -44,7 +45,6 @@ class StoreResult(msgspec.Struct, frozen=True, gc=False):
     index: int  # of the log entry
     publication: int  # the event's id as stored, or 0 if it is the proposed one
     delivered: bool  # the event must not be forwarded, because all nodes deliver it from the log
-    lacks_room: bool = False  # the event was not retained
 
 
 OnStored = Callable[[StoreResult | None], None]  # gets None if the realm's store is full
@@ -53,6 +53,7 @@ OnStored = Callable[[StoreResult | None], None]  # gets None if the realm's stor
 class Condition(enum.Enum):
     ROOM = 1  # without room, the event is published but not retained
     NEW_KEY = 2  # the deletion is skipped if the next request repeats an event
+    OWN_LIMITS = 3  # the event is refused without room, as by the log, but its realm has two budgets
 
 
 class Write(msgspec.Struct):
@@ -85,13 +86,14 @@ def skip_repeated_deletions(batch: Sequence[Write], kept: EventTable) -> None:
     for place, write in enumerate(batch):
         request = write.request
         if isinstance(request, ExtendedEventToStore) and request.key:
-            is_known = (request.realm, request.key) in keys or _is_stored(request, kept)
+            is_known = (request.realm, request.key) in keys or is_stored(request, kept)
             if is_known and place and batch[place - 1].condition is Condition.NEW_KEY:
                 batch[place - 1].skip()
             keys.add((request.realm, request.key))
 
 
-def _is_stored(request: EventToStore, kept: EventTable) -> bool:
+def is_stored(request: EventToStore, kept: EventTable) -> bool:
+    """Return True if the request repeats the key of a stored event."""
     if not isinstance(request, ExtendedEventToStore) or (archive := kept.of(request.realm)) is None:
         return False
     return bool(first_with_key(archive, request))
@@ -137,29 +139,59 @@ def _may_be_retained_by(commands: Iterable[Command], tables: Tables) -> Iterator
 # ---- room
 
 
+class _Sizes(NamedTuple):
+    """The weights of some retained events, for each of the two budgets."""
+
+    small: int = 0
+    large: int = 0  # of the events above `LARGE_BYTES`
+
+    def plus(self, size: int) -> _Sizes:
+        if size > LARGE_BYTES:
+            return _Sizes(self.small, self.large + size)
+        return _Sizes(self.small + size, self.large)
+
+
+_EMPTY: Final = _Sizes()
+
+
 class _RetainedUsage:
     """A realm's retained topics and bytes, as they will be after the requests so far."""
 
     def __init__(self, table: RetainedTable, topics_max: int, bytes_max: int) -> None:
-        self._sizes: Final[dict[str, int]] = {}  # changed topic -> its bytes
+        self._sizes: Final[dict[str, _Sizes]] = {}  # changed topic -> its bytes
         self._table: Final = table
         self._topics_left = topics_max - len(table)
-        self._bytes_left = bytes_max - table.bytes
+        self._small_left = bytes_max - (table.bytes - table.large_bytes)
+        self._large_left = bytes_max - table.large_bytes
 
-    def size_of(self, topic: str) -> int:
-        size = self._sizes.get(topic)
-        return sum(weights(self._table.of(topic))) if size is None else size
+    def sizes_of(self, topic: str) -> _Sizes:
+        sizes = self._sizes.get(topic)
+        if sizes is None:
+            sizes = reduce(_Sizes.plus, weights(self._table.of(topic)), _EMPTY)
+        return sizes
 
-    def resize(self, topic: str, size: int, *, adds: bool = False) -> bool:
-        """Set a topic's bytes, or add to them. Return False, and change nothing, if that would exceed a limit."""
-        former = self.size_of(topic)
-        growth = size if adds else size - former
-        if growth > 0 and (growth > self._bytes_left or (not former and self._topics_left <= 0)):
+    def retain(self, event: KeptEvent) -> bool:
+        """Count an event. Return False, and change nothing, if it would exceed a limit."""
+        former = self.sizes_of(event.topic)
+        kept = former if event.lists else _EMPTY
+        sizes = kept.plus(weight(event))
+        if former == _EMPTY and self._topics_left <= 0:
             return False
-        self._sizes[topic] = former + growth
-        self._bytes_left -= growth
-        self._topics_left -= bool(former + growth) - bool(former)
+        if sizes.small - former.small > max(0, self._small_left) or sizes.large - former.large > max(
+            0, self._large_left
+        ):
+            return False
+        self._replace(event.topic, former, sizes)
         return True
+
+    def clear(self, topic: str) -> None:
+        self._replace(topic, self.sizes_of(topic), _EMPTY)
+
+    def _replace(self, topic: str, former: _Sizes, sizes: _Sizes) -> None:
+        self._sizes[topic] = sizes
+        self._small_left -= sizes.small - former.small
+        self._large_left -= sizes.large - former.large
+        self._topics_left -= (sizes != _EMPTY) - (former != _EMPTY)
 
 
 def fit(
@@ -178,27 +210,22 @@ def fit(
         if (room := rooms.get(request.realm)) is None:
             room = rooms[request.realm] = _RetainedUsage(_retained_in(kept, request.realm), topics_max, bytes_max)
         if isinstance(request, Clear) and request.match == EXACT:
-            room.resize(request.topic, 0)
-        elif isinstance(request, EventToStore) and request.retain and not _is_stored(request, kept):
+            room.clear(request.topic)
+        elif isinstance(request, EventToStore) and request.retain and not is_stored(request, kept):
             event = request.event
-            if room.resize(event.topic, weight(event), adds=bool(event.lists)):
+            if room.retain(event):
                 pass
             elif write.condition is Condition.ROOM:
                 unretained.append(request)
                 write.request = msgspec.structs.replace(request, retain=False)
-                write.callback = partial(_without_room, write.callback)
-                if room.size_of(event.topic) and not event.lists:
-                    room.resize(event.topic, 0)
+                if room.sizes_of(event.topic) != _EMPTY and not event.lists:
+                    room.clear(event.topic)
                     fitted.append(Write(Clear(request.realm, EXACT, event.topic), ignore, 0))
             else:
                 write.is_refused = True
                 write.skip()
         fitted.append(write)
     return fitted, unretained
-
-
-def _without_room(callback: OnStored, kept: StoreResult | None) -> None:
-    callback(kept and msgspec.structs.replace(kept, lacks_room=True))
 
 
 def _retained_in(kept: EventTable, realm: str) -> RetainedTable:

@@ -150,6 +150,19 @@ def test_a_far_receiver_gets_a_window_of_bytes() -> None:
     assert WINDOW_BYTES <= sum(len(piece.data) for piece in bench.taken(Piece)) < 1.1 * WINDOW_BYTES
 
 
+@pytest.mark.limit("_UNDER_WAY_BYTES_MAX")
+@pytest.mark.parametrize(("piece_bytes", "count"), [(1_600_000, 4), (15 << 20, 1)])
+def test_the_largest_events_travel_one_at_a_time(piece_bytes: int, count: int) -> None:
+    source = Pieces([])
+    source._left = [bytes(piece_bytes)] * 9
+    sender = SnapshotSender(bench := Bench(), lambda: Snapshot(source, ENDS, 9))
+    for first in (0, count):
+        for _ in range(3):
+            sender.send_pieces("b", first=0, term=1, commit=0, now=0.0)
+        assert [piece.number for piece in bench.taken(Piece)] == list(range(first, first + count))
+        sender.on_taken("b", 9, first + count, 0.0)
+
+
 def test_a_large_piece_is_not_repeated_while_a_slow_link_carries_it() -> None:
     source = Pieces([])
     source._left = [bytes(1_600_000)]

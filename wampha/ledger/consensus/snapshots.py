@@ -25,8 +25,9 @@ from wampha.ledger.frames import Answer, Entry, Piece, Taken
 from wampha.state.commands import UnsupportedError
 from wampha.system.logger import Logger
 
-UNDER_WAY_MAX: Final = 4  # pieces per receiver and event-loop iteration; so many may always be unacknowledged
-WINDOW_BYTES: Final = 3 << 19  # more may be, up to this size, which fits the smallest `link_queue_bytes_max`
+UNDER_WAY_MAX: Final = 4  # pieces per receiver and event-loop iteration; so many may be unacknowledged
+_UNDER_WAY_BYTES_MAX: Final = 6 << 20  # unless they have this size already, because one event can fill a link's frame
+WINDOW_BYTES: Final = 3 << 19  # more pieces may be, up to this size, which fits the smallest `link_queue_bytes_max`
 RESEND_S: Final = 1.0  # unacknowledged pieces are sent again after this time, plus the first one's time on a slow link
 _SLOW_BYTES_PER_S: Final = 1 << 18
 UNKNOWN_OUTCOME: Final = 7  # a result code of pysyncobj
@@ -161,7 +162,8 @@ class SnapshotSender:
             progress.sent = taken
             progress.progressed_at = now
         for number in range(progress.sent, progress.sent + UNDER_WAY_MAX):
-            is_full = number >= taken + UNDER_WAY_MAX and offsets[number] - offsets[taken] >= WINDOW_BYTES
+            window_bytes = _UNDER_WAY_BYTES_MAX if number < taken + UNDER_WAY_MAX else WINDOW_BYTES
+            is_full = offsets[number] - offsets[taken] >= window_bytes
             if is_full or (number and offsets[number] == offsets[number - 1]):  # only the final piece is empty
                 break
             data = snapshot.piece(number)

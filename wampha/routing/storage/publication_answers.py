@@ -16,6 +16,7 @@ from typing import Final
 
 from wampha.errors import NodeBehind, WampError
 from wampha.limits import KIB
+from wampha.messages.model import Published
 from wampha.routing import replies
 from wampha.routing.order.kinds import SYNC
 from wampha.routing.order.parts import OrderParts
@@ -55,7 +56,7 @@ class PublicationAnswers:
         publish = publication.publish
         if publish.options.get("acknowledge") is True and not publication.acknowledged:
             publication.acknowledged = True
-            publication.publisher.client.send(publication.answer(publish.request, publication.id))
+            publication.publisher.client.send(Published(publish.request, publication.id))
 
     def refuse(self, publication: Publication, error: WampError) -> None:
         """Refuse after the pending answers. A refusal can disconnect an MQTT client, which would repeat those."""

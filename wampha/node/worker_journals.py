@@ -11,32 +11,38 @@ from pathlib import Path
 
 from wampha.config.schema import Settings
 from wampha.ledger.disk.data_directory import DataDirectory
-from wampha.ledger.disk.forwarding_file import place_at_start
+from wampha.ledger.disk.forwarding_file import recover_moved_data
 from wampha.ledger.disk.merge import merge_journals
 from wampha.ledger.disk.voter_files import read_any_voter
 from wampha.names.workers import VOTERS, worker_directory, worker_name
+from wampha.node.lost_journal import refuse_lost_journal
 from wampha.system.directories import make_directory
 
 
 def worker_directories(data_dir: Path) -> list[Path]:
     """Return the directories in which a standalone node's further workers have voted."""
-    paths = {number: place_at_start(data_dir) / worker_directory(number) for number in range(2, VOTERS + 1)}
+    paths = {number: data_dir / worker_directory(number) for number in range(2, VOTERS + 1)}
     return [path for number, path in paths.items() if _standalone_node_of(path, number)]
 
 
 def prepare_journals(node: Settings, workers: int) -> None:
-    """Merge the journals of former workers, unless the same workers start again. Raises StartError."""
+    """Prepare `node.data_dir` before any worker opens it. Raises StartError.
+
+    Merge the journals of former workers, unless the same workers start again.
+    """
     if node.node.data_dir is None:
         return
     first = DataDirectory(Path(node.node.data_dir))
-    place = place_at_start(first.path)
+    recover_moved_data(first.path)
+    if node.cluster is None:
+        refuse_lost_journal(first.path)
     others = [DataDirectory(path) for path in worker_directories(first.path)]
     has_voting_workers = node.cluster is None and workers > 1
-    if others and not (has_voting_workers and _standalone_node_of(place, 1) == node.node.name):
+    if others and not (has_voting_workers and _standalone_node_of(first.path, 1) == node.node.name):
         merge_journals(first, others)
     if has_voting_workers:
         with suppress(OSError):  # worker 1 reports it
-            make_directory(place)  # another worker would create it as a parent, which is not private
+            make_directory(first.path)  # another worker would create it as a parent, which is not private
 
 
 def _standalone_node_of(directory: Path, number: int) -> str | None:

@@ -15,11 +15,10 @@ from click.testing import CliRunner
 
 from tests.support.machine import Machine, listener, pretended_machine
 from tests.unit.ledger.backups import backup_of, filled
-from tests.unit.ledger.storing import Process
+from tests.unit.ledger.storing import Process, move_as_former_release
 from wampha.cli import main
 from wampha.config.load import examine
 from wampha.errors import ConfigError
-from wampha.ledger.disk import forwarding_file
 from wampha.node.default_data_dir import check_default_data_dir, claim_default_directories
 
 
@@ -89,10 +88,10 @@ def test_data_beside_a_former_file_counts_too(machine: Machine) -> None:
 
 def test_a_moved_store_counts_too(machine: Machine) -> None:
     store = with_data(machine.file("1/c.yaml"))
-    forwarding_file.write(store, store.rename(machine.root / "moved"))
+    move_as_former_release(store, machine.root / "moved")
     assert offered(machine.file("2/c.yaml"))[0] == store
     (machine.root / "1").rename(machine.root / "3")
-    assert start(machine.root / "3/c.yaml") == store and not store.exists()
+    assert start(machine.root / "3/c.yaml") == store
 
 
 def test_the_store_of_the_last_start_is_offered(machine: Machine) -> None:

@@ -12,7 +12,15 @@ import pytest
 
 from tests.support.settings import settings_from
 from tests.unit.ledger.backups import filled
-from tests.unit.ledger.storing import GENERATION, Process, Voter, content, publications, retained
+from tests.unit.ledger.storing import (
+    GENERATION,
+    Process,
+    Voter,
+    content,
+    move_as_former_release,
+    publications,
+    retained,
+)
 from wampha.errors import StartError
 from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.journal_file import HEADS
@@ -58,6 +66,29 @@ def test_one_process_gets_the_newest_journal(tmp_path: Path, counts: tuple[int, 
     assert sorted(os.listdir(tmp_path)) == ["journal", "lock"]
     assert (tmp_path / "journal").read_bytes().startswith(HEADS[1])
     assert stored(tmp_path) == ([1, 2, 3], 1)
+
+
+@pytest.mark.parametrize("workers", [1, 2])
+def test_a_standalone_node_does_not_start_without_a_journal_that_it_could_not_write(
+    tmp_path: Path, workers: int
+) -> None:
+    (tmp_path / "journal.incomplete").touch()
+    with pytest.raises(StartError, match="has no journal, because the last run could not write one"):
+        prepare(tmp_path, workers)
+    prepare(tmp_path, workers, cluster=CLUSTER)  # a voter gets the data from the others
+    (tmp_path / "worker-3").mkdir()
+    (tmp_path / "worker-3/journal").touch()
+    prepare(tmp_path, workers)
+
+
+@pytest.mark.parametrize("workers", [1, 2])
+def test_the_moved_data_of_an_earlier_release_returns_before_any_worker_starts(tmp_path: Path, workers: int) -> None:
+    node = Process(tmp_path / "data")
+    node.keep(retained(1))
+    node.end()
+    move_as_former_release(tmp_path / "data", tmp_path / "moved")
+    prepare(tmp_path / "data", workers)
+    assert stored(tmp_path / "data")[0] == [1]
 
 
 def test_a_later_generation_beats_a_longer_journal(tmp_path: Path) -> None:

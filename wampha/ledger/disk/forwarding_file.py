@@ -1,24 +1,41 @@
-"""Let a node find its moved data directory after a crash (protocol rule 448). All functions block on the disk.
+"""Recover the data that release 0.14.0 or 0.15.0 had in a moved directory when it crashed (protocol rule 448).
 
-The *forwarding file* `NAME.wampha-moved` names its format and the new place. It lies beside the configured path, since
-anything at that path would obstruct an operator who moves the directory back, or who puts a link there.
+Those releases wrote the new place into the *forwarding file* `NAME.wampha-moved`, beside the configured path or above
+it. All functions block on the disk.
 """
 
 from __future__ import annotations
 
 import os
+import shutil
 import stat
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from wampha.errors import StartError
+from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.journal_file import FILE
+from wampha.ledger.disk.journal_load import opening
+from wampha.system.logger import Logger
 
 _SUFFIX: Final = ".wampha-moved"
 _HEAD: Final = b"wampha moved 1\n"
 _MARK: Final = ".wampha-forwarded"  # an empty file in the new place, without which no node follows to that place
 _LINE_BYTES: Final = 4096  # the longest path on Linux, and a newline
+_NEW: Final = f"{FILE}.new"  # a starting node removes it
+# The directory may also have the user's own files. The time of `lock` is that of the last run.
+_OTHER_FILES: Final = (f"{FILE}.*", "voter.json", "lineage.json", "restored", "*.voters", "decoy.key", "lock")
+_COPIED: Final = (
+    "node.data_dir: copied the stored data from the moved directory {place} to {path}; delete the moved one, because "
+    "it gets no later events"
+)
+_LEFT_BEHIND: Final = (
+    "node.data_dir: an earlier run stored its data in the moved directory {place}, but this run uses {path}, which may "
+    "lack that data. If you need it, stop the node, and set node.data_dir to the place where that directory is now"
+)
+_log: Final = Logger(namespace="wampha.ledger")
 
 
 class ForwardingFile(NamedTuple):
@@ -27,14 +44,24 @@ class ForwardingFile(NamedTuple):
     path: Path
     place: Path
 
-    def remove(self) -> None:
-        remove_mark(self.place)
-        with suppress(OSError):
-            self.path.unlink()
+
+def recover_moved_data(data_dir: Path) -> None:
+    """Copy the data that a forwarding file names to `data_dir`, and remove that file. Raises StartError."""
+    found = read(data_dir)
+    place = place_of_data(data_dir)
+    if place != data_dir:
+        _copy_directory(DataDirectory(place), DataDirectory(data_dir))
+        _log.warn(_COPIED, place=place, path=data_dir)
+    elif found and not os.path.exists(data_dir / _MARK):
+        _log.warn(_LEFT_BEHIND, place=found.place, path=data_dir)
+    _remove(data_dir / _MARK)  # a forgotten forwarding file must not lead a new node to this node's data
+    if found:
+        _remove(found.place / _MARK)
+        _remove(found.path)
 
 
-def place_at_start(data_dir: Path) -> Path:
-    """Return the directory that a node with this `node.data_dir` must use."""
+def place_of_data(data_dir: Path) -> Path:
+    """Return the directory that has the data of a node with this `node.data_dir`, before that node starts."""
     found = read(data_dir)
     if found and os.path.exists(found.place / _MARK) and not os.path.exists(data_dir / FILE):
         return found.place
@@ -53,25 +80,6 @@ def read(data_dir: Path) -> ForwardingFile | None:
     return None
 
 
-def write(data_dir: Path, place: Path) -> ForwardingFile | None:
-    """Write the file so that it survives a power failure. Return None if no directory accepts it."""
-    for path in _possible_paths(data_dir):
-        with suppress(OSError):
-            _create(path, _HEAD + os.fsencode(place) + b"\n")
-            _create(place / _MARK, b"")
-            return ForwardingFile(path, place)
-    return None
-
-
-def remove_mark(directory: Path) -> bool:
-    """Let no forwarding file lead to this directory any longer. Return True if one could."""
-    try:
-        (directory / _MARK).unlink()
-    except OSError:
-        return False
-    return True
-
-
 def _possible_paths(data_dir: Path) -> Iterator[Path]:
     """Yield the file's paths, the best first. The parent may be read-only, or may have moved too."""
     real = Path(os.path.realpath(data_dir))
@@ -86,22 +94,33 @@ def _is_trusted(path: Path) -> bool:
     return stat.S_ISREG(found.st_mode) and found.st_uid in (os.geteuid(), path.parent.stat().st_uid)
 
 
-def _create(path: Path, content: bytes) -> None:
-    """Create or replace the file. After a failure, such as a lack of file descriptors, an existing one stays whole."""
-    new = path.with_name(f"{path.name}.new")
-    new.unlink(missing_ok=True)
-    try:
-        with open(new, "xb", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
-            file.write(content)
-            file.flush()
-            os.fsync(file.fileno())
-        new.replace(path)
-    except OSError:  # a full disk would otherwise get an empty file at each possible path
-        new.unlink(missing_ok=True)
-        raise
-    with suppress(OSError):  # some file systems cannot sync a directory
-        directory = os.open(path.parent, os.O_RDONLY)
+def _copy_directory(source: DataDirectory, target: DataDirectory) -> None:
+    """Copy the journal last, so that the next start repeats an unfinished copy."""
+    with ExitStack() as locked:
+        for directory in (source, target):
+            with opening(directory):
+                locked.callback(directory.unlock)
         try:
-            os.fsync(directory)
-        finally:
-            os.close(directory)
+            for pattern in _OTHER_FILES:
+                for file in source.path.glob(pattern):
+                    _copy_file(file, target, file.name)
+            if source.exists(FILE):
+                _copy_file(source.path / FILE, target, _NEW)
+                target.rename(_NEW, FILE)
+            target.sync_names()
+        except OSError as error:
+            raise StartError(
+                f"node.data_dir: cannot copy the stored data from the moved directory {source.path} to {target.path}: "
+                f"{error.strerror}; free some space, or set node.data_dir to the moved directory"
+            ) from None
+
+
+def _copy_file(file: Path, target: DataDirectory, name: str) -> None:
+    shutil.copy2(file, target.path / name)
+    with target.open(name, "ab") as copy:
+        target.sync(copy)
+
+
+def _remove(file: Path) -> None:
+    with suppress(OSError):
+        file.unlink()

@@ -47,22 +47,22 @@ def merge_journals(first: DataDirectory, others: Sequence[DataDirectory]) -> Non
                 _delete(directory)
         except OSError as error:
             raise StartError(
-                f"node.data_dir: cannot merge the journals of the former workers in {first.place}: {error.strerror}; "
+                f"node.data_dir: cannot merge the journals of the former workers in {first.path}: {error.strerror}; "
                 "check the disk and its free space"
             ) from None
-    _log.info("merged the journals of the former workers into {path}", path=first.place / FILE)
+    _log.info("merged the journals of the former workers into {path}", path=first.path / FILE)
 
 
 def _write_newest(first: DataDirectory, others: Sequence[DataDirectory]) -> None:
     newest = _load(first)
     if newest.generation is None and newest.data.position > NO_DATA:
         return
-    place = first.place
+    place = first.path
     for directory in others:
         loaded = _load(directory)
         if _rank(loaded.data) > _rank(newest.data):
             newest = loaded
-            place = directory.place
+            place = directory.path
     newest.report(place / FILE)
     data = newest.data
     with first.open(_NEW, "wb") as file:
@@ -91,7 +91,7 @@ def _move_kept_journals(source: DataDirectory, target: DataDirectory) -> None:
     """Move the journals that only the operator may delete, so that the status still reports them."""
     for name in kept_journals(source):
         if name != FORMER:
-            (source.place / name).rename(target.place / free_name(target, f"{name}-{source.path.name}"))
+            (source.path / name).rename(target.path / free_name(target, f"{name}-{source.path.name}"))
     target.sync_names()
 
 
@@ -100,4 +100,4 @@ def _delete(directory: DataDirectory) -> None:
     for name in (FILE, _NEW, *_VOTER_FILES):
         directory.remove(name)
     if _OTHER_FILES.issuperset(directory.names()):
-        shutil.rmtree(directory.place)
+        shutil.rmtree(directory.path)

@@ -7,8 +7,8 @@ A journal only grows, and keeps events that the tables have dropped. A rewrite r
 * after `node.rewrite_after_changes` commands in a large store, so that the next start is faster;
 * after a deletion that must leave the disk, and after a failure. `journal.py` notices these two.
 
-A rewrite writes all stored data. To spare the disk, it follows the previous one only after a pause. The exceptions are
-the first kind, and the first attempt after a deployment has replaced the directory's parent (rule 447).
+A rewrite writes all stored data. To spare the disk, it follows the previous one only after a pause, except for the
+first kind.
 """
 
 from __future__ import annotations
@@ -38,7 +38,6 @@ class RewriteSchedule:
         self._writer: Final = writer
         self._changes_max: Final = changes_max
         self._allowed_at = 0.0  # before this time, only a file that is too long is rewritten
-        self._new_parent: tuple[int, int] | None = None  # the last one that got its extra attempt
         self._refresh_at = 0.0  # 0 until the first tick
         self._resting_since = 0.0  # the end of the last rewrite, or the first tick
 
@@ -73,16 +72,6 @@ class RewriteSchedule:
     def delay_next(self, now: float) -> None:
         """Let the disk rest after the rewrite that begins now."""
         self._allowed_at = now + (1 + self._writer.snapshot_bytes / _ERASED_BYTES_PER_S)
-
-    def take_extra_attempt(self, parent: tuple[int, int] | None) -> bool:
-        """Return True once for each new parent of the data directory, because the former one may soon be deleted.
-
-        That attempt starts no pause either, because the deployment may still copy the outdated journal over.
-        """
-        if parent == self._new_parent or not has_short_queue(self._writer):
-            return False
-        self._new_parent = parent
-        return True
 
     def delay_retry(self, now: float) -> None:
         self._allowed_at = now + RETRY_S

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import zlib
-from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from threading import RLock, Thread
@@ -46,13 +45,8 @@ class VoterListFile:
 
     _log = Logger(namespace="wampha.ledger")
 
-    def __init__(
-        self, directory: Path, node: str, cluster: str, *, load: bool = True, locate: Callable[[Path], Path] = Path
-    ) -> None:
-        """`locate` returns the present place of `directory`, which may have moved. Any thread may call it."""
-        self._directory: Final = directory
-        self._path = directory / f"{node}.voters"  # as of the last read or write
-        self._locate: Final = locate
+    def __init__(self, directory: Path, node: str, cluster: str, *, load: bool = True) -> None:
+        self._path: Final = directory / f"{node}.voters"
         self._cluster: Final = cluster
         self._lock: Final = RLock()  # guards the next two attributes, and `_latest`
         self._pending: bytes | None = None
@@ -83,12 +77,8 @@ class VoterListFile:
         if writer := self._writer:
             writer.join(_CLOSE_S)
 
-    def _follow_move(self) -> None:
-        self._path = self._locate(self._directory) / self._path.name
-
     def _read(self) -> VoterList | None:
         try:
-            self._follow_move()
             with self._path.open("rb") as file:
                 found = msgspec.json.decode(file.read(_BYTES_MAX).removeprefix(_HEAD), type=_Content)
             found.check()
@@ -121,7 +111,6 @@ class VoterListFile:
             return content
 
     def _replace(self, content: bytes) -> None:
-        self._follow_move()
         self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)  # an observer has no journal that creates it
         temporary = self._path.with_name(f"{self._path.name}.new")
         with open(temporary, "wb", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:

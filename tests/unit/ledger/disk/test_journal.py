@@ -408,7 +408,9 @@ def test_a_removed_or_changed_file_is_rewritten(tmp_path: Path, harm: str) -> No
         node.journal.ticked(0.0)
         node.settle()
         node.journal.ticked(1.0)
-    assert [line["log_level"] for line in logs] == [LogLevel.error, LogLevel.info]
+    assert [line["log_level"] for line in logs] == [LogLevel.error, LogLevel.error]
+    assert all(line["sentence"].endswith("changed its journal; restart this node") for line in logs)
+    assert "has written it again" in logs[1]["sentence"]
     node.end()
     later = Process(tmp_path)
     assert content(later.machine) == content(node.machine)

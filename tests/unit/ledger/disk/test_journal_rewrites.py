@@ -90,7 +90,8 @@ def test_a_disk_that_fills_during_a_rewrite_keeps_the_old_file(node: Node) -> No
     node.publish_until_paused()
     old, node.disk.full = node.disk.synced_content("journal"), True
     node.tick(10)
-    assert node.journal.failure == "No space left on device" and list(node.disk.files) == ["journal"]
+    assert node.journal.failure == "No space left on device"
+    assert list(node.disk.files) == ["journal", "journal.incomplete"]
     for _ in range(300):
         node.publish()
         node.tick(operations=9)

@@ -138,19 +138,18 @@ def test_a_clean_stop_ends_every_connection_and_leaves() -> None:
     assert node.clock.pending() == 0
 
 
-@pytest.mark.limit("standalone_event_bytes_max")  # as for kept_event_bytes_max
 @pytest.mark.parametrize(
     ("size", "limits", "is_kept"),
     [
         (1_000_000, {}, True),
         (1_000_000, {"retained_bytes_max": 1_500_000}, True),
-        (1_000_000, {"retained_bytes_max": 500_000}, False),
         (2000, {"kept_event_bytes_max": 1024}, False),
         (100_000, {"kept_event_bytes_max": 65536}, False),
         (200_000, {"kept_event_bytes_max": 131072}, False),
-        (200_000, {"kept_event_bytes_max": 131072, "standalone_event_bytes_max": 300_000}, True),
-        (100_000, {"standalone_event_bytes_max": 0}, False),
-        (4 * 1024 * 1024, {}, False),
+        (300_000, {"kept_event_bytes_max": 300_000}, True),
+        (320_000, {"kept_event_bytes_max": 300_000}, False),
+        (15 * 1024 * 1024, {}, True),
+        (15 * 1024 * 1024 + 16384, {}, False),
     ],
 )
 def test_large_events_are_delivered_and_retained_if_they_fit(size: int, limits: dict[str, int], is_kept: bool) -> None:
@@ -186,7 +185,7 @@ def test_large_and_small_retained_events_each_have_the_realm_s_bytes() -> None:
     assert retain("large.a", 120_000) is None
     assert [retain(f"small.{each}", 60_000) for each in "abcde"] == [None, None, None, None, full]
     assert [retain(f"large.{each}", 120_000) for each in "bca"] == [None, full, None]
-    assert retain("large.a", 5_000_000) == "wamp.error.payload_size_exceeded"
+    assert retain("large.a", 16_000_000) == "wamp.error.payload_size_exceeded"
     assert len(node.ledger.tables.kept.in_realm("realm1").retained) == 6
     assert (retain("large.a", 1), retain("large.c", 120_000)) == (None, None)
 

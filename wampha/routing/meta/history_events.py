@@ -21,12 +21,14 @@ from wampha.routing.meta.history_search import Search
 from wampha.routing.ports import Ports
 from wampha.routing.realms.realm import Realm
 from wampha.routing.rpc.meta_procedures import MetaCall
+from wampha.routing.sessions.wire_formats import sent_bytes_max
 from wampha.routing.storage.retention import details_of, payload_of
 from wampha.state.stored_event import FIRST, LAST, Order, StoredEvent, order_at
 from wampha.state.tables import Route
 
 GET_EVENTS: Final = "wamp.subscription.get_events"
 _CROSSBAR_LIMIT: Final = 10  # the default limit in Crossbar's format
+_ENVELOPE_BYTES: Final = 256  # of a RESULT without its events, also that of `wampha.history.resume`
 
 _TIMES: Final[Mapping[str, Callable[[float, float], bool]]] = {
     "from_time": operator.ge,
@@ -113,7 +115,7 @@ class HistoryApi:
         found, omitted = yield from search.choose(events, self._event_filter(call), limit)
         described = []
         for stored in found:
-            described.append(describe(search.route, stored, family, as_crossbar=as_crossbar))
+            described.append(describe(search.route, stored, call, as_crossbar=as_crossbar))
             yield
         args = [described] if as_crossbar else described
         if omitted:
@@ -177,11 +179,14 @@ def _instant(call: MetaCall, name: str) -> float:
         raise InvalidArgument(f"{GET_EVENTS}: {name} must be an RFC 3339 timestamp: {error}.") from None
 
 
-def describe(route: Route, stored: StoredEvent, family: Family, *, as_crossbar: bool = False) -> msgspec.Raw:
-    """Serialize one event of a result. Crossbar's clients expect `args` and `kwargs` even if they are empty."""
+def describe(route: Route, stored: StoredEvent, call: MetaCall, *, as_crossbar: bool = False) -> msgspec.Raw:
+    """Serialize one event of a result. Crossbar's clients expect `args` and `kwargs` even if they are empty.
+
+    If the caller cannot get the payload, the event says why. An error would keep it from reading the later events.
+    """
     event = stored.event
     details = details_of(stored.event)
-    in_cbor = family is Family.CBOR
+    family = call.payload.family
     if route.match != EXACT:
         details["topic"] = event.topic
     described: dict[str, Any] = {}
@@ -196,11 +201,20 @@ def describe(route: Route, stored: StoredEvent, family: Family, *, as_crossbar: 
     }
     try:
         payload = payload_of(event).readable(takes_binary=False)
-        elements = _cbor_items(payload) if in_cbor else _elements(payload)
-        described.update(zip(("args", "kwargs"), elements, strict=False))
+        elements = _cbor_items(payload) if family is Family.CBOR else _elements(payload)
     except Untranscodable as error:
         details["unreadable"] = str(error)
-    in_list = Payload.of_cbor([described]) if in_cbor else Payload.of([described])
+        return _serialized(described, family)
+    whole = _serialized(described | dict(zip(("args", "kwargs"), elements, strict=False)), family)
+    bytes_max = sent_bytes_max(call.caller.client)
+    if len(whole) + _ENVELOPE_BYTES <= bytes_max:
+        return whole
+    details["unreadable"] = f"the event has {len(whole)} bytes, and this client accepts at most {bytes_max}"
+    return _serialized(described, family)
+
+
+def _serialized(described: dict[str, Any], family: Family) -> msgspec.Raw:
+    in_list = Payload.of_cbor([described]) if family is Family.CBOR else Payload.of([described])
     return msgspec.Raw(_list_content(family, in_list.data_in(family)))
 
 

@@ -210,7 +210,7 @@ class ResumeApi:
             position = position_at(*omitted.order) - 1 if omitted else position
         described = []
         for stored in filter(_is_numbered, found):
-            described.append(describe(request.route, stored, call.payload.family))
+            described.append(describe(request.route, stored, call))
             yield
         self._ports.counters.add("history_resumes")
         self._ports.counters.add("history_resumes_missed", int(missed))

@@ -11,16 +11,9 @@ from typing import Final
 
 from wampha.messages.payload import Payload
 from wampha.messages.values import Family, Untranscodable
-from wampha.routing.ports import Client
 from wampha.state.stored_event import Order, StoredEvent
 
 STEP_BYTES: Final = 8192  # a few milliseconds for the slowest payloads
-
-
-def family_of(client: Client) -> Family | None:
-    """Return the format of a client's events, or None if they are queued unserialized."""
-    serializer = getattr(client.group, "serializer", None)
-    return None if serializer is None else serializer.family
 
 
 class ConvertedPayloads:

@@ -176,13 +176,13 @@ class FrameGroup:
 
     serializer: Serializer
     _framing: Callable[[bytes], bytes]
-    _bytes_max: int
+    bytes_max: int
 
     def frame(self, message: Any) -> bytes:
         """Serialize and frame a message. Raises TooLarge, or WamphaError if the serializer cannot represent it."""
         body = self.serializer.encode(message)
-        if len(body) > self._bytes_max:
-            raise TooLarge(f"the message has {len(body)} bytes, this client accepts at most {self._bytes_max}")
+        if len(body) > self.bytes_max:
+            raise TooLarge(f"the message has {len(body)} bytes, this client accepts at most {self.bytes_max}")
         return self._framing(body)
 
 

@@ -114,7 +114,7 @@ def test_a_node_that_leaves_in_the_same_batch_causes_no_up_event() -> None:
     watcher.subscribed(UP)
     watcher.subscribed(DOWN)
     late = type(node.incarnation)("late", 5)
-    node.log.append(Up(late, (), "x:1", "0"))
+    node.log.append(Up(late, (), "x:1", "0", VERSION))
     node.log.append(Leave(late))
     node.ledger.apply()
     assert [event.payload.args() for event in watcher.take()] == [["late"]]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
+from types import SimpleNamespace
 from typing import Any
 
 import cbor2
@@ -11,7 +12,7 @@ import pytest
 from tests.support.core import Cluster, Peer
 from tests.support.default_rules import rules_with
 from wampha.limits import Limits
-from wampha.messages.model import Error, Published, Result
+from wampha.messages.model import Error, Result
 from wampha.messages.payload import Payload
 from wampha.messages.values import Family
 from wampha.routing.meta.history_search import Search
@@ -299,10 +300,28 @@ def test_a_history_is_limited_in_bytes() -> None:
     assert len(place.events(place.subscribed())) == 2
 
 
-def test_an_oversized_event_is_acknowledged_and_enters_no_history(place: Place) -> None:
-    place.publisher.publish("com.log.auth", Payload.of(["x" * 70_000]), acknowledge=True)
-    assert isinstance(place.publisher.one(), Published)
-    assert place.cluster["a"].counters["events_too_large_to_keep"] == 1
+@pytest.mark.parametrize("size", [1_100_000, 2_200_000], ids=["above its bytes_max", "above the size limit"])
+def test_an_oversized_event_is_refused_unless_it_needs_no_acknowledgement(place: Place, size: int) -> None:
+    subscription = place.subscribed()
+    place.publisher.publish("com.log.auth", Payload.of(["x" * size]), acknowledge=True)
+    place.cluster.settle()
+    assert place.publisher.one().error == "wamp.error.payload_size_exceeded"
+    assert not place.asker.take()
+    place.publisher.publish("com.log.auth", Payload.of(["x" * size]))
+    place.cluster.settle()
+    assert len(place.asker.one().payload.args()[0]) == size
+    assert place.events(subscription) == []
+    assert place.cluster["a"].counters["events_too_large_to_keep"] == 2
+
+
+def test_a_caller_reads_past_an_event_that_it_cannot_receive(place: Place) -> None:
+    subscription = place.subscribed()
+    place.publish("x" * 90_000, "x" * 100_000, "small")
+    place.asker.take()
+    place.asker.client.group = SimpleNamespace(bytes_max=100_000)
+    fits, too_large, later = place.ask(subscription).payload.args()
+    assert (len(fits["args"][0]), later["args"]) == (90_000, ["small"])
+    assert "args" not in too_large and "accepts at most 100000" in too_large["details"]["unreadable"]
 
 
 @pytest.mark.limit("history_events_answered_max", "history_bytes_answered_max")  # the answer has `more: true`

@@ -504,9 +504,8 @@ def test_an_ordered_topic_refuses_what_it_cannot_number(place: Place) -> None:
     for options in ({"eligible": [1]}, {"exclude": [1]}, {"eligible": []}):
         assert "session ids" in place.publish(1, **options).payload.args()[0]
         assert type(place.publish(1, "log.1", **options)) is int
-    assert place.publish("x" * 70_000).error == "wamp.error.payload_size_exceeded"
-    assert type(place.publish("x" * 70_000, "log.1")) is int
-    place.publisher.publish("doc.1", Payload.of(["x" * 70_000]), retain=True)
+    assert place.publish("x" * 2_200_000).error == "wamp.error.payload_size_exceeded"
+    place.publisher.publish("doc.1", Payload.of(["x" * 2_200_000]), retain=True)
     place.cluster.settle()
     assert not place.client.take()
     assert type(place.publish(1, exclude=[])) is int

@@ -175,7 +175,6 @@ def test_clients_can_neither_see_nor_change_the_kind_of_a_name(devices: Devices)
 def test_the_procedure_needs_an_explicit_permission() -> None:
     devices = Devices(permissions=(ALL,))
     assert devices.ask(devices["a"].join(), CLAIM, "k") == NotAuthorized.uri
-    assert devices["a"].ledger.tables.newest == 3
 
 
 @pytest.mark.limit("KEY_BYTES_MAX")

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-import pytest
-
 from tests.support.core import Peer
 from tests.unit.routing.standalone import Alone
 from wampha.messages.model import Event, Published
@@ -89,9 +87,12 @@ def test_a_publisher_still_gets_published_before_its_own_event() -> None:
     assert crowd.delivered() == payloads(3, 4, *["own"] * 6)
 
 
-@pytest.mark.parametrize("sender", [0, 4])
-def test_a_large_event_is_stored_at_once_behind_the_gathered_ones(sender: int) -> None:
+def test_gathered_large_events_displace_only_as_many_older_ones_as_they_must() -> None:
     crowd = Crowd()
-    large = "x" * 70_000
-    crowd.publishers[sender].publish("stored", Payload.of([large]))
-    assert crowd.delivered() == payloads(3, 4, large)
+    sizes = (900_000, 70_000, 70_000, 70_000)
+    for publisher, size in zip(crowd.publishers, sizes, strict=False):
+        publisher.publish("stored", Payload.of(["x" * size]))
+    for _ in range(3):
+        crowd.iterate()
+    history = crowd.node.ledger.tables.kept.in_realm("realm1").history("exact", "stored")
+    assert [len(each.event.data) // 10_000 for each in history.events] == [0] * 5 + [7] * 3

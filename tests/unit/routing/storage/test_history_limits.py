@@ -36,11 +36,12 @@ def history_of(*events: KeptEvent) -> History:
     return history
 
 
-def deletions(settings: ExtendedHistorySpec, *events: KeptEvent) -> int:
+def deletions(settings: ExtendedHistorySpec, *events: KeptEvent, is_standalone: bool = True) -> int:
     archive = Archive()
     archive.histories["prefix", "a"] = history_of(*events)
-    stores: Any = SimpleNamespace(history_index=SimpleNamespace(get=lambda *_: settings), replacing=lambda _: ())
-    return sum(count_deletions(archive, stores, TIME))
+    in_effect = SimpleNamespace(history_index=SimpleNamespace(get=lambda *_: settings), replacing=lambda _: ())
+    stores: Any = SimpleNamespace(of=lambda _: in_effect, is_standalone=is_standalone, event_bytes_max=10**6)
+    return sum(count_deletions(archive, stores, "realm1", TIME))
 
 
 def test_a_history_without_extended_settings_has_no_cutoff() -> None:
@@ -93,6 +94,16 @@ def test_a_history_may_be_full_to_its_last_event_and_byte(count: int, deleted: i
 def test_only_a_large_event_has_its_own_budget(excess: int, deleted: int) -> None:
     large = event(size=LARGE_BYTES - weight(event(size=0)) + excess)
     assert deletions(keeping(size=weight(large)), event(), large) == deleted
+
+
+@pytest.mark.parametrize(("count", "alone", "in_cluster"), [(1, 0, 0), (4, 3, 0), (5, 4, 1), (6, 5, 2)])
+def test_large_events_beyond_their_room_take_the_oldest_small_one_only_in_a_cluster(
+    count: int, alone: int, in_cluster: int
+) -> None:
+    large = event(size=100_000)
+    events = (event(), *[large] * count)
+    assert deletions(keeping(size=weight(large)), *events) == alone
+    assert deletions(keeping(size=weight(large)), *events, is_standalone=False) == in_cluster
 
 
 @pytest.mark.parametrize(("limit", "deleted"), [(1, 2), (2, 1), (3, 0)])

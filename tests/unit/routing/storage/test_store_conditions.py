@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import Any
 
 import pytest
 
 from tests.support.core import Peer
-from tests.unit.routing.meta.keyed import STATUS, Devices, says, session_of, texts
+from tests.unit.routing.meta.keyed import STATUS, Devices, says, texts
 from wampha.base.problems import NOTES
 from wampha.limits import KIB, Limits
-from wampha.messages.model import Error, NotRetained, Options, Published
+from wampha.messages.model import Error, Options, Published
 from wampha.state import retained_table
 from wampha.state.commands import Clear, ExtendedHistorySpec, Lead, Outcome, StoreBatch, decode
 
@@ -20,12 +19,6 @@ DOCS = ExtendedHistorySpec("prefix", "dev.doc.", 100, 10**6, ordered=True)
 
 def expiring(seconds: Any = 1) -> dict[str, Any]:
     return {"retain": True, "_mqtt": {"message_expiry": seconds}}
-
-
-def mqtt_like(peer: Peer) -> Peer:
-    session = session_of(peer)
-    session.features = dataclasses.replace(session.features, publisher_retains_if_room=True)
-    return peer
 
 
 def topics(devices: Devices) -> list[str]:
@@ -201,17 +194,14 @@ def test_a_former_leader_deletes_nothing(is_lost: bool, monkeypatch: pytest.Monk
 # ---- a full store
 
 
-def test_events_without_room_keep_their_order_and_only_those_of_wamp_clients_are_refused() -> None:
+def test_events_without_room_keep_their_order_and_only_acknowledged_ones_are_refused() -> None:
     devices = Devices(limits=Limits(retained_topics_max=2))
-    watcher, device, backend = devices.watch("c"), mqtt_like(devices["b"].join()), devices["b"].join()
+    watcher, device, backend = devices.watch("c"), devices["b"].join(), devices["b"].join()
     for number, (peer, topic) in enumerate(zip([device, device, backend] * 3, "abcdaaebf", strict=True)):
-        says(peer, str(number), f"dev.{topic}", retain=True, acknowledge=True)
+        says(peer, str(number), f"dev.{topic}", retain=True, acknowledge=peer is backend)
     devices.run()
     assert (texts(watcher), topics(devices)) == (list("0134567"), ["dev.a", "dev.b"])
-    assert (answers(device), answers(backend)) == (
-        [Published, Published, NotRetained, Published, NotRetained, Published],
-        [Error, Published, Error],
-    )
+    assert answers(backend) == [Error, Published, Error]
     node = devices["b"]
     assert sorted(fields["topic"][-1] for kind, fields in node.audit if kind == "event_not_retained") == list("cdef")
     (problem,) = node.counters.problems.current()
@@ -220,7 +210,7 @@ def test_events_without_room_keep_their_order_and_only_those_of_wamp_clients_are
 
 def test_a_deletion_makes_room_for_the_next_event_of_its_batch() -> None:
     devices = Devices(limits=Limits(retained_topics_max=1))
-    device = mqtt_like(devices["b"].join())
+    device = devices["b"].join()
     says(device, "1", "dev.a", retain=True)
     says(device, "", "dev.a", retain=True, _clear=True)
     says(device, "2", "dev.b", retain=True)
@@ -230,7 +220,7 @@ def test_a_deletion_makes_room_for_the_next_event_of_its_batch() -> None:
 
 def test_two_nodes_that_take_the_last_place_at_once_lose_no_event() -> None:
     devices = Devices(limits=Limits(retained_topics_max=1))
-    watcher, peers = devices.watch("c"), {name: mqtt_like(devices[name].join()) for name in "ab"}
+    watcher, peers = devices.watch("c"), {name: devices[name].join() for name in "ab"}
     for topic in ("first", "second"):
         for name, peer in peers.items():
             says(peer, topic, f"dev.{topic}.{name}", retain=True)
@@ -242,7 +232,7 @@ def test_two_nodes_that_take_the_last_place_at_once_lose_no_event() -> None:
 def test_an_event_without_bytes_deletes_the_outdated_one_and_enters_its_ordered_history() -> None:
     devices = Devices(limits=Limits(retained_bytes_max=128 * KIB), histories=(DOCS,))
     devices.run()
-    watcher, device, large = devices.watch("c"), mqtt_like(devices["b"].join()), "x" * 50_000
+    watcher, device, large = devices.watch("c"), devices["b"].join(), "x" * 50_000
     sent = [("a", large), ("b", large), ("c", "outdated"), ("c", large), ("d", large), ("d", "small")]
     for topic, text in sent:
         says(device, text, f"dev.doc.{topic}", retain=True)
@@ -253,15 +243,14 @@ def test_an_event_without_bytes_deletes_the_outdated_one_and_enters_its_ordered_
 
 
 @pytest.mark.parametrize(("options", "left"), [({}, []), ({"eligible_authrole": ["user"]}, ["outdated"])])
-def test_a_large_event_without_room_is_delivered_by_a_standalone_node(options: Options, left: list[str]) -> None:
+def test_a_large_event_without_room_is_only_delivered(options: Options, left: list[str]) -> None:
     devices = Devices(limits=Limits(retained_bytes_max=128 * KIB))
-    watcher, device, large = devices.watch("a"), mqtt_like(devices["a"].join()), "x" * 200_000
-    devices["a"].router.session_manager.realm_of(session_of(device)).retention.standalone = True
+    watcher, device, large = devices.watch("a"), devices["a"].join(), "x" * 200_000
     says(device, "outdated", retain=True)
     devices.run()
-    says(device, large, retain=True, acknowledge=True, **options)
+    says(device, large, retain=True, **options)
     devices.run()
-    assert (texts(watcher), answers(device), devices.retained()) == (["outdated", large], [NotRetained], left)
+    assert (texts(watcher), devices.retained()) == (["outdated", large], left)
     assert devices["a"].counters["events_not_retained"] == 1
 
 

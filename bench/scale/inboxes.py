@@ -22,6 +22,7 @@ from tests.support.wampclient import PUBLISH
 from wampha.cli.exit_status import CommandFailed
 from wampha.cli.operate.admin_client import fetch_list
 from wampha.cli.operate.stored_delete import await_journals, request_deletion
+from wampha.extensions.mqtt.durable import first_state
 from wampha.ledger.disk.journal_file import END, HEADS, NUMBER_BYTES, PIECE, Frame, pack
 from wampha.state.commands import INBOXES_SINCE, VERSION
 from wampha.state.inbox_requests import Close, Filter, InboxLimits, Listen, Open, Save
@@ -41,7 +42,8 @@ def snapshot(count: int) -> list[bytes]:
         own, user = ("realm1", name, session), (name, "user", "verified", False)
         filters = (Filter(f"fleet..{name}.#", data=bytes(30)), Filter("all.cmd", data=bytes(16)))
         table.apply(Open("realm1", name, 0, session, user, 10**6, True, limits), InboxChanges())
-        for request in (Listen(*own, filters), Save(*own, 0, bytes(20)), Close(*own, int(time.time() * 1000))):
+        state = first_state(1, [], [], [], losses=0)
+        for request in (Listen(*own, filters), Save(*own, 0, state), Close(*own, int(time.time() * 1000))):
             table.apply(request, InboxChanges())
     return encode(tables)
 

@@ -236,6 +236,8 @@ class NodeStatus(TypedDict, total=False):
     slow_nodes: First[list[SlowNode]]  # only for the metrics
     slow_data_links: First[SlowDataLinks | None]  # only for the metrics
     disruptions: Annotated[list[TallyStatus], _joined]  # only between processes, because it names users
+    missed_sessions: Sum[int]  # offline MQTT sessions that have missed messages; the leader counts the durable ones
+    missed_clients: Annotated[list[str], _joined]  # a few of those; only between processes, because it names clients
     # only in the cluster's status
     delays: First[DelaysStatus]
     workers: First[int]

@@ -189,6 +189,11 @@ GAUGES: Final[tuple[Family, ...]] = (
         lambda now: _of_disruptions(now, "age_s"),
         ("kind",),
     ),
+    Family(
+        "wampha_mqtt_missed_sessions",
+        "offline MQTT sessions that have missed messages; only the leader counts the durable ones, so add up all nodes",
+        lambda now: now.status.get("missed_sessions"),
+    ),
     Family("wampha_uptime_seconds", "time since the node started", lambda now: now.status.get("uptime_s")),
     Family(
         "wampha_sessions",

@@ -68,7 +68,7 @@ class Listen(InboxRequest, frozen=True, gc=False, tag=8):
 class Save(InboxRequest, frozen=True, gc=False, tag=9):
     """Frees the events up to the serial `cursor`, stores the holder's state, and removes the receipts `released`.
 
-    The sweep reads the start of `state`; see `routing/inboxes/expiring.py`.
+    The sweep reads the start of `state`; see `expiring.py` and `missed.py` in `routing/inboxes`.
     """
 
     cursor: int

@@ -91,7 +91,7 @@ class Session:
             self.end()
             return
         self.held, self._receipts = held, set(held.receipts)
-        self._last, flight, epoch = msgspec.msgpack.decode(held.state) if held.state else (0, [], held.epoch)
+        epoch, self._last, flight = msgspec.msgpack.decode(held.state) if held.state else (held.epoch, 0, [])
         self.down.append(("connack", held.present))
         if epoch != held.epoch and self.wrong != "free-ids-not-released":  # a power failure may have lost some
             flight += [(0, free, 2, True) for free in range(1, IDS + 1) if all(free != each[1] for each in flight)]
@@ -173,7 +173,7 @@ class Session:
         self.held.free(cursor, self._last, kept)
         self.held.save(
             self._last if self.wrong == "cursor-past-unacknowledged" else cursor,
-            msgspec.msgpack.encode((self._last, flight, self.held.epoch)),
+            msgspec.msgpack.encode((self.held.epoch, self._last, flight)),
             released=released,
             finished={JOBS: finished} if finished else {},
             done=lambda: then() if self.held.is_held else self.end(),

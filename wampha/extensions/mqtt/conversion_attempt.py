@@ -26,6 +26,7 @@ from wampha.extensions.mqtt.session import MqttSession
 from wampha.extensions.mqtt.session_states import Offline
 from wampha.extensions.mqtt.topics import SHARE
 from wampha.extensions.mqtt.wire.packets import Filter
+from wampha.routing.inboxes.missed import MISSED
 from wampha.routing.inboxes.owned_inbox import OwnedInbox
 from wampha.state.commands import Incarnation
 
@@ -177,7 +178,9 @@ class Attempt:
         if not all(each.message.publication in following for each in self._untaken()):
             return False
         released = [*session.outgoing.released]
-        inbox.save(0, first_state(inbox.epoch, self._begun, released, session.subscriber.failed_filters()))
+        failed = session.subscriber.failed_filters()
+        losses = MISSED if session.has_missed else inbox.losses
+        inbox.save(0, first_state(inbox.epoch, self._begun, released, failed, losses=losses))
         self._is_open = False
         session.become_durable(inbox)
         return True

@@ -7,6 +7,7 @@ the log.
   and a power failure. Closing the inbox starts its expiry (rule 224).
 * In a full realm, the leader halves the largest queue of the user who takes the most memory. Dropping the realm's
   oldest events would let one flood push out the events of all users (rule 226).
+* The same search finds the offline sessions that have missed messages (rule 581).
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from typing import Final
 from weakref import WeakKeyDictionary
 
 from wampha.routing.inboxes.expiring import ExpiringEvents
+from wampha.routing.inboxes.missed import MissedMessages, has_missed
 from wampha.routing.ports import Ports
 from wampha.routing.runtime.work import Task
 from wampha.routing.storage.event_store_writer import EventStoreWriter
@@ -47,12 +49,14 @@ class Sweep:
         *,
         writer: EventStoreWriter,
         posting: Posting,
+        missed: MissedMessages,
         limits_for: Callable[[InboxTable], InboxLimits],
     ) -> None:
         self._expiring: Final = WeakKeyDictionary[InboxTable, ExpiringEvents]()
         self._closes_at: Final[dict[int, float]] = {}  # vanished holder -> the start of its grace period
         self._problems: Final = ports.counters.problems
         self._posting: Final = posting
+        self._missed: Final = missed
         self._limits_for: Final = limits_for
         self._stores: Final = ports.stores
         self._ledger: Final = ports.ledger
@@ -128,6 +132,7 @@ class Sweep:
     def _searching(self) -> _Search:
         if not self._ledger.grace_delay_s():
             self._closes_at.clear()
+        missed = defaultdict[str, list[str]](list)  # realm -> its closed inboxes that have missed messages
         for table in list(self._ledger.tables.kept.inboxes.values()):
             awaits_room = self._limits_for(table).bytes_max > table.limits.bytes_max
             if table.queue_bytes > table.queue_bytes_max and not awaits_room:
@@ -140,11 +145,14 @@ class Sweep:
                     yield Close(table.realm, inbox.name, inbox.holder, now_ms, 0)
                 elif self._is_abandoned(inbox):
                     yield Close(table.realm, inbox.name, inbox.holder, self._ledger.time.now_ms())
+                elif inbox.closed_ms and table.inboxes.get(inbox.name) is inbox and has_missed(table, inbox):
+                    missed[table.realm].append(inbox.name)
                 if not number % _STEP:
                     yield None
             if expired:
                 fields = {"inboxes": len(expired), "events": expired.total(), "most": dict(expired.most_common(5))}
                 self._audit.record("inboxes_expired", {"realm": table.realm, **fields})
+        self._missed.durable = missed
 
 
 def _filling(table: InboxTable, public_name: str) -> str:

@@ -23,7 +23,7 @@ each_queue = pytest.mark.parametrize("topic_filter", ["#", "$share/printers/cmd"
 
 
 def small_node(limit="kept_event_bytes_max"):
-    return durable(limits_with(**{"kept_event_bytes_max": 128 * KIB, "standalone_event_bytes_max": 0, limit: 64 * KIB}))
+    return durable(limits_with(**{"kept_event_bytes_max": 128 * KIB, limit: 64 * KIB}))
 
 
 def leave(node, topic_filter="cmd", name="laptop"):
@@ -71,12 +71,12 @@ def test_the_error_names_the_session_and_only_the_status_names_its_client(limit,
     (message,) = answer_to(node, LARGE).payload.args()
     (session,) = (inbox.holder for inbox in inboxes(node).values() if inbox.holder)
     assert f"session {session}:" in message
-    assert f"limits.{limit} (65536)" in message
+    assert f"65536 that limits.{limit} allows" in message
     assert "laptop" not in message
     share = largest_share(node.core.counters, "mqtt_messages_refused")
     assert (share.count, share.uri) == (1, "cmd")
     assert "laptop" in share.cause
-    assert f"limits.{limit} (65536)" in share.cause
+    assert f"65536 that limits.{limit} allows" in share.cause
 
 
 @pytest.mark.parametrize("text", [ONLY_WITH_ITS_TOPIC, LARGE], ids=len)
@@ -165,7 +165,7 @@ def test_a_full_queue_refuses_nobody():
     assert taken(node, returned(node, "laptop")) == texts[-3:]
 
 
-def test_a_message_that_was_not_retained_ends_its_exchange():
+def test_a_message_that_cannot_be_retained_is_not_queued_and_ends_its_exchange():
     node = durable(Limits(retained_topics_max=1))
     reader = subscriber(node, "b")
     node.connect().publish("a", "fills the store", 1, True)
@@ -173,4 +173,4 @@ def test_a_message_that_was_not_retained_ends_its_exchange():
         with node.connect("lamp", clean=False, session_expiry=60) as device:
             device.subscribe("b")
             assert device.publish("b", "on", 2, True) == 0x97
-        assert taken(node, reader) == ["on"]
+        assert taken(node, reader) == []

@@ -58,6 +58,9 @@ class Device:
     def report_dropped(self, count, cause):
         self.dropped += count
 
+    def note_missed(self):
+        pass
+
     def overflowed(self):
         self.has_ended = True
 

@@ -26,6 +26,8 @@ from wampha.state.commands import HistorySpec, InboxStoreBatch, UseInboxes, deco
 from wampha.state.inbox_requests import Filter, InboxLimits, Listen
 from wampha.state.inbox_table import Inbox, InboxChanges
 
+STATE = b"\x92\x01\x02"  # [1, 2] in MessagePack
+
 
 @pytest.fixture
 def fleet() -> Fleet:
@@ -61,9 +63,9 @@ def test_an_inbox_gets_each_matching_acknowledged_event_once_and_outlives_its_no
     assert (second.held.present, second.texts(), len(second.held.filters)) == (True, [1, 2], 3)
     (serial, event), (last, _) = second.held.read(0, 2)
     assert (details_of(event), second.held.last) == ({"_acknowledge": True}, last)
-    second.held.save(serial, b"state")
+    second.held.save(serial, STATE)
     fleet.run()
-    assert (second.texts(), second.held.state, second.held.epoch) == ([2], b"state", first.held.epoch)
+    assert (second.texts(), second.held.state, second.held.epoch) == ([2], STATE, first.held.epoch)
     assert fleet.open("a", "d7", clean=True).held.filters == ()
     assert fleet.queued() == {"d7": []} and not second.held.is_held
     closed: list[Holder] = []
@@ -78,7 +80,7 @@ def test_only_events_for_an_inbox_take_the_log_and_only_after_a_first_inbox(flee
     publisher = fleet["a"].join()
     post(publisher, 1, retain=True)
     fleet.run()
-    assert max(entry[0] for entry in fleet.log.entries) < 5
+    assert 5 not in {entry[0] for entry in fleet.log.entries}
     fleet.open("b", "d", "dev.cmd")
     assert [type(decode(entry)) for entry in fleet.log.entries if entry[0] == 5] == [
         UseInboxes,
@@ -151,7 +153,7 @@ def test_a_receipt_is_stored_with_its_event_and_only_for_the_holder(fleet: Fleet
     fleet.held.clear()
     second = fleet.open("b", "d")
     fleet["a"].ledger.queue.append(late)
-    first.held.save(0, b"stale", released=[7])
+    first.held.save(0, STATE, released=[7])
     fleet.run()
     assert (second.held.receipts, second.held.state, fleet.queued()["reader"]) == ((7,), b"", [7])
     assert not fleet.problems()
@@ -162,13 +164,13 @@ def test_a_node_that_skips_its_own_batch_by_a_snapshot_answers_and_notifies_once
     taken = live_copies(holder)
     fleet.run()
     post(publisher, 1, "dev.status", retain=True)
-    holder.held.save(0, b"state", done=lambda: saved.append(holder.held.state))
+    holder.held.save(0, STATE, done=lambda: saved.append(holder.held.state))
     fleet["b"].clock.advance(0)
     fleet.log.append(fleet["b"].ledger.forget()[0])
     fleet["a"].ledger.apply()
     fleet["b"].ledger.install(fleet["a"].ledger.machine, len(fleet.log.entries))
     fleet.run()
-    assert isinstance(publisher.one(), Published) and saved == [b"state"]
+    assert isinstance(publisher.one(), Published) and saved == [STATE]
     assert (holder.texts(), holder.changes, fleet.queued()) == ([1], 1, {"d": [1]})
     assert 1 not in taken and not fleet["b"].router.inboxes.queued
 
@@ -409,7 +411,8 @@ def test_a_full_inbox_drops_its_oldest_events_and_stays(wanted: Filter) -> None:
         post(publisher, number)
     fleet.run(1.1)
     assert max(fleet.queued().values()) == [7, 8, 9] and len(publisher.take()) == 10
-    assert fleet.total("inbox_events_dropped") == 7 and fleet.problems() == {"inbox_events_dropped", "queue_filling"}
+    assert fleet.total("inbox_events_dropped") == 7
+    assert fleet.problems() == {"inbox_events_dropped", "queue_filling", "mqtt_messages_missed"}
     assert sum(fields["events"] for kind, fields in fleet["a"].audit if kind == "inbox_events_dropped") == 7
     assert fleet.open("c", "d").held.present
 

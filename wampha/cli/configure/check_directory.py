@@ -14,6 +14,7 @@ from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.journal_file import FILE
 from wampha.ledger.disk.journal_load import read_format
 from wampha.ledger.disk.voter_files import VoterRecord, read_voter
+from wampha.node.lost_journal import refuse_lost_journal
 from wampha.node.worker_journals import worker_directories
 from wampha.system.directories import can_write
 
@@ -32,6 +33,8 @@ def check_directory(settings: Settings, config: Path) -> list[str]:
     if cluster and not worker_directories(directory.path):  # the node merges the journals of its former workers
         voter = VoterRecord(cluster.name, node.name)
     try:
+        if not cluster:
+            refuse_lost_journal(directory.path)
         _read(directory, voter)
     except StartError as error:
         if not _is_in_use(directory):

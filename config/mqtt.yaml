@@ -16,8 +16,3 @@ listeners:
   - endpoint: tcp:1883:interface=127.0.0.1
     protocols: [mqtt]
     auth: {anonymous: {role: guest}}
-
-limits:
-  # Each device usually has several retained messages.
-  retained_topics_max: 100000
-  retained_bytes_max: 67108864

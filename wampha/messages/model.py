@@ -126,13 +126,6 @@ class Published(Hot, frozen=True):
     publication: int
 
 
-class NotRetained(Published, frozen=True):
-    """The answer for an event that was delivered but not retained.
-
-    Only protocol clients get it (`publisher_retains_if_room`).
-    """
-
-
 class Subscribed(Hot, frozen=True):
     request: int
     subscription: int

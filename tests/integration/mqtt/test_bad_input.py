@@ -44,7 +44,7 @@ class Node(NodeProcess):
             "client_queue_bytes_max": 512 * KIB,
             "retained_topics_max": 1,
             "session_subscriptions_max": 300,
-            "standalone_event_bytes_max": 0,
+            "kept_event_bytes_max": 64 * KIB,
         }
         self.mark = self.rested = 0  # offsets in the log
 
@@ -151,12 +151,16 @@ def test_a_client_that_never_completes_connect_is_disconnected(node):
     ],
     ids=lambda value: value if isinstance(value, str) and len(value) < 30 else "",
 )
-def test_a_message_that_can_never_be_published_is_dropped(node, topic, payload, reason, cause):
-    for version, expected in ((5, reason), (4, 0)):
+def test_a_message_that_can_never_be_published_is_refused(node, topic, payload, reason, cause):
+    for version in (5, 4):
         with connect(node.port, version=version) as client:
             client.subscribe("#", "$SYS/#")
-            assert client.publish(topic, payload, 1, retain=True) == expected
-            assert client.pending() == []
+            client.send(mqtt.publish_packet(version, mqtt.Message(topic, payload, 1, retain=True, id=100)))
+            if version == 5:
+                assert client.reply(mqtt.PUBACK).reason == reason
+            elif reason == 0x87:
+                assert client.reply(mqtt.PUBACK).id == 100
+            assert client.pending() == []  # it fails if a further PUBACK comes first
         assert node.logged("mqtt_refused", cause, "5.0'" if version == 5 else "3.1.1'") == 1
 
 

@@ -55,7 +55,7 @@ def test_esphome_replaces_its_own_connection_after_a_reboot(port):
 def test_home_assistant_finds_the_devices_of_zigbee2mqtt(port):
     """With MQTT 5.0, Home Assistant drops a message that lacks the identifier of the subscription."""
     configs = {f"homeassistant/{COMPONENTS[each % 32]}/0x{each:016x}/state/config" for each in range(1500)}
-    devices = json.dumps([{"definition": "x" * 5000}] * 100).encode()  # a cluster would not retain this
+    devices = json.dumps([{"definition": "x" * 5000}] * 100).encode()
     will = Message("zigbee2mqtt/bridge/state", b'{"state":"offline"}', 1, retain=True)
     with connect(port, "mqttjs_1a2b3c4d", 4, will=will) as bridge, connect(port, "4fJ0mYh2Qw9XkT1bN7cR5z") as hub:
         bridge.publish("zigbee2mqtt/bridge/devices", devices, retain=True)

@@ -99,6 +99,23 @@ def test_a_device_and_a_wamp_backend_talk_over_each_transport(site, devices, nam
     assert device.message() == Received(f"answer/{name}/Living room", "5", 1)
 
 
+@pytest.mark.parametrize("qos", [1, 2])
+def test_later_messages_arrive_although_paho_repeats_an_oversized_one(site, devices, name, qos):
+    node = site.cluster["a"]
+    with connect(site.cluster["b"].port) as watcher:
+        watcher.subscribe(f"{name}/#")
+        device = devices.connect("paho", site.url("a"), 4, client_id=name, is_kept=True)
+        device.start("publish", topic=f"{name}/large", payload="x" * 2_100_000, qos=qos)
+        assert device.next("connected")  # the first copy closes the connection
+        device.publish(Received(f"{name}/next", "1", qos))
+        connect(node.port, name, 4, clean=False, username=USER, password=PASSWORD).close()  # makes it reconnect
+        assert device.next("connected")
+        device.publish(Received(f"{name}/next", "2", qos))
+        assert [watcher.message().payload for _ in range(2)] == [b"1", b"2"]
+        assert device.events["done"].empty()
+    eventually(lambda: node.log().count(f"topic='{name}/large'") == 2, START_S, "two repetitions", node.log)
+
+
 @each_library
 @pytest.mark.parametrize("way", ["tls", "ws-compression"])
 def test_a_burst_arrives_whole_and_in_order_with_each_qos(site, devices, name, library, version, way):

@@ -58,7 +58,7 @@ def site(deploy, tmp_path_factory):
             {**listener, "endpoint": f"tcp:{node.orphans}:interface=127.0.0.1", "auth": auth}
         )
         node.settings["plugins"] = [{"name": "rules", "module": "rules.wasm", "fuel": 1_000_000}]
-        node.settings["limits"] = {"standalone_event_bytes_max": 0, "authenticator_timeout_s": 2}
+        node.settings["limits"] = {"kept_event_bytes_max": 64 * KIB, "authenticator_timeout_s": 2}
 
     return deploy(configure, folder)
 
@@ -197,7 +197,7 @@ def start(site, javascript, library, version, cause):
 
 @pytest.mark.parametrize(("version", "qos"), [(4, 1), (4, 2), (5, 2)])
 @pytest.mark.parametrize("library", ["paho", "mqtt.js"])
-def test_a_library_gets_past_each_refusal(site, library, version, qos):
+def test_with_repeat_max_s_a_library_gets_past_each_refusal(site, library, version, qos):
     causes = dict(CAUSES)
     if library == "paho":
         del causes["wildcard"]  # it raises an error

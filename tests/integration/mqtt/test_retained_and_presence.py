@@ -39,15 +39,18 @@ def test_expired_messages_leave_all_nodes_and_make_room(site):
             sender.publish(topic, "", 1, True)
 
 
-def test_a_full_store_is_a_problem_and_stops_no_message(site):
+def test_a_full_store_is_a_problem_and_refuses_acknowledged_messages(site):
     with connect(site.a.port) as newer, connect(site.b.port, version=4) as older, connect(site.c.port) as watcher:
         for number in range(TOPICS_MAX):
             newer.publish(f"t/{number}", "x", 1, True)
         watcher.subscribe("t/live/#")
-        for sender in (newer, older):
-            for qos in (0, 1, 2):
-                assert sender.publish(f"t/live/{qos}", "live", qos, True) == (0x97 if qos and sender is newer else 0)
-            assert [watcher.message().topic for _ in range(3)] == ["t/live/0", "t/live/1", "t/live/2"]
+        assert [newer.publish(f"t/live/{qos}", "live", qos, True) for qos in (2, 1, 0)] == [0x97, 0x97, 0]
+        assert watcher.message().topic == "t/live/0"
+        older.publish("t/live/0", "live", 0, True)
+        assert watcher.message().topic == "t/live/0"
+        with pytest.raises(EOFError):
+            older.publish("t/live/1", "live", 1, True)
+        assert watcher.pending() == []
         assert len(stored(site.c)) == TOPICS_MAX
         eventually(lambda: "retained_events_full" in str(site.b.status()["problems"]), START_S, "a problem", site.log)
         for number in range(TOPICS_MAX):

@@ -131,17 +131,15 @@ def test_a_retained_will_precedes_the_next_connections_messages(nodes):
 
 
 @pytest.mark.parametrize("qos", [1, 2])
-def test_a_message_too_large_to_retain_is_delivered(nodes, qos):
-    topic, large = f"large/{qos}", b"x" * 70_000
+def test_a_cluster_retains_a_large_message(nodes, qos):
+    topic = f"large/{qos}"
     with connect(nodes[0].port) as new, connect(nodes[0].port, version=4) as old, connect(nodes[1].port) as watcher:
-        new.publish(topic, "outdated", 1, retain=True)
-        watcher.subscribe(topic, options=2)
-        assert watcher.message().payload == b"outdated"
-        for publisher in (new, old):
-            assert publisher.publish(topic, large, qos, retain=True) == (0x97 if publisher is new else 0)
-            assert watcher.message()[:3] == (topic, large, qos)
-        watcher.subscribe(topic)
-        assert watcher.pending() == []
+        for publisher, large in ((new, b"x" * 200_000), (old, b"y" * 200_000)):
+            assert publisher.publish(topic, large, qos, retain=True) == 0
+            watcher.subscribe(topic, options=2)
+            assert watcher.message()[:4] == (topic, large, qos, True)
+            watcher.unsubscribe(topic)
+        new.publish(topic, "", 1, retain=True)
 
 
 def test_a_kept_session_follows_its_client(nodes):

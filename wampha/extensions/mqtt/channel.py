@@ -19,6 +19,7 @@ from wampha.transport.output.outbox import ClientOutbox
 _PACKET_BYTES_MAX: Final = 2**28  # the most that a packet's length field can state
 _HEAD: Final = PUBLISH << 4
 _NO_TOPIC: Final = binary(b"")
+_OVERHEAD_BYTES_MAX: Final = 24  # of a PUBLISH: its header, lengths, identifier, alias, expiry and one subscription id
 
 
 class Channel:
@@ -40,6 +41,11 @@ class Channel:
         """Apply the limits in CONNECT. `aliases_max` is the listener's."""
         self._bytes_max = min(_PACKET_BYTES_MAX, properties.get("maximum_packet_size", _PACKET_BYTES_MAX))
         self._aliases_max = min(aliases_max, properties.get("topic_alias_maximum", 0))
+
+    @property
+    def stated_bytes_max(self) -> int:
+        """The client's Maximum Packet Size, or 0 if it has none."""
+        return 0 if self._bytes_max == _PACKET_BYTES_MAX else self._bytes_max
 
     @property
     def is_slow(self) -> bool:
@@ -116,6 +122,12 @@ class Channel:
             self._aliases = self._aliases or {}
             self._aliases[message.topic] = alias
         return True
+
+
+def packet_bytes_for(message: Message) -> int:
+    """Return a Maximum Packet Size that suffices for a message, whatever a client's options are."""
+    properties_bytes = len(message.properties) - message.context_bytes
+    return _OVERHEAD_BYTES_MAX + len(message.topic) + properties_bytes + len(message.payload or b"")
 
 
 def _format_of(version: int, *, is_framed: bool) -> int:

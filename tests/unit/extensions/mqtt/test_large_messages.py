@@ -6,6 +6,7 @@ import pytest
 
 from tests.support.default_rules import limits_with
 from tests.support.disruptions import disruption_counts, largest_share
+from tests.support.mqtt import Message, publish_packet
 from tests.unit.extensions.mqtt.durable import durable, inboxes, publish, returned, subscriber, successor, taken
 from wampha.limits import KIB, Limits
 from wampha.messages.model import Published
@@ -165,12 +166,29 @@ def test_a_full_queue_refuses_nobody():
     assert taken(node, returned(node, "laptop")) == texts[-3:]
 
 
-def test_a_message_that_cannot_be_retained_is_not_queued_and_ends_its_exchange():
+@pytest.mark.parametrize("qos", [1, 2])
+def test_a_full_retained_store_refuses_a_message_until_it_has_room(qos):
     node = durable(Limits(retained_topics_max=1))
     reader = subscriber(node, "b")
     node.connect().publish("a", "fills the store", 1, True)
     for _ in range(2):  # with the same identifier
-        with node.connect("lamp", clean=False, session_expiry=60) as device:
-            device.subscribe("b")
-            assert device.publish("b", "on", 2, True) == 0x97
-        assert taken(node, reader) == []
+        with node.connect("new", clean=False, session_expiry=60) as device:
+            assert device.publish("b", "on", qos, True) == 0x97
+        with node.connect("old", 4, clean=False) as device, pytest.raises(EOFError):
+            device.publish("b", "on", qos, True)
+    assert taken(node, reader) == []
+    node.connect().publish("a", "", 1, True)
+    node.connect("old", 4, clean=False).publish("b", "on", qos, True)
+    assert taken(node, reader) == taken(node, subscriber(node, "b", name="late")) == ["on"]
+
+
+@pytest.mark.parametrize("qos", [1, 2])
+def test_an_old_client_gets_no_answer_for_a_message_that_is_too_large_to_retain(qos):
+    node = small_node()
+    reader = passing_reader(node)
+    for _ in range(2):
+        with node.connect("old", 4, clean=False) as device:
+            device.send(publish_packet(4, Message("cmd", LARGE.encode(), qos, True, id=100)))
+            device.publish("cmd", "next", qos)
+        assert taken(node, reader) == ["next"]
+    assert "kept_event_bytes_max" in largest_share(node.core.counters, "mqtt_messages_unanswered").cause

@@ -87,12 +87,22 @@ def test_the_longest_uri_is_the_longest_topic_and_longer_properties_are_left_out
 
 
 @pytest.mark.limit("mqtt.kept_sessions_max")
-def test_sessions_in_memory_above_the_limit_end_with_their_connection():
-    node = MqttNode(options={"kept_sessions_max": 1, "durable_sessions": False})
-    for name in "ab":
-        node.connect(name, session_expiry=60).disconnect()
+@pytest.mark.parametrize("version", [4, 5])
+def test_a_session_in_memory_above_the_limit_is_refused(version):
+    node = MqttNode(options={"kept_sessions_max": 2, "durable_sessions": False})
+    kept = {"clean": False, "session_expiry": 60}
+    node.connect("offline", **kept).disconnect()
+    online = node.connect("online", **kept)
+    with node.client(version) as client:
+        client.send(connect_packet("further", version, **kept))
+        assert client.until_closed() == []
     assert "raise mqtt.kept_sessions_max" in node.audited("mqtt_refused")[-1]["cause"]
-    assert [node.connect(name, clean=False).connack.present for name in "ab"] == [True, False]
+    assert [each.kind for each in node.core.counters.problems.current()] == ["mqtt_sessions_full"]
+    node.connect("passing", version).disconnect()
+    online.disconnect()
+    assert [node.connect(name, **kept).connack.present for name in ("offline", "online")] == [True, True]
+    node.connect("online", session_expiry=60).disconnect(session_expiry=0)  # a clean start keeps its place
+    assert not node.connect("further", version, **kept).connack.present
 
 
 def test_a_slow_subscriber_skips_deleted_retained_messages_and_gets_live_ones_last():

@@ -94,7 +94,7 @@ def test_only_the_latest_refusals_are_remembered(monkeypatch):
     ],
     ids=["size", "topic", "alias", "property"],
 )
-def test_a_violation_closes_the_connection_and_its_repetition_is_dropped(message, reason, step, websocket):
+def test_a_violation_closes_the_connection_and_its_repetition_is_refused(message, reason, step, websocket):
     node, data = MqttNode(options={"packet_bytes_max": KIB}), publish_packet(5, message)
     for name in ("other", "device"):
         with node.connect(name, websocket=websocket) as client:
@@ -106,7 +106,7 @@ def test_a_violation_closes_the_connection_and_its_repetition_is_dropped(message
             client.send(data[at : at + step])
         assert client.message() == Message("next")
         assert [client._replies.pop() for _ in range(2)] == 2 * [Reply(PUBACK, 7, (0x83,))]
-    assert "now dropped" in node.audited("mqtt_refused")[-1]["cause"]
+    assert "has repeated the message" in node.audited("mqtt_refused")[-1]["cause"]
 
 
 @pytest.mark.limit("mqtt.filter_size")
@@ -149,23 +149,34 @@ def test_the_log_omits_the_text_of_a_payload_check(error):
     node = MqttNode(permissions=[replace(ALL, payload="wampha.x.check")])
     refusal = ProcedureResult(error=error, text="ann@example.com is no address")
     node.core.router.local_procedures.replace("wampha.x.", {"check": lambda _, answer: answer(refusal)})
-    node.connect(version=4, will=Message("a", b"x"))
+    node.connect(version=5, will=Message("a", b"x"), reason=0x99 if error.startswith("app") else 0x83)
     with node.connect(version=5) as client:
         assert client.publish("a", qos=1) != 0
-    assert [each["request"] for each in node.audited("mqtt_refused")] == ["will", "PUBLISH"]
+    assert [each["request"] for each in node.audited("mqtt_refused")] == ["will", "CONNECT", "PUBLISH"]
     assert "example.com" not in str(node.core.audit)
 
 
 def test_a_will_above_the_limit_is_a_lasting_refusal_and_a_full_realm_is_not():
     node, will = MqttNode(Limits(realm_testaments_max=1)), Message("a", bytes(17_000))
     node.connect(version=5, will=will, reason=0x83)
-    node.connect(version=4, will=will)
+    with node.client(4) as client:
+        client.send(connect_packet("", 4, will=will))
+        assert client.until_closed() == []  # MQTT 3.1.1 has no return code for it
     assert "testament_bytes_max" in node.audited("mqtt_refused")[-1]["cause"]
     node.connect(will=Message("a"))
     for version in (4, 5):
         with node.client(version) as client:
             client.send(connect_packet("", version, will=Message("a")))
             assert client.until_closed() == []  # MQTT.js would never reconnect after a CONNACK
+
+
+def test_only_a_permission_or_repeat_max_s_lets_an_old_client_connect_without_its_will():
+    forbidding = MqttNode(permissions=[replace(ALL, uri="open.", match="prefix")])
+    forbidding.connect(version=4, will=Message("closed/a"))
+    dropping = MqttNode(options={"repeat_max_s": 600})
+    dropping.connect(version=4, will=Message("a", bytes(17_000)))
+    for node in (forbidding, dropping):
+        assert [each["request"] for each in node.audited("mqtt_refused")] == ["will"]
 
 
 def test_there_are_no_shared_subscriptions_without_durable_sessions():

@@ -7,6 +7,7 @@ import pytest
 from tests.support.mqtt import Message
 from tests.support.mqtt_node import MqttNode
 from tests.unit.extensions.mqtt.durable import returned, subscriber
+from wampha.limits import KIB, Limits
 from wampha.messages.payload import Payload
 from wampha.routing.storage.retention import details_of
 
@@ -71,7 +72,9 @@ def test_user_properties_become_details_and_reach_other_devices_unchanged(node):
     assert retained_details(node, "cmd") == CONTEXT
 
 
-def test_a_message_that_just_fits_is_still_retained(node):
+@pytest.mark.parametrize("is_durable", [False, True])
+def test_a_message_that_just_fits_is_still_retained(is_durable):
+    node = MqttNode(Limits(kept_event_bytes_max=64 * KIB), {"durable_sessions": is_durable})
     given = [("traceparent", PARENT), ("baggage", "b=" + 4000 * "x")]
     assert node.connect().publish("big", 60_000 * "x", 1, retain=True, user=given) in (0, 0x10)
     assert retained_details(node, "big") == {}

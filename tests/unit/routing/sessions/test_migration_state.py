@@ -44,7 +44,6 @@ def test_every_message_type_that_can_be_queued_can_be_encoded() -> None:
     received = {model.Publish, model.Call, model.Yield, model.Subscribe, model.Unsubscribe, model.Register}
     received |= {model.Unregister, model.Cancel, model.InvalidPayload}
     of_connections = {model.Welcome, model.Abort, model.Goodbye, model.Challenge}
-    sent.remove(model.NotRetained)  # only for guests, which cannot resume
     assert {type(message) for message in MESSAGES} == sent - received - of_connections - {model.Hot}
 
 

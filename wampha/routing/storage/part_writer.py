@@ -15,9 +15,9 @@ from __future__ import annotations
 
 import math
 from collections import Counter, deque
-from collections.abc import Hashable
+from collections.abc import Hashable, Sequence
 from functools import partial
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol, TypeGuard
 
 from wampha.errors import NodeBehind
 from wampha.limits import KIB, MIB, WHOLE_EVENT_BYTES
@@ -26,8 +26,9 @@ from wampha.routing.ports import Ports
 from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.sessions.message_steps import weight_of
 from wampha.routing.storage.publication import Publication
+from wampha.routing.storage.store_conditions import StoreRequest, Write
 from wampha.state.commands import EventToStore, KeptEvent, Outcome, StoreBatch, StorePart
-from wampha.state.event_parts import content_of, without_content
+from wampha.state.event_parts import CONTENT_BYTES_MAX, content_of, without_content
 from wampha.state.stored_event import LARGE_BYTES, weight
 
 QUEUED_LARGE_BYTES_MAX: Final = 2 * MIB  # enough to keep the log busy; above this, their publishers wait
@@ -87,6 +88,7 @@ class PartWriter(Part):
         self._content = b""  # of the first queued event, once its parts have begun
         self._proposed: StorePart | None = None  # awaits its outcome
         self._size: Final = PartSize()
+        self._has_batch = False  # the pending batch is that of `written`
         self._is_stopped = False
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
@@ -178,14 +180,33 @@ class PartWriter(Part):
             self.is_full = False
             self._outbox.unblock(self._ledger.incarnation)
 
+    def begin_batch(self, batch: Sequence[Write]) -> None:
+        """Note if a cluster's next batch has the `written` event. Call this before a condition can refuse that event.
+
+        Refuse any other large event: a standalone node has admitted it, and no log entry could hold it.
+        """
+        for place, write in enumerate(batch):
+            if not needs_parts(write.request):
+                continue
+            if write.request.event is self.written:
+                self._has_batch = True
+                continue
+            write.is_refused = True
+            write.skip()
+            if place and batch[place - 1].joins_next:
+                batch[place - 1].skip()
+
     def without_written(self, batch: StoreBatch) -> StoreBatch:
-        """Return the batch without the content that the log has already. A large event shares no batch with another."""
-        has_written = any(isinstance(each, EventToStore) and each.event is self.written for each in batch.requests)
-        return without_content(batch) if has_written else batch
+        """Return the batch without the content that the log has already. A large event shares no batch with another.
+
+        The batch of a refused event changes too, because it must free the parts.
+        """
+        return without_content(batch) if self._has_batch else batch
 
     def on_batch_committed(self) -> None:
         """Begin the next event, because the batch of `written` has freed its parts."""
         self.written = None
+        self._has_batch = False
         self.advance()
 
     def ticked(self) -> None:
@@ -200,14 +221,20 @@ class PartWriter(Part):
         self._proposed = None
         self.is_full = False
         self.written = None
+        self._has_batch = False
 
     def stop(self) -> None:
         self._is_stopped = True
 
 
+def needs_parts(request: StoreRequest) -> TypeGuard[EventToStore]:
+    return isinstance(request, EventToStore) and weight(request.event) > WHOLE_EVENT_BYTES
+
+
 def _large_event_of(publication: Publication) -> KeptEvent | None:
+    """Return the event to write in parts. The log would refuse the parts of a standalone node's largest events."""
     request = publication.requests[-1]
-    if isinstance(request, EventToStore) and weight(request.event) > WHOLE_EVENT_BYTES:
+    if needs_parts(request) and weight(request.event) <= CONTENT_BYTES_MAX:
         return request.event
     return None
 

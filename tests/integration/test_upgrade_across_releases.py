@@ -1,5 +1,6 @@
 """Three nodes upgrade from the last release under load, and roll back. No publication fails, and none is lost.
 
+An upgraded node also stores events of 1.5 MB, which the last release would drop with the same file.
 Without `defaults`, that release has no data directories, and keeps MQTT sessions in one node's memory.
 """
 
@@ -25,9 +26,13 @@ from tests.support.wampclient import EVENT
 from wampha import __version__
 
 STORES: Final = {
-    "history": [{"uri": "news", "ordered": True, "limit": 100_000}],
-    "queues": [{"name": "work", "uri": "jobs", "call": "work"}],
+    "history": [{"uri": "news", "ordered": True, "limit": 100_000}, {"uri": "reports.*"}],
+    "queues": [
+        {"name": "work", "uri": "jobs", "call": "work"},
+        {"name": "print", "uri": "reports.*", "call": "print"},
+    ],
 }
+REPORT_BYTES: Final = 1_500_000
 PAUSE_S: Final = 0.05  # between two numbers
 LONG_S: Final = 8.0  # for one number: longer than an election, and shorter than a wait for missing disks
 
@@ -37,6 +42,7 @@ class Load:
 
     def __init__(self, cluster: Cluster) -> None:
         self.count = 0  # of the acknowledged numbers
+        self.reports: Final[list[str]] = []  # the acknowledged large events
         self._nodes: Final = list(cluster)
         self._lock: Final = threading.Lock()  # held while a number is under way
         self._stopping: Final = threading.Event()
@@ -66,6 +72,14 @@ class Load:
         if self._task.done():
             self._task.result()
 
+    def publish_report(self, node: NodeProcess) -> None:
+        """Publish a large event for a history, a job queue, a retained topic and an offline device."""
+        number = len(self.reports)
+        report = str(number) * REPORT_BYTES
+        with node.session() as session:
+            session.publish(f"reports.{number}", [report], retain=True)
+        self.reports.append(report)
+
     def _run(self) -> None:
         while not self._stopping.wait(PAUSE_S):
             with self._lock:
@@ -87,6 +101,8 @@ def replace_all(cluster: Cluster, load: Load, code: Path | None, version: str) -
     with load.running():
         for node in cluster:
             load.pass_each_node()
+            if code is not None:  # this node is still upgraded, and the earlier ones are rolled back
+                load.publish_report(node)
             with load.without(node):
                 stop(node)
                 load.pass_each_node()
@@ -94,6 +110,8 @@ def replace_all(cluster: Cluster, load: Load, code: Path | None, version: str) -
                 wait_until_ready(node.launch())
             with node.session() as session:
                 assert session.welcome["agent"] == f"wampha-{version}"
+            if code is None:
+                load.publish_report(node)
         load.pass_each_node()
 
 
@@ -120,6 +138,25 @@ def check_stored(node: NodeProcess, count: int) -> None:
         assert not device.pending()
 
 
+def check_reports(node: NodeProcess, reports: list[str], *, has_device: bool) -> None:
+    found: dict[str, list[str]] = {}  # store -> its payloads
+    with node.session() as session:
+        subscription = session.subscribe("reports.", match="prefix", get_retained=True)
+        found["retained"] = [session.next(EVENT)[4][0] for _ in reports]
+        pages = (
+            session.call("wamp.subscription.get_events", [subscription], {"topic": f"reports.{number}"})
+            for number in range(len(reports))
+        )
+        found["history"] = [event["args"][0] for page in pages for event in page[0]]
+    with node.session() as worker:
+        worker.register("print")
+        found["jobs"] = sorted(worker.answer_invocation([], timeout_s=START_S)[4][1] for _ in reports)
+    if has_device:
+        with connect(node.port, "printer", **KEPT) as device:
+            found["device"] = [device.message().payload.decode() for _ in reports]
+    assert [store for store, payloads in found.items() if payloads != reports] == []
+
+
 @pytest.mark.parametrize("has_key", [True, False], ids=["with defaults", "without defaults"])
 def test_an_upgrade_and_a_rollback_need_no_step_and_lose_nothing(tmp_path: Path, has_key: bool) -> None:
     release = unpacked(LAST, tmp_path / "release")
@@ -130,6 +167,8 @@ def test_an_upgrade_and_a_rollback_need_no_step_and_lose_nothing(tmp_path: Path,
         use_code(cluster, release)
         wait_until_ready(*[node.launch() for node in cluster])
         sleeper(cluster["a"], "device", "cmd")  # it stays offline until the end
+        if has_key:  # a session in memory with large messages would never reach the disks
+            sleeper(cluster["a"], "printer", "reports/#")
         load = Load(cluster)
 
         replace_all(cluster, load, None, __version__)
@@ -142,3 +181,4 @@ def test_an_upgrade_and_a_rollback_need_no_step_and_lose_nothing(tmp_path: Path,
         replace_all(cluster, load, release, reported_version(LAST))
         agree(cluster)
         check_stored(cluster["b"], load.count)
+        check_reports(cluster["b"], load.reports, has_device=has_key)

@@ -215,6 +215,10 @@ class Client:
         del self._unread[:size]
         return taken
 
+    def has_input(self) -> bool:
+        """Return True if bytes are waiting. Only for a simulated connection."""
+        return bool(self._unread or self.socket.unread)
+
     def next(self) -> Message | Reply:
         """Read the next packet. Raises EOFError or TimeoutError."""
         head, length = self.read(1)[0], self.read(1)

@@ -49,7 +49,7 @@ class Socket:
         self.connector: Connector | None = None
         self._dirty = dirty  # the sockets that the process flushes at the end of its iteration
         self._is_dirty = False
-        self._out: deque[bytes] = deque()
+        self._out: deque[bytes | memoryview] = deque()
         self._out_bytes = 0
         self._in: deque[bytes] = deque()
         self._in_fin = self._in_rst = False
@@ -132,12 +132,12 @@ class Socket:
         while out and room > 0:
             piece = out.popleft()
             if len(piece) > room:
-                out.appendleft(piece[room:])
+                out.appendleft(memoryview(piece)[room:])  # a copy for each window would be slow for large messages
                 piece = piece[:room]
             room -= len(piece)
             self.used += len(piece)
             self._out_bytes -= len(piece)
-            self.network.segment(self, "data", piece)
+            self.network.segment(self, "data", bytes(piece))
         if out and not self._probing:
             self._probing = True
             self.network.timeline.after(PROBE_S, self._probe)

@@ -1,0 +1,1 @@
+"""Seeded publications of all sizes and protocols, compared with a model of the stores."""

@@ -60,3 +60,36 @@ def test_sessions_and_groups_lose_nothing_with_their_node(site: DurableSite, fau
         device = site.device(site.x, name, **KEPT)
         assert device.connack.present and taken(device, 3) == [b"1", b"2", b"3"]
     assert sorted(taken(working, 3)) == [b"1", b"2", b"3"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kills", [False, True])
+def test_a_member_passes_large_messages_to_one_at_another_node(site: DurableSite, kills: bool) -> None:
+    limited = site.device(site.z, maximum_packet_size=200)
+    working = site.device(site.y)
+    assert limited.subscribe("$share/g/cmd", options=1) == working.subscribe("$share/g/cmd", options=1) == (1,)
+    payloads = [b"%0300d" % number for number in range(100)]
+    site.publish(site.x, *payloads)
+    found = [working.message().payload for _ in range(60)]
+    if kills:
+        site.kill(site.z)
+    assert sorted(found + taken(working, 40)) == payloads
+
+
+class SmallSite(Site):
+    def sections(self, name: str) -> dict[str, Any]:
+        given = super().sections(name)
+        given["listeners"][0]["mqtt"] = {"realm": "realm1", "durable_sessions": False, "kept_sessions_max": 1}
+        return given
+
+
+@pytest.mark.slow
+def test_a_full_node_continues_other_nodes_sessions_in_memory_up_to_twice_its_limit() -> None:
+    with SmallSite() as site:
+        for node in (site.x, site.y, site.z):
+            site.subscriber(node, f"of-{node}").disconnect()
+        site.publish(site.x, b"1")
+        assert taken(site.device(site.x, f"of-{site.y}", **KEPT), 1) == [b"1"]
+        with pytest.raises(EOFError):
+            site.device(site.x, f"of-{site.z}", **KEPT)
+        assert taken(site.device(site.y, f"of-{site.z}", **KEPT), 1) == [b"1"]

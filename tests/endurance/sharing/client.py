@@ -77,9 +77,12 @@ class Doors:
             writer.write(
                 mqtt.connect_packet(client_id, clean=False, username=name, password=PASSWORD, session_expiry=600)
             )
-            head, length = await reader.readexactly(2)
+            try:
+                head, length = await reader.readexactly(2)
+            except asyncio.IncompleteReadError:  # a full node closes without CONNACK
+                raise Failed(NOT_KEPT) from None
             reply = mqtt.parse(5, head, await reader.readexactly(length))
-        if reply.reason or reply.properties.get("session_expiry") == 0:
+        if reply.reason:
             raise Failed(NOT_KEPT)
 
 

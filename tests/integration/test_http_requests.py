@@ -19,7 +19,7 @@ LONG: Final = 9 * 1024 * 1024
 
 
 class Server(ThreadingHTTPServer):
-    """Answers each request with a description of it. /slow waits until `go_on` is set."""
+    """Answers each request with a description of it."""
 
     daemon_threads = True
     request_queue_size = 128
@@ -29,7 +29,6 @@ class Server(ThreadingHTTPServer):
         self.url: Final = f"http://127.0.0.1:{self.server_port}"
         self.events: Final[queue.Queue[Any]] = queue.Queue()
         self.contexts: Final[queue.Queue[Any]] = queue.Queue()
-        self.go_on: Final = threading.Event()
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -38,14 +37,12 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         body = self.rfile.read(int(self.headers.get("Content-Length", 0))).decode()
-        if self.path == "/slow":
-            self.server.go_on.wait(WITHIN_S)
-        elif self.path == "/traced":
+        if self.path == "/traced":
             self.server.contexts.put([self.headers.get_all(name) for name in ("traceparent", "tracestate", "baggage")])
         elif self.path == "/events":
             self.server.events.put((self.command, self.headers["Content-Type"], json.loads(body)))
         text = f"{self.command} {self.path} {self.headers.get('X-Word')} {body} ä".encode()
-        self.send_response(302 if self.path == "/moved" else 200)
+        self.send_response(302 if self.path.startswith("/moved") else 200)
         self.send_header("Location", "/here")
         self.send_header("Content-Type", "text/plain; charset=utf-8")
         self.send_header("Content-Length", str(LONG if self.path == "/long" else len(text)))
@@ -64,7 +61,6 @@ def server() -> Iterator[Server]:
         thread = threading.Thread(target=server.serve_forever)
         thread.start()
         yield server
-        server.go_on.set()
         server.shutdown()
         thread.join()
 
@@ -78,9 +74,8 @@ def node(server: Server, tmp_path_factory: pytest.TempPathFactory) -> Iterator[N
     subscriptions = [
         {"topic": "app.news", "url": f"{server.url}/events", "match": "prefix"},
         {"topic": "app.traced", "url": f"{server.url}/traced"},
-        {"topic": "app.slow", "url": f"{server.url}/slow"},
+        {"topic": "app.moved", "url": f"{server.url}/moved?token=s3cret"},
         {"topic": "app.query", "url": f"{server.url}/hook?token=s3cret"},
-        {"topic": "app.user", "url": f"{server.url.replace('//', '//jöe!:s3cret@')}/hook"},  # fails before any lookup
     ]
     forwarder = {"subscriptions": subscriptions, "method": "PUT", "expectedcode": 201}
     settings["components"] = [
@@ -133,16 +128,17 @@ def test_events_are_sent_to_the_server(node: NodeProcess, server: Server, sessio
     session.publish("app.news.a", [1, "ä"], {"b": None})
     sent = ("PUT", "application/json", {"args": [1, "ä"], "kwargs": {"b": None}})
     assert server.events.get(timeout=WITHIN_S) == sent
-    node.wait_for_log(
-        "forwarder: forwarded an event of app.news, but .*/events returned status 200 instead of 201", WITHIN_S
-    )
+    node.wait_for_log("forwarder: forwarded an event, but .*/events returned status 200 instead of 201", WITHIN_S)
 
 
 def test_the_log_shows_no_secret_of_a_url(node: NodeProcess, session: Session) -> None:
-    for topic in ("app.query", "app.user"):
+    for topic in ("app.query", "app.moved"):
         eventually(lambda: session.call("wamp.subscription.match", [topic])[0][0], WITHIN_S, "a subscription")  # noqa: B023
         session.publish(topic, [])
-        node.wait_for_log(f"an event of {topic},? .* http://127.0.0.1:[0-9]+/hook", WITHIN_S)
+    node.wait_for_log("an event, but http://127.0.0.1:[0-9]+/hook", WITHIN_S)
+    node.wait_for_log(
+        r"dropped 1 event\(s\) for http://127.0.0.1:[0-9]+/moved.*: the server returned status 302", WITHIN_S
+    )
     assert "s3cret" not in node.log()
 
 
@@ -192,11 +188,3 @@ def test_an_unanswered_request_gives_an_error_with_a_reason(session: Session) ->
     ):
         with pytest.raises(AnsweredError, match=reason):
             ask(session, **request)
-
-
-@pytest.mark.limit("_WAITING_EVENTS_MAX")  # the event is dropped and logged
-def test_events_for_a_server_that_is_too_slow_are_dropped(node: NodeProcess, session: Session) -> None:
-    eventually(lambda: session.call("wamp.subscription.match", ["app.slow"])[0][0], WITHIN_S, "a subscription")
-    for number in range(1_011):  # ten are in flight, and a thousand may queue
-        session.publish("app.slow", [number])
-    node.wait_for_log("forwarder: dropped an event of app.slow, because .*/slow is too slow", WITHIN_S)

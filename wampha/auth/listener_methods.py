@@ -64,6 +64,9 @@ class ListenerAuth:
     def on_silent(self) -> None:
         """Let the owner of a private listener restart its client, which has exceeded a procedure's `silence_s`."""
 
+    def on_events_dropped(self, count: int) -> None:
+        """Notify the owner of a private listener that `slow_clients` has dropped events for its client."""
+
     def admits_anybody_as(self, role: str) -> bool:
         """Return True if every client can get this role here, without credentials and without an authenticator."""
         method = self._methods.get(anonymous.METHOD)

@@ -44,6 +44,7 @@ class TracedSession(ApplicationSession):
     """
 
     trace_headers: Mapping[str, str] = {}
+    message: Any = None  # the current one
 
     def onOpen(self, transport: Any) -> None:  # noqa: N802 - Autobahn's name
         parsers = {kind.MESSAGE_TYPE: _Parser(kind) for kind in (Event, Invocation)}
@@ -55,7 +56,8 @@ class TracedSession(ApplicationSession):
     def onMessage(self, msg: Any) -> None:  # noqa: N802 - Autobahn's name
         is_traced = isinstance(msg, _Traced)
         self.trace_headers = self._allowed(msg.fields) if is_traced else {}
-        super().onMessage(msg.message if is_traced else msg)
+        self.message = msg.message if is_traced else msg
+        super().onMessage(self.message)
 
     def _allowed(self, fields: Mapping[str, str]) -> dict[str, str]:
         names = http_fields(baggage=self.config.extra.get("baggage") is True)

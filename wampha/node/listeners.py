@@ -25,6 +25,7 @@ from wampha.transport.connection_limits import ConnectionLimit, DescriptorReserv
 from wampha.transport.listener import Listener
 from wampha.transport.listener_context import Service
 from wampha.transport.output.frames import Serializer
+from wampha.transport.output.slow_clients import SlowClients
 
 if TYPE_CHECKING:
     from wampha.transport.proxies.trusted_proxies import TrustedProxies
@@ -47,17 +48,23 @@ class ClientListeners:
         self.serializers: Sequence[Serializer] = serializers(common.limits, common.counters)
         self.configured: Sequence[Listener] = [self._make_listener(each, points) for each in settings.listeners]
 
-    def private(self, endpoint: str, listener_auth: ListenerAuth) -> Listener:
+    def private(self, endpoint: str, listener_auth: ListenerAuth, queue_bytes: int = 0) -> Listener:
         """Create a listener through which one of this node's components connects to it.
 
         It has its own count of connections, so the component can connect even when clients have reached the node's
-        limit.
+        limit. With `queue_bytes`, it also has its own outgoing queue of at least that size.
         """
+        common = self._common
+        slow = common.slow
+        if queue_bytes:
+            slow = SlowClients(
+                limits=common.limits, counters=common.counters, reactor=common.reactor, room_bytes=queue_bytes
+            )
         reserve, connection_limit = self._new_limits()
         return Listener(
             endpoint_string=endpoint,
             protocols=("websocket", "rawsocket"),
-            service=attrs.evolve(self._common, listener_auth=listener_auth),
+            service=attrs.evolve(common, listener_auth=listener_auth, slow=slow),
             descriptors=reserve,
             connection_limit=connection_limit,
             serializers=self.serializers,

@@ -366,6 +366,15 @@ class Listener:
         self._port = BoundPort(bound, self._factory, self.service.reactor)
         self.service.new_connections.watch_port(self._port)
 
+    def set_accepting(self, is_accepting: bool) -> None:
+        """With False, leave new connections in the backlog of the bound port."""
+        if self._port is None:
+            return
+        if is_accepting:
+            self._port.startReading()
+        else:
+            self._port.stopReading()
+
     def _encrypted(self) -> Any:
         if self.certificates is None:
             return self._factory

@@ -57,10 +57,17 @@ class Listeners:
         self._state = State.CLOSED
         self._timers: Final[list[Any]] = []
         self._missing = 0  # ports that are not bound yet
+        self._is_accepting = True
 
     @property
     def open_to_clients(self) -> bool:
-        return self._state is State.OPEN
+        return self._state is State.OPEN and self._is_accepting
+
+    def set_accepting(self, is_accepting: bool) -> None:
+        """With False, let new clients wait in the backlog of the open ports, until a call with True or `close`."""
+        self._is_accepting = is_accepting
+        for port in self._listeners:
+            port.set_accepting(is_accepting)
 
     def bind_now(self, *, keep: bool) -> None:
         """Bind all addresses now, or raise StartError. Without `keep`, this is only a test: close them again."""
@@ -85,6 +92,7 @@ class Listeners:
         """Stop listening until `open`, but keep the connections. The Deferred fires when the ports are free."""
         if self._state is not State.SHUT:
             self._state = State.CLOSED
+        self._is_accepting = True
         for timer in self._timers:
             if timer.active():
                 timer.cancel()

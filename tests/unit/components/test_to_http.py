@@ -1,63 +1,71 @@
-"""The request bodies that `Forwarder` sends, and its log line for a failed request."""
+"""The requests that `Forwarder` sends, and how it reads their responses."""
 
 from __future__ import annotations
 
-from unittest.mock import patch
+from typing import Any
+from unittest.mock import Mock, patch
 
 import pytest
 from autobahn.wamp.types import ComponentConfig
-from twisted.internet import error
 from twisted.internet.protocol import connectionDone
 from twisted.internet.testing import MemoryReactorClock, StringTransport
-from twisted.logger import capturedLogs, formatEvent
 from twisted.python.failure import Failure
 from twisted.web.http_headers import Headers
 
 from wampha.components import to_http
 
 
-def test_bytes_are_forwarded_as_nul_and_base64() -> None:
+@pytest.mark.parametrize(
+    ("args", "kwargs", "body"),
+    [
+        (
+            [b"abc", "ä"],
+            {"a": [{b"abc": b""}]},
+            r'{"args":["\u0000YWJj","ä"],"kwargs":{"a":[{"\u0000YWJj":"\u0000"}]}}',
+        ),
+        ([], {"topic": 1, "url": 2}, '{"args":[],"kwargs":{"topic":1,"url":2}}'),
+        (["\ud800"], {}, r'{"args":["\ud800"],"kwargs":{}}'),
+    ],
+)
+def test_an_event_becomes_json_with_its_publication_id(
+    monkeypatch: pytest.MonkeyPatch, args: list[Any], kwargs: dict[str, Any], body: str
+) -> None:
+    monkeypatch.setattr(to_http, "reactor", MemoryReactorClock())
     forwarder = to_http.Forwarder(ComponentConfig("realm1", {}))
-    with patch.object(to_http._Client, "request") as request:
-        forwarder._forward("app.news", "http://127.0.0.1/", b"abc", "ä", nested=[{b"abc": b""}])
-    assert request.call_args.args[2] == r'{"args":["\u0000YWJj","ä"],"kwargs":{"nested":[{"\u0000YWJj":"\u0000"}]}}'
+    forwarder.message = Mock(publication=17)
+    with patch.object(to_http._Client, "status") as request:
+        forwarder._forward("http://127.0.0.1/", *args, **kwargs)
+    _, _, sent, headers = request.call_args.args
+    assert (sent.decode(), headers.getRawHeaders("Webhook-Id")) == (body, ["17"])
 
 
-@pytest.mark.parametrize("received", [b"", b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n1"])
-def test_the_log_does_not_call_an_event_lost_after_a_timeout(monkeypatch: pytest.MonkeyPatch, received: bytes) -> None:
-    reactor, transport = MemoryReactorClock(), StringTransport()
+@pytest.mark.parametrize(("status", "is_accepted"), [(200, True), (204, True), (302, True), (301, False), (404, False)])
+def test_a_server_accepts_an_event_with_2xx_or_the_expected_status(status: int, is_accepted: bool) -> None:
+    assert to_http.Forwarder(ComponentConfig("realm1", {"expectedcode": 302})).is_accepted(status) is is_accepted
+
+
+@pytest.mark.parametrize(
+    ("received", "outcome"),
+    [
+        (b"", "no response"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n1", 200),
+        (b"HTTP/1.1 302 Found\r\nLocation: /new\r\nContent-Length: 0\r\n\r\n", 302),
+    ],
+)
+def test_a_status_counts_even_with_a_broken_body_or_a_redirect(
+    monkeypatch: pytest.MonkeyPatch, received: bytes, outcome: int | str
+) -> None:
+    reactor, transport, outcomes = MemoryReactorClock(), StringTransport(), list[int | str]()
     monkeypatch.setattr(to_http, "reactor", reactor)
-    to_http.Forwarder(ComponentConfig("realm1", {"method": "PUT"}))._forward("app.news", "http://127.0.0.1/hook")
+    pending = to_http._Client().status("PUT", "http://127.0.0.1/hook", b"", Headers())
+    pending.addCallbacks(outcomes.append, lambda _: outcomes.append("no response"))
     reactor.advance(1)
     protocol = reactor.tcpClients[0][2].buildProtocol(None)
     protocol.makeConnection(transport)
     assert transport.value().startswith(b"PUT /hook")
     protocol.dataReceived(received)
-    with capturedLogs() as events:
-        reactor.advance(60)
-        protocol.connectionLost(connectionDone)
-    assert [formatEvent(event) for event in events] == [
-        "an event of app.news may or may not have reached http://127.0.0.1/hook: no complete response within 60 s"
-    ]
-
-
-def test_the_log_calls_an_event_lost_if_the_connection_was_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    reactor = MemoryReactorClock()
-    monkeypatch.setattr(to_http, "reactor", reactor)
-    to_http.Forwarder(ComponentConfig("realm1", {}))._forward("app.news", "http://127.0.0.1/hook")
-    reactor.advance(1)
-    with capturedLogs() as events:
-        reactor.tcpClients[0][2].clientConnectionFailed(None, Failure(error.ConnectionRefusedError()))
-        reactor.advance(1)
-    (event,) = events
-    assert formatEvent(event).startswith("an event of app.news did not reach http://127.0.0.1/hook: ")
-
-
-def test_an_event_may_have_any_keyword() -> None:
-    forwarder = to_http.Forwarder(ComponentConfig("realm1", {}))
-    with patch.object(to_http._Client, "request") as request:
-        forwarder._forward("app.news", "http://127.0.0.1/", topic=1, url=2)
-    assert request.call_args.args[2] == '{"args":[],"kwargs":{"topic":1,"url":2}}'
+    protocol.connectionLost(connectionDone)
+    assert outcomes == [outcome]
 
 
 def test_a_response_that_stalls_in_its_body_times_out(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -43,6 +43,7 @@ class FakeNode:
             )
             if voters
             else None,
+            forwarder_wait=cast(Any, SimpleNamespace(stop=lambda: None)),
             ledger=cast(Any, self),
             lease_gate=cast(Any, self),
             listeners=cast(Any, self),

@@ -19,6 +19,7 @@ from wampha.config.crossbar.listeners import AnonymousAccess, endpoint_key
 from wampha.config.crossbar.part import Part
 from wampha.config.crossbar.paths import joined
 from wampha.config.crossbar.workers import environment, program_settings_of
+from wampha.config.forwarders import FORWARDER
 
 _WORKERS: Final = ("router", "proxy", "container", "guest")
 _UNNEEDED: Final = {
@@ -30,7 +31,7 @@ _RESTART_ON_FAILURE: Final = {"restart": "on_failure"}  # don't restart a progra
 _EVENTS: Final = ("connect", "join", "ready", "leave", "disconnect")  # session events, in order
 _PART_OF_CROSSBAR: Final = "crossbar."
 _REPLACEMENTS: Final = {  # replacements for Crossbar's built-in components
-    "MessageForwarder": "wampha.components.to_http.Forwarder",
+    "MessageForwarder": FORWARDER,
     "RESTCallee": "wampha.components.to_http.Callee",
 }
 _BRIDGE: Final = re.compile(r"crossbar\.(adapter|bridge)\.rest\.(\w+\.)?")

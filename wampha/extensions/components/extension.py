@@ -4,17 +4,19 @@ A component with `run: one` must never run on two nodes at once. So a guard proc
 lease for a while. That time outlasts an election, but ends before the cluster declares a silent node dead, and starts
 the component elsewhere (protocol rule 472).
 
-A stopping node first lets its components finish their calls, and keeps serving until they have exited.
+A stopping node first lets its components finish their calls, and keeps serving until they have exited. Only its
+forwarders outlast its clients (`forwarder.py`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from twisted.internet import defer, task
 
+from wampha.config.checks.limits import DRAIN_END_S
 from wampha.config.cluster import ClusterSettings
 from wampha.config.components import startup_problems
 from wampha.config.schema import Settings
@@ -31,6 +33,7 @@ _STOP_SHARE: Final = 0.2
 _STOP_S: Final = 5.0  # upper limit
 _CALLS_SHARE: Final = 0.7  # the longest wait for the components' calls before that, as a share of the deadline
 _POLL_S: Final = 0.05
+_LAST_EVENTS_S: Final = 0.3  # for the forwarders, if the clients have used all the time for the drain
 # A `run: one` component runs this long without a lease, plus the election timeout. So it outlasts an election, and
 # ends 1.8 s before a silent node is declared dead by default.
 _GRACE_S: Final = 2.0
@@ -49,7 +52,12 @@ def singleton_grace_s(cluster: ClusterSettings | None) -> float:
 class ComponentsExtension(Extension):
     """Runs the section `components`, from the time that the node first serves."""
 
+    COUNTERS: ClassVar[Mapping[str, str]] = {
+        "forwarder_events_dropped": "events that an HTTP forwarder has dropped before their web server accepted them"
+    }
+
     _settings: Settings
+    _drain_ends_at = 0.0
     _components: Components | None = None
 
     @staticmethod
@@ -89,6 +97,7 @@ class ComponentsExtension(Extension):
             listeners=host.listeners,
             singletons=host.router.singletons,
             ledger=host.ledger,
+            cluster_queries=host.router.cluster_queries,
             counters=host.counters,
             reactor=host.reactor,
             threads=Threads(reactor=host.reactor, counters=host.counters),  # a hanging disk must not delay logins
@@ -112,19 +121,34 @@ class ComponentsExtension(Extension):
         if self._components is not None:
             self._components.on_fenced()
 
-    def drain(self) -> defer.Deferred[None]:
-        """Let the components finish their calls, within `node.drain`, and then stop them."""
+    def drain(self) -> defer.Deferred[Any]:
+        """Let the components finish their calls, within `node.drain`, and then stop them. Retire the forwarders."""
         components = self._components
         drain = self._settings.node.drain
         if components is None:
             return defer.succeed(None)
+        self._drain_ends_at = self.host.reactor.seconds() + max(drain.deadline_s - DRAIN_END_S, drain.deadline_s / 2)
+        components.retire_forwarders()
         finished: defer.Deferred[None] = defer.Deferred()
         limit_s = _CALLS_SHARE * drain.deadline_s
         finished.addTimeout(limit_s, self.host.reactor, onTimeoutCancel=lambda *_: None)
         sessions = self.host.router.session_manager
         calls_s = min(drain.calls_s, limit_s)  # so that the components give up their procedures before SIGTERM
         sessions.drain_components(answer_s=drain.answer_s, calls_s=calls_s, done=lambda: finished.callback(None))
-        return defer.DeferredList([finished, self._other_invocations()]).addCallback(lambda _: components.stop())
+        answered = defer.DeferredList(
+            [finished, self._other_invocations(), self._other_forwarders(components, limit_s)]
+        )
+        return answered.addCallback(lambda _: components.end_components())
+
+    def finish(self) -> defer.Deferred[Any]:
+        """Let the forwarders send their last events, in the time that the clients have left of the drain."""
+        if self._components is None:
+            return defer.succeed(None)
+        within_s = max(_LAST_EVENTS_S, self._drain_ends_at - self.host.reactor.seconds())
+        return self._components.finish_forwarders(within_s, self.host.other_workers_drain)
+
+    def stop(self) -> defer.Deferred[Any]:
+        return defer.succeed(None) if self._components is None else self._components.stop()
 
     @defer.inlineCallbacks
     def _other_invocations(self) -> Any:
@@ -140,6 +164,14 @@ class ComponentsExtension(Extension):
         until = reactor.seconds() + self._settings.node.drain.answer_s
         pending = [(each, set(each.invocations)) for each in sessions if each.invocations]
         while reactor.seconds() < until and any(not ids.isdisjoint(each.invocations) for each, ids in pending):
+            yield task.deferLater(reactor, _POLL_S)
+
+    @defer.inlineCallbacks
+    def _other_forwarders(self, components: Components, limit_s: float) -> Any:
+        """Wait until the forwarders with `router` have unsubscribed, because the clients' drain may disconnect them."""
+        reactor = self.host.reactor
+        until = reactor.seconds() + limit_s
+        while reactor.seconds() < until and components.has_forwarder_among_clients():
             yield task.deferLater(reactor, _POLL_S)
 
     def status(self) -> dict[str, Any]:

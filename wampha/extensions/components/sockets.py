@@ -88,9 +88,9 @@ class ComponentSocket:
     _threads: ThreadPool
     _port: Listener | None = attrs.field(default=None, init=False)
 
-    def open(self, login: ListenerAuth) -> None:
+    def open(self, login: ListenerAuth, queue_bytes: int = 0) -> None:
         """Start listening, and log clients in with `login`. Raises OSError."""
-        self._port = self._listeners.private(f"unix:{escaped(self.path)}", login)
+        self._port = self._listeners.private(f"unix:{escaped(self.path)}", login, queue_bytes)
         self._port.listen_on(self._bound)
 
     def close(self) -> None:

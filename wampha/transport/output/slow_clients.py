@@ -56,12 +56,13 @@ class SlowClients:
 
     _log = Logger(namespace="wampha.transport")
 
-    def __init__(self, *, limits: Limits, counters: Counters, reactor: Reactor) -> None:
+    def __init__(self, *, limits: Limits, counters: Counters, reactor: Reactor, room_bytes: int = 0) -> None:
+        """`room_bytes` raises the limits for one client and for all to at least this size."""
         self.counters: Final = counters
-        self.bytes_max: Final = limits.client_queue_bytes_max
+        self.bytes_max: Final = max(limits.client_queue_bytes_max, room_bytes)
         self.total_bytes = 0  # memory queued for all slow clients
         self.full_callees: Final = FullCallees(limits, reactor)
-        self._total_bytes_max: Final = limits.clients_queue_bytes_max
+        self._total_bytes_max: Final = max(limits.clients_queue_bytes_max, room_bytes)
         self._reactor: Final = reactor
         self._clients: Final[dict[SlowClient, None]] = {}
         self._lossy: list[Backlog] = []  # backlogs that dropped events since the last report

@@ -84,13 +84,14 @@ class Host:
             listeners=self,
             singletons=self.names,  # type: ignore[arg-type]
             ledger=Mock(tables=self.tables),
+            cluster_queries=Mock(),
             counters=Counters(),
             reactor=reactor,
             threads=self.threads,
             stop_s=0.3,
         )
 
-    def private(self, endpoint: str, _: ListenerAuth) -> Port:
+    def private(self, endpoint: str, _: ListenerAuth, queue_bytes: int = 0) -> Port:
         self.ports.append(Port(endpoint))
         return self.ports[-1]
 
@@ -271,7 +272,7 @@ def test_components_on_standby_can_be_removed_and_added_again(host: Host, names:
 @inlineCallbacks
 def test_a_component_that_keeps_exiting_is_released_for_a_while(host: Host, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("wampha.supervisor.processes.FIRST_PAUSE_S", 0.001)
-    monkeypatch.setattr("wampha.extensions.components.components.RETRY_S", 0.1)
+    monkeypatch.setattr("wampha.extensions.components.component.RETRY_S", 0.1)
     host.components.reconfigure([component(run="one", command=("false",))])
     host.components.on_serving()
     host.names.wanted["it"][0]()

@@ -25,9 +25,9 @@ def test_components_are_not_stopped_while_the_router_may_still_give_them_calls(
     extension.drain()
     calls_s = host.router.session_manager.drain_components.call_args.kwargs["calls_s"]
     host.reactor.advance(calls_s - 0.1)
-    components.stop.assert_not_called()
+    components.end_components.assert_not_called()
     host.reactor.advance(deadline_s - calls_s)
-    components.stop.assert_called_once()
+    components.end_components.assert_called_once()
 
 
 def test_the_guard_gets_the_shorter_grace_of_a_cluster_that_a_reload_creates(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,0 +1,30 @@
+"""Find the HTTP forwarders among a node's components, and their topics."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Final, NamedTuple
+
+from wampha.config.components import ComponentSettings
+from wampha.names.uri import EXACT, MATCHES
+
+FORWARDER: Final = "wampha.components.to_http.Forwarder"
+
+
+class ForwardedTopic(NamedTuple):
+    component: str
+    realm: str
+    match: str
+    topic: str
+
+
+def forwarded_topics(components: Iterable[ComponentSettings]) -> Iterator[ForwardedTopic]:
+    """Yield the subscriptions of the forwarders that have a `role`. Skip malformed ones, which the process reports."""
+    for component in components:
+        subscriptions = component.extra.get("subscriptions")
+        if component.class_ != FORWARDER or component.router or not isinstance(subscriptions, list | tuple):
+            continue
+        assert component.realm is not None, "a class needs one"
+        for each in subscriptions:
+            if isinstance(each, Mapping) and isinstance(each.get("topic"), str) and each.get("match", EXACT) in MATCHES:
+                yield ForwardedTopic(component.name, component.realm, each.get("match", EXACT), each["topic"])

@@ -1,0 +1,156 @@
+"""Run the HTTP forwarder (`components/to_http.py`), and show its failures and losses in the status.
+
+Unlike other components, a forwarder overlaps with its successor. It gives up its lock first, stays subscribed until the
+successor is, and then empties its queue (protocol rule 573).
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator
+from typing import Final, Protocol
+
+from wampha.base.clock import Clock
+from wampha.base.problems import Problem
+from wampha.components import QUEUE_BYTES
+from wampha.components.reports import REPORTS, Dropped, Progress, Report, report_in
+from wampha.config.components import ComponentSettings
+from wampha.extensions.components.component import Component, Group
+from wampha.extensions.components.handover import ForwarderLoss, Handovers
+from wampha.supervisor.child_process import Variables
+from wampha.supervisor.output import Output, OutputLog
+
+EMPTYING_S: Final = 300.0  # for the queue of a forwarder that a reload has replaced; a healthy server needs less
+
+
+class ForwarderGroup(Group, Protocol):
+    handovers: Handovers
+
+    def replace(self, forwarder: ForwarderComponent) -> None: ...
+
+
+class _ReportReader(OutputLog):
+    """Logs a forwarder's output, except for its reports."""
+
+    def __init__(self, name: str, clock: Clock, on_report: Callable[[Report], None]) -> None:
+        super().__init__(name, clock)
+        self._on_report: Final = on_report
+
+    def _log_line(self, line: bytes) -> None:
+        report = report_in(line)
+        if report is None:
+            super()._log_line(line)
+        else:
+            self._on_report(report)
+
+
+class ForwarderComponent(Component):
+    """A forwarder with one set of settings. For new settings, the node creates another one and retires this one."""
+
+    _QUEUE_BYTES = QUEUE_BYTES  # a burst that fits into the process's queue may arrive faster than the process reads
+
+    def __init__(self, settings: ComponentSettings, group: ForwarderGroup) -> None:
+        self._handovers: Final = group.handovers
+        self._replace: Final = group.replace
+        self._dropped: Final = Counter[str]()  # URL and reason -> events
+        self._progress = Progress()  # of the running process
+        self._has_stepped_down = False
+        self._is_released = False  # it may unsubscribe without a loss
+        super().__init__(settings, group)
+
+    @property
+    def is_subscribed(self) -> bool:
+        return self._progress.is_subscribed and self._may_run
+
+    @property
+    def is_ordinary_client(self) -> bool:
+        """Return True while it gets events through a connection that the drain of this node's clients may close."""
+        return self._progress.is_subscribed and self.settings.router is not None
+
+    @property
+    def is_exclusive(self) -> bool:
+        """Return False with the node's own socket: the process then gets no events while the node does not serve."""
+        return super().is_exclusive and self.settings.router is not None
+
+    def step_down(self) -> None:
+        """Let a successor start, here or on another node. The process keeps running, but is not started again."""
+        self._has_stepped_down = True
+        self._stop_watching()
+        self._give_up()
+
+    async def retire(self, successors: Collection[str]) -> None:
+        """Stop the process once the forwarders named `successors` have subscribed, and wait for its exit."""
+        if self.is_subscribed:
+            await self._handovers.wait(self.settings, successors, needed=lambda: self.is_subscribed)
+        self._is_released = True
+        await self.end()
+
+    def _restart(self) -> None:
+        self._log.info("{component} restarts because its files changed", component=self.settings.name)
+        self._replace(self)
+
+    def _stop_s(self) -> float:
+        return EMPTYING_S
+
+    def may_start(self) -> bool:
+        return super().may_start() and not self._has_stepped_down
+
+    def environment(self) -> Variables:
+        return {**super().environment(), REPORTS: "1"}
+
+    # ---- failures and losses
+
+    def problems(self) -> Iterator[Problem]:
+        yield from super().problems()
+        name = self.settings.name
+        progress = self._progress
+        if progress.failure:
+            message = (
+                f"component {name} has queued {progress.queued} event(s), and repeats its failed requests to "
+                f"{progress.failure}. Check that web server"
+            )
+            yield Problem("forwarder_failing", message, name)
+
+    def _make_output(self) -> Output:
+        return _ReportReader(self.settings.name, self._group.children.clock, self._on_report)
+
+    def _on_report(self, report: Report) -> None:
+        if isinstance(report, Dropped):
+            cause = f"for {report.url}: {report.cause}. Check that web server"
+            self._report_drop(f"{report.url} {report.reason}", cause, report.count)
+        else:
+            self._progress = report
+
+    def on_events_dropped(self, count: int) -> None:
+        cause = "by the realm's `slow_clients`: they arrived faster than its process reads. Publish more slowly"
+        self._report_drop("slow_clients", cause, count)
+
+    def _report_drop(self, kind: str, cause: str, count: int) -> None:
+        self._dropped[kind] += count
+        self._report_loss(f"{self.settings.name} {kind}", f"has dropped {self._dropped[kind]} event(s) {cause}", count)
+
+    def on_end(self) -> None:
+        """Report the events that the process has taken with it, or that it misses now."""
+        super().on_end()
+        progress = self._progress
+        self._progress = Progress()
+        subject = f"{self.settings.name} on {self._group.node}"
+        if progress.is_subscribed and not self._is_released:
+            loss = (
+                f"{self._child.last_end} on {self._group.node} with {progress.queued} queued event(s), and has missed "
+                f"the events until its next start. {self._cause_of_end()}"
+            )
+            self._report_loss(subject, loss, progress.queued)
+        elif progress.queued:
+            cause = f"requests failed to {progress.failure}" if progress.failure else "the web server was too slow"
+            loss = f"has dropped {progress.queued} event(s) when its time to stop on {self._group.node} ended: {cause}"
+            self._report_loss(subject, f"{loss}. Check that web server", progress.queued)
+
+    def _cause_of_end(self) -> str:
+        if self._closed_as is not None:
+            return f'The router closed its connection; the audit log has the cause under "{self._closed_as}"'
+        return "The log of that node has the cause"
+
+    def _report_loss(self, subject: str, loss: str, count: int) -> None:
+        name = self.settings.name
+        self._handovers.report(ForwarderLoss(name, subject, f"component {name} {loss}", count))

@@ -1,0 +1,140 @@
+"""Decide when a replaced forwarder may unsubscribe, and report its losses (protocol rules 573 and 574)."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Callable, Collection, Iterable
+from typing import Any, Final
+
+import attrs
+from twisted.internet import defer, task
+
+from wampha.base.metrics import Counters
+from wampha.config.components import ComponentSettings
+from wampha.names.workers import node_of
+from wampha.routing.order.link_order import Passed
+from wampha.routing.ports import Ledger
+from wampha.routing.queries.cluster_queries import ClusterQueries, QueryResult, Question
+from wampha.state.commands import Incarnation
+from wampha.system.logger import Logger
+
+HANDOVER_S: Final = 10.0  # for a successor to get the lock, start and subscribe
+SHOWN_S: Final = 3600.0  # a loss stays in the status
+_POLL_S: Final = 0.05
+_ANSWER_S: Final = 3.0  # added to the usual timeout of a question, which waits behind a burst of events
+
+
+class Forwarders(Question, frozen=True, tag="Forwarders"):
+    """Asks a node for the forwarders that it runs or may take over. The answer says for each if it has subscribed."""
+
+
+class ForwarderLoss(Question, frozen=True, tag="ForwarderLoss"):
+    """Events that a forwarder has lost. A stopping node sends this to the others, because its own status ends."""
+
+    name: str
+    subject: str
+    message: str
+    count: int  # 0 if the number is unknown
+
+
+class _Successor(enum.Enum):
+    NONE = enum.auto()
+    AWAITED = enum.auto()
+    SUBSCRIBED = enum.auto()
+
+
+@attrs.define(eq=False, repr=False, kw_only=True, slots=False)
+class Handovers:
+    """The questions between nodes about forwarders."""
+
+    _log = Logger(namespace="wampha.components")
+
+    _queries: ClusterQueries
+    _ledger: Ledger
+    _reactor: Any
+    _counters: Counters
+    _subscribed: Callable[[], dict[str, bool]]  # returns this node's answer to `Forwarders`
+
+    def __attrs_post_init__(self) -> None:
+        self._is_stopping = False
+        self._has_publishers: Callable[[], bool] = lambda: False  # True while the stopping node still has clients
+        self._queries.answer(Forwarders, lambda _: self._subscribed(), answers=dict[str, bool])
+        self._queries.answer(ForwarderLoss, self._on_loss_elsewhere, answers=bool)
+
+    def on_stopping(self) -> None:
+        self._is_stopping = True
+        self._has_publishers = lambda: True
+
+    def on_drained(self, has_publishers: Callable[[], bool]) -> None:
+        self._has_publishers = has_publishers
+
+    async def wait(self, forwarder: ComponentSettings, successors: Collection[str], needed: Callable[[], bool]) -> None:
+        """Return once the forwarder has got all events that none of its `successors` gets.
+
+        With `run: each`, only a successor on this node counts. Stop waiting when `needed` returns False.
+        """
+        anywhere = forwarder.run == "one"
+        until = self._reactor.seconds() + HANDOVER_S
+        successor = await self._find(successors, anywhere=anywhere)
+        while successor is _Successor.AWAITED and needed() and self._reactor.seconds() < until:
+            await self._pause()
+            successor = await self._find(successors, anywhere=anywhere)
+        if successor is _Successor.AWAITED and needed():
+            self._log.warn("{component} stops, although no successor has confirmed its start", component=forwarder.name)
+        outlasts_clients = successor is not _Successor.SUBSCRIBED and forwarder.router is None
+        while outlasts_clients and needed() and self._has_publishers():
+            await self._pause()
+        await self._ask(Passed(self._ledger.incarnation), self._ledger.tables.up)  # the events that are under way
+
+    async def _find(self, names: Collection[str], *, anywhere: bool) -> _Successor:
+        answers = [self._subscribed()]
+        is_unsure = False
+        if anywhere:
+            result = await self._ask(Forwarders(), self._other_nodes())
+            answers.extend(result.answers.values())
+            is_unsure = result.partial  # a node of the last release cannot answer
+        configured = {name for answer in answers for name in names if name in answer}
+        subscribed = {name for answer in answers for name in names if answer.get(name)}
+        if configured:
+            return _Successor.SUBSCRIBED if subscribed == configured else _Successor.AWAITED
+        return _Successor.AWAITED if is_unsure else _Successor.NONE
+
+    def _other_nodes(self) -> list[Incarnation]:
+        """Return the first worker of each other node, which runs its components."""
+        own = self._ledger.incarnation.name
+        return [each for each in self._ledger.tables.up if each.name != own and node_of(each.name) == each.name]
+
+    def _ask(self, question: Question, nodes: Iterable[Incarnation]) -> defer.Deferred[QueryResult]:
+        """Ask `nodes` a question. If this node is fenced meanwhile, the result is empty."""
+        answered: defer.Deferred[QueryResult] = defer.Deferred(lambda pending: pending.callback(QueryResult({}, ())))
+        timer = self._reactor.callLater(self._queries.timeout_s + 2 * _ANSWER_S, answered.cancel)
+
+        def done(result: QueryResult) -> None:
+            if timer.active():
+                timer.cancel()
+                answered.callback(result)
+
+        self._queries.ask(question, done, nodes=nodes, extra_s=_ANSWER_S, is_limited=False)
+        return answered
+
+    def _pause(self) -> defer.Deferred[None]:
+        return task.deferLater(self._reactor, _POLL_S)
+
+    # ---- losses
+
+    def report(self, loss: ForwarderLoss) -> None:
+        """Log and count a loss, and show it in the status."""
+        self._log.warn("{message}", message=loss.message)
+        self._counters.add("forwarder_events_dropped", loss.count)
+        self._show(loss)
+        if self._is_stopping:
+            self._queries.ask(loss, lambda _: None, nodes=self._other_nodes(), is_limited=False)
+
+    def _on_loss_elsewhere(self, loss: ForwarderLoss) -> bool:
+        self._show(loss)
+        if self._subscribed().get(loss.name):  # only the successor's node continues the count
+            self._counters.add("forwarder_events_dropped", loss.count)
+        return True
+
+    def _show(self, loss: ForwarderLoss) -> None:
+        self._counters.problems.report("forwarder_lost_events", loss.message, loss.subject, for_s=SHOWN_S)

@@ -19,7 +19,7 @@ from wampha.transport.output.outbox import ClientOutbox
 _PACKET_BYTES_MAX: Final = 2**28  # the most that a packet's length field can state
 _HEAD: Final = PUBLISH << 4
 _NO_TOPIC: Final = binary(b"")
-_OVERHEAD_BYTES_MAX: Final = 24  # of a PUBLISH: its header, lengths, identifier, alias, expiry and one subscription id
+_OVERHEAD_BYTES: Final = 24  # at most, of a PUBLISH: header, lengths, identifier, alias, expiry and one subscription id
 
 
 class Channel:
@@ -127,7 +127,7 @@ class Channel:
 def packet_bytes_for(message: Message) -> int:
     """Return a Maximum Packet Size that suffices for a message, whatever a client's options are."""
     properties_bytes = len(message.properties) - message.context_bytes
-    return _OVERHEAD_BYTES_MAX + len(message.topic) + properties_bytes + len(message.payload or b"")
+    return _OVERHEAD_BYTES + len(message.topic) + properties_bytes + len(message.payload or b"")
 
 
 def _format_of(version: int, *, is_framed: bool) -> int:

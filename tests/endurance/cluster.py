@@ -26,7 +26,8 @@ from wampha.ledger.timing import Timing
 MONITORING_PORT: Final = 9180
 WAMPHA: Final = str(Path(sys.executable).with_name("wampha"))
 _DEFAULT_TIMEOUT_S: Final = 0.5  # of elections
-_OF_FLOODS: Final = ("inbox_events_dropped", "queue_filling")  # `features/queues.py` checks these losses
+# `features/queues.py` checks these losses.
+_OF_FLOODS: Final = ("inbox_events_dropped", "mqtt_messages_missed", "queue_filling")
 
 
 def faketime() -> Path | None:

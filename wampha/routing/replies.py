@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 from wampha.errors import Unavailable, WampError
-from wampha.messages.model import NO_OPTIONS, Error, Options, Published, Result
+from wampha.messages.model import NO_OPTIONS, Error, Options, Result
 from wampha.messages.payload import NOTHING, Payload
 
 # WAMP codes of the requests that ERROR can answer (basic profile, "Message Codes and Direction").
@@ -36,13 +36,6 @@ def refusal(code: int, request: int, error: WampError) -> Error:
     return Error(
         code, request, {"x_undelivered": True} if is_undelivered else NO_OPTIONS, error.uri, error_payload(error)
     )
-
-
-def was_published(answer: object) -> bool:
-    """Return True if the answer to a PUBLISH shows that a repeat would duplicate the event."""
-    if isinstance(answer, Error):
-        return answer.payload.kwargs().get("outcome") == "published"
-    return isinstance(answer, Published)
 
 
 def notice(details: Options) -> Result:

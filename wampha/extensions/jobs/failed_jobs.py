@@ -12,8 +12,8 @@ import attrs
 from wampha.errors import PayloadSizeExceeded, RetryLater, Unavailable
 from wampha.extensions.jobs.job import Job
 from wampha.extensions.jobs.queue import Queue
+from wampha.messages.model import Published
 from wampha.messages.payload import Payload, Untranscodable
-from wampha.routing.replies import was_published
 from wampha.routing.storage.retention import payload_of
 from wampha.state.commands import FAILED_JOBS, JOB_KEYS
 
@@ -106,7 +106,7 @@ class FailedJobs:
         queue = self._queue
         now = self._host.clock.now()
         queue.wake()
-        if was_published(answer):
+        if isinstance(answer, Published):
             is_kept = queue.settings.keep_failed or not failure.is_whole
             queue.move(failure.job, FAILED_JOBS if is_kept else JOB_KEYS)
         elif answer.error == PayloadSizeExceeded.uri and failure.is_whole:

@@ -13,8 +13,7 @@ from wampha.config.paths import WebhookPath
 from wampha.extensions.web.bridge.json_post import is_from_browser
 from wampha.extensions.web.bridge.publisher import Publisher
 from wampha.extensions.web.refusal import Refused
-from wampha.messages.model import Call, InvalidPayload, Publish
-from wampha.routing.replies import was_published
+from wampha.messages.model import Call, InvalidPayload, Publish, Published
 from wampha.transport.http.local_client import Reply
 
 _SIGNATURE_HEADERS: Final = (("x-hub-signature-256", "sha256"), ("x-hub-signature", "sha1"))  # strongest first
@@ -48,7 +47,7 @@ class Webhook(Publisher):
     def send_reply(self, request: Any, reply: Reply) -> None:
         """Respond with 202 and `success_response` if the event was published, or else with 500 and `error_response`."""
         settings = self.settings
-        published = was_published(reply)
+        published = isinstance(reply, Published)
         body = (settings.success_response if published else settings.error_response).encode()
         request.setResponseCode(int(HTTPStatus.ACCEPTED if published else HTTPStatus.INTERNAL_SERVER_ERROR))
         request.send(body, "text/plain; charset=utf-8")

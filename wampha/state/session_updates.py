@@ -23,6 +23,7 @@ EVERYBODY: Final = "all"
 
 REPLACED: Final = "wampha.close.replaced"  # the reason for GOODBYE after another session has taken the key
 CLEAR: Final = "_clear"  # with this option, an event with `retain` deletes the retained events instead
+SEALED: Final = "sealed"  # the option of a sealed testament that has its real options and details
 
 
 class Transport(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -45,6 +46,13 @@ class Testament(msgspec.Struct, frozen=True, array_like=True):
     @property
     def is_retained(self) -> bool:
         return "retain" in self.options
+
+    def unsealed(self) -> Testament:
+        """Return the testament with its real options and details, also if its topic is ordered (protocol rule 380)."""
+        if SEALED not in self.options:
+            return self
+        options, details = self.options[SEALED]
+        return msgspec.structs.replace(self, options=options, details=details)
 
     @property
     def weight(self) -> int:

@@ -24,6 +24,7 @@ from tests.support.nodes import START_S, Cluster, NodeProcess, eventually
 from tests.support.releases import LAST, LAST_DEFAULTS, reported_version, unpacked
 from tests.support.wampclient import EVENT
 from wampha import __version__
+from wampha.limits import EVENT_EXTRAS_BYTES, STANDALONE_EVENT_BYTES
 
 STORES: Final = {
     "history": [{"uri": "news", "ordered": True, "limit": 100_000}, {"uri": "reports.*"}],
@@ -182,3 +183,21 @@ def test_an_upgrade_and_a_rollback_need_no_step_and_lose_nothing(tmp_path: Path,
         agree(cluster)
         check_stored(cluster["b"], load.count)
         check_reports(cluster["b"], load.reports, has_device=has_key)
+
+
+def test_the_last_release_opens_the_largest_event_of_a_standalone_node(tmp_path: Path) -> None:
+    report = "x" * (STANDALONE_EVENT_BYTES + EVENT_EXTRAS_BYTES - 500)
+    with mqtt_cluster(tmp_path) as cluster:
+        node = cluster["a"]
+        del node.settings["cluster"]
+        node.settings["realms"][0].update(STORES)
+        wait_until_ready(node.launch())
+        sleeper(node, "printer", "reports/#")
+        with node.session() as session:
+            session.publish("reports.0", [report], retain=True)
+        stop(node)
+
+        node.settings.update(LAST_DEFAULTS)
+        use_code([node], unpacked(LAST, tmp_path / "release"))
+        wait_until_ready(node.launch())
+        check_reports(node, [report], has_device=True)

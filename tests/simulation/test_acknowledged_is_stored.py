@@ -10,17 +10,17 @@ from typing import Final
 
 import pytest
 
-from tests.simulation.acknowledged.model import MIB
-from tests.simulation.acknowledged.publishers import PROTOCOLS
-from tests.simulation.acknowledged.run import Run
-from tests.simulation.acknowledged.setups import (
+from tests.simulation.file_site import FileSite
+from tests.simulation.store_model.model import MIB
+from tests.simulation.store_model.publishers import PROTOCOLS
+from tests.simulation.store_model.run import Run
+from tests.simulation.store_model.setups import (
     EXTRAS_BYTES,
     PACKET_BYTES_MAX,
     Setup,
     with_default_limits,
     with_small_limits,
 )
-from tests.simulation.file_site import FileSite
 
 pytestmark = pytest.mark.slow
 

@@ -8,10 +8,10 @@ from unittest.mock import patch
 
 import pytest
 
-from tests.simulation.acknowledged.model import MIB
-from tests.simulation.acknowledged.run import Run
-from tests.simulation.acknowledged.setups import EXTRAS_BYTES, KINDS, Setup
 from tests.simulation.file_site import FileSite
+from tests.simulation.store_model.model import MIB
+from tests.simulation.store_model.run import Run
+from tests.simulation.store_model.setups import EXTRAS_BYTES, KINDS, Setup
 from tests.support.rawclients import raw_frame
 from tests.support.wampclient import PUBLISH, AnsweredError
 from wampha.ledger.founding.growth import StandaloneHandOver

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol
 
-from tests.simulation.acknowledged.model import Event
 from tests.simulation.file_site import FileSite
+from tests.simulation.store_model.model import Event
 from tests.support import mqtt
 from tests.support.wampclient import PUBLISH, AnsweredError, ConnectionEndedError
 

@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any, Final
 
-from tests.simulation.acknowledged.model import KIB, LARGE_BYTES, MIB, Area, History, Inbox, JobQueue, Retained
 from tests.simulation.file_site import LISTENER, realm
+from tests.simulation.store_model.model import KIB, LARGE_BYTES, MIB, Area, History, Inbox, JobQueue, Retained
 
 KINDS: Final = ("plain", "ordered", "jobs", "durable", "group")  # each area also has retained events
 PACKET_BYTES_MAX: Final = 2_000_000  # the default for MQTT

@@ -11,11 +11,11 @@ from collections.abc import Iterable, Sequence
 from random import Random
 from typing import Any, Final
 
-from tests.simulation.acknowledged.model import OVERHEAD_MAX, OVERHEAD_MIN, Area, Event, Inbox, JobQueue
-from tests.simulation.acknowledged.publishers import PROTOCOLS
-from tests.simulation.acknowledged.setups import PACKET_BYTES_MAX, Setup
 from tests.simulation.file_site import FileSite
 from tests.simulation.mqtt_site import KEPT
+from tests.simulation.store_model.model import OVERHEAD_MAX, OVERHEAD_MIN, Area, Event, Inbox, JobQueue
+from tests.simulation.store_model.publishers import PROTOCOLS
+from tests.simulation.store_model.setups import PACKET_BYTES_MAX, Setup
 from tests.support.wampclient import CALL, EVENT, INVOCATION, Session
 
 _TOPICS: Final = 3  # in each area

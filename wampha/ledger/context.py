@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from random import Random
 from typing import Protocol
 
@@ -15,6 +15,7 @@ from wampha.ledger.consensus.pysyncobj_adapter import Options
 from wampha.ledger.frames import RaftBody
 from wampha.ledger.timing import Timing
 from wampha.limits import Limits
+from wampha.state.tables import Tables
 
 
 @attrs.define
@@ -34,6 +35,7 @@ class LedgerContext:
     rng: Random
     counters: Counters
     options: Options
+    publish_left_testaments: Callable[[Tables, int], object]  # as in `LedgerEvents`
     limits: Limits = attrs.Factory(Limits)  # a reload changes them in place
     live: LiveSettings = attrs.Factory(LiveSettings)
 

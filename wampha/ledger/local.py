@@ -172,10 +172,18 @@ class LocalLedger:
         self.flush()
 
     def start(self) -> None:
+        self._publish_left_testaments()
         self.propose(Up(self.incarnation, (), "", self._version, self.machine.reads), _assert_ok)
         self._serving = True
         self._events.serving_changed(True)
         self._tick()
+
+    def _publish_left_testaments(self) -> None:
+        """Publish the retained testaments of the last run's sessions, before any client can connect (rule 589)."""
+        while self.journal and self.tables.session_table.testators:
+            self.applied += 1
+            self.safe = self.applied
+            self.journal.add_testaments(self.applied, self._events.publish_left_testaments(self.tables, self.applied))
 
     def transfer_leadership(self, done: Callable[[], None]) -> None:
         """Call `done()` immediately, because there is no other node."""

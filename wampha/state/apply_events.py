@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from wampha.base.metrics import Counters
 from wampha.state.apply_context import ApplyContext, Handler
 from wampha.state.apply_histories import expire, numbered, record_losses
 from wampha.state.apply_inboxes import REFERENCES_PER_CHANGE, change_inbox
@@ -39,6 +40,7 @@ from wampha.state.event_table import Handled
 from wampha.state.inbox_requests import InboxRequest
 from wampha.state.inbox_table import InboxChanges
 from wampha.state.stored_event import StoredEvent
+from wampha.state.tables import Tables
 
 
 class EventRules:
@@ -141,6 +143,17 @@ class EventRules:
         for realm in runs.shrunk:
             kept.drop_empty(realm)
 
+    def apply_unlogged(self, index: int, batch: StoreBatch) -> InboxChanges:
+        """Apply one batch like `replay`, and return its changes to the inboxes."""
+        kept = self._apply_context.tables.kept
+        runs = Runs(kept)
+        inbox_changes = InboxChanges()
+        self._apply_requests(index, batch, runs, inbox_changes)
+        runs.finish()
+        for realm in runs.shrunk:
+            kept.drop_empty(realm)
+        return inbox_changes
+
     def _apply_requests(  # noqa: PLR0912 - helper calls would slow every stored event
         self, index: int, batch: StoreBatch, runs: Runs, inbox_changes: InboxChanges | None
     ) -> tuple[list[tuple[str, StoredEvent]], list[int], list[tuple[int, int]]]:
@@ -201,3 +214,12 @@ class EventRules:
         else:  # the count limits the work per iteration
             context.unreported += context.tables.kept.in_realm(request.realm).clear(request.match, request.topic)
             runs.shrunk[request.realm] = None
+
+
+def apply_without_log(tables: Tables, index: int, batch: StoreBatch) -> InboxChanges:
+    """Apply a batch to stored data that no state machine uses yet (protocol rule 589)."""
+    context = ApplyContext(Counters())
+    context.tables = tables
+    inbox_changes = EventRules(context).apply_unlogged(index, batch)
+    del context.tables  # the rules and their context are in a cycle, which is collected much later
+    return inbox_changes

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import Mock
 
 from wampha.base.metrics import Counters
 from wampha.ledger.cluster_time import ClusterTime
@@ -27,6 +28,7 @@ def make_context(clock: Any, name: str = "a", voters: tuple[str, ...] = VOTERS, 
         rng=random.Random(1),
         counters=Counters(),
         options=Options(**options),
+        publish_left_testaments=Mock(side_effect=AssertionError("these voters have no testaments")),
     )
 
 

@@ -14,9 +14,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from wampha.ledger.disk.journal_file import HEADS, PIECE, Frame, pack
+from wampha.ledger.disk.journal_file import COMMAND, HEADS, NUMBER_BYTES, PIECE, Frame, pack
 from wampha.ledger.disk.journal_writer import JournalWriter
 from wampha.ledger.disk.stored_data import persistent_part
+from wampha.ledger.disk.testament_notes import snapshot_notes
 from wampha.limits import MIB
 from wampha.state.snapshot import Encoder
 from wampha.state.tables import Tables
@@ -44,8 +45,9 @@ class Rewrite:
         self._generation: Final = generation
         self._wall_ms: Final = wall_ms
 
-        # The bytes given to the writer, the rest of `_encoder`, and `_tail` always add up to the current tables.
+        # The bytes given to the writer, the rest of `_encoder` and `_notes`, and `_tail` add up to the current tables.
         self._encoder: Final = Encoder(persistent_part(tables))
+        self._notes: Final = snapshot_notes(tables)
         self._tail: Final = bytearray(end)  # it shrinks only after the last piece, so the file is whole if it is empty
         self._snapshot_bytes = len(head) + len(end)  # and the pieces so far
         self._erased: Final = tables.kept.erased  # the mark of the last deletion that the snapshot includes
@@ -82,6 +84,10 @@ class Rewrite:
     def _take_next_part(self) -> bytes:
         if piece := self._encoder.piece():
             data = pack(Frame(PIECE, self._wall_ms(), piece))
+            self._snapshot_bytes += len(data)
+        elif note := next(self._notes, None):
+            index = b"" if self._generation is None else bytes(NUMBER_BYTES)  # only `end` has the snapshot's index
+            data = pack(Frame(COMMAND, self._wall_ms(), index + note))
             self._snapshot_bytes += len(data)
         else:
             data = bytes(self._tail[:_PORTION_BYTES])

@@ -9,6 +9,7 @@ A *pledge* is a voter's promise to join the cluster that another voter, the *fou
 * A pledge expires if the founding makes no progress, because the founder may have died (rule 52).
 * The proposal has a new *generation*, the number by which journals of successive clusters are compared (rule 64).
   The cluster starts only when a majority has stored the initial data under that number (rule 65).
+* The founder first publishes the retained testaments in its data, because their sessions have ended (rule 589).
 * `Go` delays the first lease, because an observer may still hold one from the previous cluster (rule 54).
 """
 
@@ -159,6 +160,7 @@ class Proposing(Pledge):
         self._choice: Final = choice
         self._keeps_cookies: Final = choice.keeps_cookies or life.storage.standalone
         self._may_lose_data = choice.may_lose_data and not life.storage.saw_end  # until that is reported
+        self._has_offer = False  # `Storage.offer` is prepared for this cluster, except for its testaments
         self._sender: InitialDataSender | None = None
 
     def advance(self, states: States, now: float) -> None:
@@ -168,7 +170,7 @@ class Proposing(Pledge):
         if context.name not in pledged:
             return  # this voter's own pledge is not on its disk yet
         if self.proposal.has_data and self.data is None and self._may_decide(pledged):
-            self._make_initial_data(states)
+            self._prepare_data(states, now)
         self.send_initial_data(states, now)
         ready = {voter: state for voter, state in pledged.items() if self._is_ready(state)}
         # Routes change in place, so a standalone node's tables must have reached everybody before the cluster starts.
@@ -177,6 +179,15 @@ class Proposing(Pledge):
             self._start_cluster(ready, now)
         else:
             self._ask_for_pledges(states)
+
+    def publish_testaments(self, now: float) -> bool:
+        """Publish some of the testaments that the founder's data has left. Return True if more are due."""
+        storage = self._life.storage
+        if not (self._has_offer and storage.offer.has_left_testaments):
+            return False
+        storage.publish_testaments(self._life.context.publish_left_testaments)
+        self._on_progress(now)
+        return storage.offer.has_left_testaments
 
     def send_initial_data(self, states: States, now: float) -> None:
         """Continue the transfers to the pledged voters. Those to slow voters outlast the cluster's start."""
@@ -224,11 +235,18 @@ class Proposing(Pledge):
         choice = choose_data(pledged, self._life.context.voters)
         return choice.is_final and choice.agrees_with(self.proposal.founder)
 
-    def _make_initial_data(self, states: States) -> None:
-        cluster = self.proposal.cluster
+    def _prepare_data(self, states: States, now: float) -> None:
         now_ms = self._life.context.clock.wall_ms()
-        offer = self._life.storage.founding_offer(now_ms, cluster, (state.sealed for state in states.values()))
-        data = initial_data(offer, generation_of(cluster), self.proposal.lineage, now_ms)
+        if not self._has_offer:
+            self._has_offer = True
+            ends = (state.sealed for state in states.values())
+            self._life.storage.founding_offer(now_ms, self.proposal.cluster, ends)
+        if not self.publish_testaments(now):
+            self._make_initial_data(now_ms)
+
+    def _make_initial_data(self, now_ms: int) -> None:
+        generation = generation_of(self.proposal.cluster)
+        data = initial_data(self._life.storage.offer, generation, self.proposal.lineage, now_ms)
         if len(data.tables.cookies) and not self._keeps_cookies:
             _log.warn("forgetting all login cookies: too few voters have this data, so it may lack a logout")
             drop_cookies(data.tables)

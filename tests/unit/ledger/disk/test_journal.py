@@ -627,7 +627,7 @@ def test_retained_testaments_are_stored_as_commands_that_all_releases_read(tmp_p
     process.end()
     with (tmp_path / "journal").open("rb") as file:
         file.seek(len(HEAD))
-        assert [frame.content[0] for frame in FrameReader(file)] == [1, 1]
+        assert [frame.content[0] for frame in FrameReader(file)] == [1, 1, 1, 1]
     again = Process(tmp_path)
     assert content(again.machine) == content(process.machine)
     assert list(again.machine.tables.kept.archives["realm1"].retained) == ["com.new", "com.replaced"]

@@ -237,7 +237,7 @@ async def a_request_gets_only_its_own_reply():
             error = await error_of(client.request(**options))
             assert (error.uri, error.may_have_run) == ("wamp.error.not_authorized", False)
         error = await error_of(client.publish("asleep", "x" * 70_000))
-        assert (error.uri, error.may_have_run) == ("wamp.error.payload_size_exceeded", True)
+        assert (error.uri, error.may_have_run) == ("wamp.error.payload_size_exceeded", False)
         for wrong in (pump, "a/b", "a.+"):
             check.assertRaises(ValueError, client.request, pump, reply_to=wrong)
         assert await client.call("wamp.subscription.lookup", f"{pump}.reply") is None

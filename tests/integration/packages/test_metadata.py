@@ -39,7 +39,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
     listener = {"endpoint": f"tcp:{port}:interface=127.0.0.1", "auth": auth, "protocols": ["websocket", "mqtt"]}
     settings = {"listeners": [listener], "realms": [{"name": REALM, "roles": roles, "history": history}]}
     listener["mqtt"] = {"durable_sessions": True}
-    settings["limits"] = {"report_unqueued_events": True, "standalone_event_bytes_max": 0, "message_bytes_max": 75_000}
+    settings["limits"] = {"kept_event_bytes_max": 65_536, "message_bytes_max": 75_000}
     with (
         NodeProcess(tmp_path_factory.mktemp("node"), "node", port, settings).serving() as node,
         device(port, "device/aa:b.c d/command", "kept/command"),

@@ -45,7 +45,6 @@ MAY_DIFFER = {
         limits.clients_queue_bytes_max limits.detached_sessions_max limits.detached_bytes_max limits.connections_max
         limits.descriptors_reserved limits.memory_reserved_percent limits.link_queue_bytes_max
         limits.link_ring_bytes_max limits.link_handshakes_max limits.calls_bytes_max listeners.paths.threads""",
-    "it has no effect in a cluster": "limits.standalone_event_bytes_max",
     "its default depends on the node's directory and role": "limits.acknowledge_on_disk",
     "the note last_copy_unprotected names the voters that lack it": "cluster.require_intact_majority",
 }

@@ -92,8 +92,9 @@ def test_a_context_shrinks_to_the_room_below_the_next_limit():
     for room in range(250):
         assert len(json.dumps(options_of(fields, room), separators=(",", ":"))) <= room + 2
     assert [len(options_of(fields, room)) for room in (50, 80, 150, 250)] == [0, 1, 2, 3]
-    assert room_beside(100, limits) > 9 * KIB > 0 > room_beside(limits.kept_event_bytes_max - 400, limits)
-    assert room_beside(limits.kept_event_bytes_max + 1, limits) > 9 * KIB
+    for each, size_max in ((limits, 2 << 20), (limits, 15 << 20), (Limits(kept_event_bytes_max=65536), 65536)):
+        assert room_beside(100, each) > 9 * KIB > 0 > room_beside(size_max - 400, each)
+        assert room_beside(size_max + 1, each) > 9 * KIB
 
 
 def test_any_text_gives_printable_ascii_that_passes_again_unchanged():

@@ -488,7 +488,7 @@ def test_a_long_history_is_answered_as_far_as_it_fits(
     limits = made.settings["limits"]
     assert (limits["history_events_answered_max"], limits["history_bytes_answered_max"]) == (events, mebibytes << 20)
     assert "authenticator_timeout_s" in limits
-    assert f"at most 16 MiB, and get_events returns at most {events} events or {mebibytes} MiB" in made.different[0]
+    assert f"at most 32 MiB, and get_events returns at most {events} events or {mebibytes} MiB" in made.different[0]
 
 
 def test_the_most_histories_fit_into_the_realms_total() -> None:

@@ -228,7 +228,7 @@ def test_an_ignored_second_file_gets_a_remark(tmp_path: Path) -> None:
 def test_remarks_name_the_limits_that_crossbar_lacks(tmp_path: Path) -> None:
     ticket = {"type": "static", "principals": {"joe": {"ticket": "a long secret", "role": "anonymous"}}}
     *_, retention, logins = started(tmp_path, json.dumps(node(auth={"ticket": ticket}))).remarks
-    assert "stores no event above 4 MiB" in retention
+    assert "stores no event above 15 MiB" in retention
     assert "failed logins are limited" in logins
 
 

@@ -121,7 +121,6 @@ def test_only_a_session_that_the_event_addresses_causes_a_refusal(topic_filter):
         assert answer_to(node, LARGE, **options).error == TOO_LARGE
 
 
-@pytest.mark.limit("_FORGOTTEN_MS")
 @each_limit
 @each_queue
 def test_a_session_that_has_been_away_for_an_hour_stops_nobody_and_the_status_names_it(limit, topic_filter):

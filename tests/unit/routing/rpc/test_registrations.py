@@ -11,7 +11,7 @@ from wampha.limits import Limits
 from wampha.messages.model import NO_OPTIONS, Registered, Result, Unregistered
 from wampha.messages.payload import NOTHING, Payload
 from wampha.routing.rules.permissions import Permission
-from wampha.state.commands import AddRegistration, Incarnation, Outcome, RemoveRegistration, Up
+from wampha.state.commands import VERSION, AddRegistration, Incarnation, Outcome, RemoveRegistration, Up
 
 SOMETHING = Payload.of([1, "two"], {"three": 3})
 
@@ -65,7 +65,7 @@ def test_a_second_register_on_the_same_node_is_refused_even_while_the_first_is_u
 
 def test_rule_34_a_procedure_of_another_node_is_taken(node: Node) -> None:
     other = Incarnation("node2", 2)
-    node.log.append(Up(other, (), "", ""))
+    node.log.append(Up(other, (), "", "", VERSION))
     node.log.append(AddRegistration(other, 1, "realm1", "exact", "p", "single", 77))
     peer = node.join()
     request = peer.register("p")

@@ -110,6 +110,7 @@ def test_a_standalone_node_displaces_nothing_for_an_event_that_it_does_not_store
     assert kilobytes(node) == [200]
 
 
+@pytest.mark.limit("_DELETIONS_MAX")  # the next large event deletes the rest
 def test_a_batch_of_a_standalone_node_has_a_limited_number_of_deletions(monkeypatch):
     monkeypatch.setattr(large_events, "_DELETIONS_MAX", 3)
     node = Alone(LOG)

@@ -15,7 +15,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.logger import LogLevel, capturedLogs
 
-from tests.unit.ledger.storing import JOE, NOW_MS, Process, content, event, publications, retained, soon
+from tests.unit.ledger.storing import JOE, NOW_MS, Process, bequeath, content, event, publications, retained, soon
 from wampha.base.metrics import Counters
 from wampha.errors import StartError
 from wampha.ledger.disk import journal as module
@@ -25,20 +25,15 @@ from wampha.ledger.disk.journal import JournalState
 from wampha.ledger.disk.journal_file import COMMAND, HEADS, Frame, FrameReader, pack
 from wampha.ledger.disk.journal_writer import JournalWriter
 from wampha.ledger.disk.rewrite_schedule import RETRY_S
-from wampha.messages.payload import Family, Payload
 from wampha.state.commands import (
     Clear,
     EndPeriod,
     EventToStore,
-    ExtendedReport,
     HistorySpec,
-    Outcome,
     StoreBatch,
     encode,
 )
 from wampha.state.cookie_table import PERIOD_S
-from wampha.state.session_updates import Bequeath, Join
-from wampha.state.session_updates import Testament as Will
 
 HEAD = HEADS[1]
 
@@ -604,19 +599,6 @@ if __name__ == "__main__":
 
 
 # ---- retained testaments
-
-
-def bequeath(process: Process, *topics: str, data: bytes = b"x", **details: Any) -> None:
-    """Join a session that has a retained testament for each topic."""
-    payload, number = (
-        Payload(Family.MSGPACK, 1, data),
-        process.machine.tables.session_table.reported(process.incarnation).number,
-    )
-    facts = [Bequeath(number + 1, "detached", Will(9, each, payload, {"retain": True}, details)) for each in topics]
-    join = Join(number + 1, "realm1", "joe", "user", "ticket", "static")
-    assert (
-        process.execute(ExtendedReport(process.incarnation, number + 1, (join, *facts), NOW_MS, 3, 2**30)) is Outcome.OK
-    )
 
 
 def test_retained_testaments_are_stored_as_commands_that_all_releases_read(tmp_path: Path) -> None:

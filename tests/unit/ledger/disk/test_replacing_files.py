@@ -14,7 +14,7 @@ from unittest.mock import patch
 import pytest
 from twisted.logger import capturedLogs
 
-from tests.unit.ledger.storing import NOW_MS, Process, Voter, publications, retained, soon
+from tests.unit.ledger.storing import NOW_MS, Process, Voter, bequeath, publications, retained, soon
 from wampha.cli.operate import backup
 from wampha.ledger.disk import journal, journal_rewrite, restore, rewrite_schedule
 from wampha.ledger.disk.data_directory import DataDirectory
@@ -124,12 +124,11 @@ def test_a_command_that_cannot_be_queued_leaves_no_silent_hole(tmp_path: Path) -
 
 def test_a_rewrite_saves_the_testaments_that_cannot_be_encoded(tmp_path: Path) -> None:
     node = Process(tmp_path)
-    with patch.object(node.journal, "add"):  # the entry of a testament is no command for the journal
-        node.keep(retained(1))
-    with failing(journal, "encode", MemoryError()):
-        node.journal.add(node.index, Leave(node.incarnation))
+    bequeath(node, "com.a")
+    with failing(journal, "encode_with_note", MemoryError()):
+        node.execute(Leave(node.incarnation))
     node.settle()
-    assert stored_in(tmp_path) == [1]
+    assert stored_in(tmp_path) == [9]
     node.end()
 
 

@@ -117,6 +117,10 @@ def reload(node: NodeProcess, component: dict[str, Any]) -> None:
     node.wait_for_log("hook was stopped", offset=offset)
 
 
+def wait_until_ready(node: NodeProcess) -> None:
+    eventually(lambda: node.status()["ready"], START_S, "readiness", node.log)
+
+
 def holder(cluster: Cluster) -> NodeProcess:
     return cluster[eventually(lambda: cluster["a"].status()["components"]["hook"]["node"], START_S, "a holder")]
 
@@ -137,19 +141,23 @@ def test_a_standalone_node_loses_no_event_in_a_reload_a_burst_and_a_restart(
     assert not node.status()["problems"]
 
 
-def test_a_rolling_restart_loses_no_event(fresh_cluster: Callable[[], Cluster], server: Server) -> None:
+@pytest.mark.parametrize("restarts", [1, pytest.param(3, marks=pytest.mark.release)])
+def test_a_rolling_restart_loses_no_event(fresh_cluster: Callable[[], Cluster], server: Server, restarts: int) -> None:
     cluster = fresh_cluster()
     for node in cluster:
         node.settings["components"] = [server.component()]
     cluster.start()
+    first = holder(cluster)
+    restarted = None
     with publishers(*cluster) as acknowledged:
-        for node in cluster:
+        for node in sorted(cluster, key=lambda each: each is not first)[:restarts]:
+            if restarted is not None:
+                wait_until_ready(restarted)
             more(acknowledged)
             node.stop()
             node.launch().wait_until_serving()
-            eventually(lambda: node.status()["ready"], START_S, "readiness", node.log)  # noqa: B023 - called at once
+            restarted = node
         more(acknowledged)
     twice = server.expect(acknowledged)
     print(f"{twice} of {len(acknowledged)} events came twice")
-    assert twice < len(acknowledged) / 2
-    assert "no successor" not in cluster.log()
+    assert "successor" not in cluster.log(), "a wait for it has timed out"

@@ -9,6 +9,7 @@ from wampha.config.components import ComponentSettings
 from wampha.names.uri import EXACT, MATCHES
 
 FORWARDER: Final = "wampha.components.to_http.Forwarder"
+LOSS_SHOWN_S: Final = 3600.0  # the time that the problem `forwarder_lost_events` stays in the status
 
 
 class ForwardedTopic(NamedTuple):

@@ -8,7 +8,8 @@ from typing import Final
 import attrs
 
 from wampha.base.clock import Cancellable, Clock
-from wampha.config.forwarders import ForwardedTopic
+from wampha.base.problems import Problems
+from wampha.config.forwarders import LOSS_SHOWN_S, ForwardedTopic
 from wampha.routing.ports import Ledger
 from wampha.system.logger import Logger
 from wampha.transport.listeners import Listeners
@@ -25,6 +26,7 @@ class ForwarderWait:
 
     _listeners: Listeners
     _ledger: Ledger
+    _problems: Problems
     _clock: Clock
     _timer: Cancellable | None = attrs.field(default=None, init=False)
 
@@ -46,8 +48,9 @@ class ForwarderWait:
         if must_wait:
             self._timer = self._clock.call_later(_POLL_S, self._check, topics, until)
         elif missing:
-            self._log.warn(
-                "admitting clients, although {names} has not subscribed within {wait:g} s, and misses their events",
-                names=", ".join(sorted(missing)),
-                wait=WAIT_S,
+            message = (
+                f"component {', '.join(sorted(missing))} may have missed events: it did not subscribe within "
+                f"{WAIT_S:g} s of this node's start. The log has the cause"
             )
+            self._log.warn("{message}", message=message)
+            self._problems.report("forwarder_lost_events", message, "start", for_s=LOSS_SHOWN_S)

@@ -11,6 +11,7 @@ from twisted.internet import defer, task
 
 from wampha.base.metrics import Counters
 from wampha.config.components import ComponentSettings
+from wampha.config.forwarders import LOSS_SHOWN_S
 from wampha.names.workers import node_of
 from wampha.routing.order.link_order import Passed
 from wampha.routing.ports import Ledger
@@ -19,7 +20,6 @@ from wampha.state.commands import Incarnation
 from wampha.system.logger import Logger
 
 HANDOVER_S: Final = 10.0  # for a successor to get the lock, start and subscribe
-SHOWN_S: Final = 3600.0  # a loss stays in the status
 _POLL_S: Final = 0.05
 _ANSWER_S: Final = 3.0  # added to the usual timeout of a question, which waits behind a burst of events
 
@@ -39,7 +39,8 @@ class ForwarderLoss(Question, frozen=True, tag="ForwarderLoss"):
 
 class _Successor(enum.Enum):
     NONE = enum.auto()
-    AWAITED = enum.auto()
+    UNKNOWN = enum.auto()  # a node cannot answer, such as one of the last release
+    STARTING = enum.auto()
     SUBSCRIBED = enum.auto()
 
 
@@ -76,10 +77,16 @@ class Handovers:
         anywhere = forwarder.run == "one"
         until = self._reactor.seconds() + HANDOVER_S
         successor = await self._find(successors, anywhere=anywhere)
-        while successor is _Successor.AWAITED and needed() and self._reactor.seconds() < until:
+        while successor in (_Successor.STARTING, _Successor.UNKNOWN) and needed() and self._reactor.seconds() < until:
             await self._pause()
             successor = await self._find(successors, anywhere=anywhere)
-        if successor is _Successor.AWAITED and needed():
+        if successor is _Successor.STARTING and needed():
+            message = (
+                f"component {forwarder.name} may have missed events: its successor did not subscribe within "
+                f"{HANDOVER_S:g} s. The log of the successor's node has the cause"
+            )
+            self.report(ForwarderLoss(forwarder.name, f"{forwarder.name} successor", message, 0))
+        elif successor is _Successor.UNKNOWN and needed():
             self._log.warn("{component} stops, although no successor has confirmed its start", component=forwarder.name)
         outlasts_clients = successor is not _Successor.SUBSCRIBED and forwarder.router is None
         while outlasts_clients and needed() and self._has_publishers():
@@ -92,12 +99,14 @@ class Handovers:
         if anywhere:
             result = await self._ask(Forwarders(), self._other_nodes())
             answers.extend(result.answers.values())
-            is_unsure = result.partial  # a node of the last release cannot answer
+            is_unsure = result.partial
         configured = {name for answer in answers for name in names if name in answer}
         subscribed = {name for answer in answers for name in names if answer.get(name)}
-        if configured:
-            return _Successor.SUBSCRIBED if subscribed == configured else _Successor.AWAITED
-        return _Successor.AWAITED if is_unsure else _Successor.NONE
+        if configured and subscribed == configured:
+            return _Successor.SUBSCRIBED
+        if is_unsure:
+            return _Successor.UNKNOWN
+        return _Successor.STARTING if configured else _Successor.NONE
 
     def _other_nodes(self) -> list[Incarnation]:
         """Return the first worker of each other node, which runs its components."""
@@ -137,4 +146,4 @@ class Handovers:
         return True
 
     def _show(self, loss: ForwarderLoss) -> None:
-        self._counters.problems.report("forwarder_lost_events", loss.message, loss.subject, for_s=SHOWN_S)
+        self._counters.problems.report("forwarder_lost_events", loss.message, loss.subject, for_s=LOSS_SHOWN_S)

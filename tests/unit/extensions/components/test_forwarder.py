@@ -150,13 +150,16 @@ def test_a_forwarder_that_is_an_ordinary_client_leaves_before_the_clients_drain(
     assert not node.components.has_forwarder_among_clients()
 
 
-def test_a_successor_of_the_last_release_gets_a_fixed_time(node: Node) -> None:
-    node.at_b = None
+@pytest.mark.parametrize(("at_b", "losses"), [(None, 0), ({"hook": False}, 1)], ids=["last release", "broken"])
+def test_a_successor_that_never_confirms_gets_a_fixed_time(
+    node: Node, at_b: dict[str, bool] | None, losses: int
+) -> None:
+    node.at_b = at_b
     node.components.reconfigure([])
     node.wait(HANDOVER_S - 1)
     assert node.first.signals == []
     node.wait(2)
-    assert node.first.signals == [signal.SIGTERM]
+    assert (node.first.signals, len(node.losses())) == ([signal.SIGTERM], losses)
 
 
 @pytest.mark.parametrize("changes", [{"role": "other"}, {"name": "renamed"}, {"run": "each"}])

@@ -141,7 +141,7 @@ def test_a_standalone_node_loses_no_event_in_a_reload_a_burst_and_a_restart(
     assert not node.status()["problems"]
 
 
-@pytest.mark.parametrize("restarts", [1, pytest.param(3, marks=pytest.mark.release)])
+@pytest.mark.parametrize("restarts", [1, pytest.param(3, marks=pytest.mark.long("make release-check"))])
 def test_a_rolling_restart_loses_no_event(fresh_cluster: Callable[[], Cluster], server: Server, restarts: int) -> None:
     cluster = fresh_cluster()
     for node in cluster:

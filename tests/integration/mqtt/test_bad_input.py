@@ -147,7 +147,7 @@ def test_a_client_that_never_completes_connect_is_disconnected(node):
         ("native/a", b"21.5 degrees", 0x99, "not valid JSON"),
         ("native/a", b"[1]", 0x99, "not an object with `args`"),
         ("native/a", b'{"args": 1}', 0x99, "mqtt.payloads"),
-        ("native/a", b'{"args": [%b1]}' % (b"1," * 200_000), 0x99, "more than 200000 elements"),
+        ("native/a", b'{"args": [%b1]}' % (b"1," * 200_000), 0x83, "more than 200000 elements"),
     ],
     ids=lambda value: value if isinstance(value, str) and len(value) < 30 else "",
 )
@@ -158,7 +158,7 @@ def test_a_message_that_can_never_be_published_is_refused(node, topic, payload, 
             client.send(mqtt.publish_packet(version, mqtt.Message(topic, payload, 1, retain=True, id=100)))
             if version == 5:
                 assert client.reply(mqtt.PUBACK).reason == reason
-            elif reason == 0x87:
+            elif reason != 0x83:
                 assert client.reply(mqtt.PUBACK).id == 100
             assert client.pending() == []  # it fails if a further PUBACK comes first
         assert node.logged("mqtt_refused", cause, "5.0'" if version == 5 else "3.1.1'") == 1

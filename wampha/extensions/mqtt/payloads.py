@@ -10,7 +10,7 @@ import msgspec
 
 from wampha.auth.steps import CallProcedure, ProcedureResult
 from wampha.config.mqtt import PayloadMapping
-from wampha.errors import ProtocolViolation
+from wampha.errors import PayloadSizeExceeded, ProtocolViolation
 from wampha.extensions.mqtt.wire.packets import Reason, Refused
 from wampha.limits import KIB, Limits
 from wampha.messages import validation
@@ -173,7 +173,8 @@ class Native(Value):
         limits = self._limits
         elements_max = min(limits.message_elements_max, _NATIVE_ELEMENTS_MAX)
         if validation.exceeds(family, data, elements_max):
-            raise _invalid(f"it has more than {elements_max} elements; use the type value for such payloads")
+            cause = f"the payload has more than {elements_max} elements; use the type value in mqtt.payloads for it"
+            raise Refused(cause, Reason.IMPLEMENTATION_LIMIT)
         try:
             value = load_untrusted(family, data, depth_max=limits.nesting_depth_max + 1)
             return _from_object(value, self._parsers)
@@ -257,4 +258,6 @@ def _returned(procedure: str, result: ProcedureResult) -> Any:
         cause += f": {result.text}"
     if result.error in UNAVAILABLE:
         raise Refused(cause, Reason.UNSPECIFIED)
+    if result.error == PayloadSizeExceeded.uri:
+        raise Refused(cause, Reason.IMPLEMENTATION_LIMIT)
     raise _invalid(cause)

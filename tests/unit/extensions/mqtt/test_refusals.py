@@ -149,10 +149,15 @@ def test_the_log_omits_the_text_of_a_payload_check(error):
     node = MqttNode(permissions=[replace(ALL, payload="wampha.x.check")])
     refusal = ProcedureResult(error=error, text="ann@example.com is no address")
     node.core.router.local_procedures.replace("wampha.x.", {"check": lambda _, answer: answer(refusal)})
-    node.connect(version=5, will=Message("a", b"x"), reason=0x99 if error.startswith("app") else 0x83)
+    if error.startswith("app"):
+        node.connect(version=4, will=Message("a", b"x"))
+        requests = ["will", "PUBLISH"]
+    else:
+        node.connect(version=5, will=Message("a", b"x"), reason=0x83)
+        requests = ["will", "CONNECT", "PUBLISH"]
     with node.connect(version=5) as client:
         assert client.publish("a", qos=1) != 0
-    assert [each["request"] for each in node.audited("mqtt_refused")] == ["will", "CONNECT", "PUBLISH"]
+    assert [each["request"] for each in node.audited("mqtt_refused")] == requests
     assert "example.com" not in str(node.core.audit)
 
 
@@ -170,7 +175,7 @@ def test_a_will_above_the_limit_is_a_lasting_refusal_and_a_full_realm_is_not():
             assert client.until_closed() == []  # MQTT.js would never reconnect after a CONNACK
 
 
-def test_only_a_permission_or_repeat_max_s_lets_an_old_client_connect_without_its_will():
+def test_an_old_client_connects_without_a_forbidden_will_and_with_repeat_max_s_without_a_large_one():
     forbidding = MqttNode(permissions=[replace(ALL, uri="open.", match="prefix")])
     forbidding.connect(version=4, will=Message("closed/a"))
     dropping = MqttNode(options={"repeat_max_s": 600})

@@ -1,7 +1,8 @@
-"""A client before MQTT 5.0 gets no acknowledgement for a refused message, unless a permission forbids it (rule 576)."""
+"""Before MQTT 5.0, a refused message is acknowledged only if it is forbidden or invalid (rule 576)."""
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 
 import pytest
@@ -20,21 +21,44 @@ from wampha.routing.rules.permissions import Authorizer
 
 NOTE = "mqtt_messages_unanswered"
 ACKNOWLEDGEMENTS = {1: PUBACK, 2: PUBREC}
-LASTING = {
+INVALID = {
     "reserved topic": Message("wamp/a"),
     "long topic": Message("x" * 1100),
     "payload type": Message("native", b"no JSON"),
-    "payload check": Message("checked", b"x"),
+    "payload check": Message("checked/no"),
+    "own error of a check": Message("checked/own"),
+    "standard error of a check": Message("checked/standard"),
+    "decoder": Message("coded/own", b"x"),
+}
+LASTING = {
     "too large to queue": Message("cmd", bytes(70 * KIB)),
+    "too large to check": Message("checked/large"),
+    "too large for a decoder": Message("coded/large", b"x"),
+    "too many elements": Message("native", b'{"args": [%b1]}' % (b"1," * 1000)),
+    "failing check": Message("checked/failing"),
+}
+RESULTS = {  # by the last level of the topic
+    "no": ProcedureResult(False),
+    "own": ProcedureResult(error="app.bad_reading"),
+    "standard": ProcedureResult(error="wamp.error.invalid_payload"),
+    "large": ProcedureResult(error="wamp.error.payload_size_exceeded"),
+    "failing": ProcedureResult(error="wamp.error.unavailable", is_lasting=True),
 }
 
 
 def node_with_refusals(**options):
-    permissions = [ALL, replace(ALL, uri="checked", match="exact", payload="wampha.x.check")]
-    options = {"payloads": [{"uri": "native", "type": "native"}], **options}
-    node = MqttNode(Limits(client_queue_bytes_max=64 * KIB), options, permissions=permissions)
-    node.core.router.local_procedures.replace("wampha.x.", {"check": lambda _, done: done(ProcedureResult(False))})
+    permissions = [ALL, replace(ALL, uri="checked.", match="prefix", payload="wampha.x.judge")]
+    coded = {"uri": "coded.*", "type": "dynamic", "decoder": "wampha.x.judge", "encoder": "nobody.encode"}
+    options = {"payloads": [{"uri": "native", "type": "native"}, coded], **options}
+    limits = Limits(client_queue_bytes_max=64 * KIB, message_elements_max=1000)
+    node = MqttNode(limits, options, permissions=permissions)
+    node.core.router.local_procedures.replace("wampha.x.", {"judge": judge})
     return node
+
+
+def judge(call, done):
+    """Answer as a payload check or a decoder. The second argument is the URI or the topic."""
+    done(RESULTS[re.split("[./]", call.args[1])[-1]])
 
 
 def packet(message, qos, packet_id=100):
@@ -54,11 +78,42 @@ def test_a_lasting_refusal_gets_no_answer_and_later_messages_pass(cause, qos):
     assert "'device' waits for 2 acknowledgement(s)" in largest_share(node.core.counters, NOTE).cause
 
 
+@pytest.mark.parametrize("qos", [1, 2])
+@pytest.mark.parametrize("cause", INVALID)
+def test_an_invalid_message_is_acknowledged_and_reported(cause, qos):
+    node = node_with_refusals()
+    reader = subscriber(node, "#", name="reader")
+    device = node.connect("device", 4)
+    device.publish(INVALID[cause].topic, INVALID[cause].payload, qos)
+    device.publish("cmd", "next", qos)
+    assert taken(node, reader) == ["next"]
+    assert [each["reason"] for each in node.audited("mqtt_refused")] in (["0x90"], ["0x99"])
+    assert NOTE not in disruption_counts(node.core.counters)
+
+
+@pytest.mark.parametrize("cause", INVALID)
+def test_a_client_connects_without_its_invalid_will(cause):
+    node = node_with_refusals()
+    node.connect("device", 4, will=INVALID[cause])
+    assert [each["request"] for each in node.audited("mqtt_refused")] == ["will"]
+
+
+@pytest.mark.parametrize("topic", ["a/+", "a/\1", ""])
+def test_a_topic_that_mqtt_forbids_closes_one_connection_and_is_then_acknowledged(topic):
+    node = MqttNode()
+    with node.connect("device", 4) as device:
+        device.send(packet(Message(topic), 1))
+        assert device.until_closed() == []
+    with node.connect("device", 4) as device:
+        device.send(packet(Message(topic), 1))
+        assert device.reply(PUBACK).id == 100
+
+
 @pytest.mark.parametrize("cause", LASTING)
 def test_mqtt_5_gets_a_reason_code(cause):
     node = node_with_refusals()
     reader = subscriber(node, "#", name="reader")
-    assert node.connect().publish(LASTING[cause].topic, LASTING[cause].payload, 1) in (0x83, 0x90, 0x99)
+    assert node.connect().publish(LASTING[cause].topic, LASTING[cause].payload, 1) == 0x83
     assert taken(node, reader) == []
     assert NOTE not in disruption_counts(node.core.counters)
 
@@ -126,19 +181,19 @@ def test_a_repetition_with_qos_2_shares_the_refusal_of_its_pending_first_copy():
 
 
 def test_the_note_is_renewed_as_long_as_the_connection_lasts():
-    node = MqttNode()
+    node = node_with_refusals()
     with node.connect("device", 4) as device:
-        device.send(packet(Message("wamp/a"), 1))
+        device.send(packet(LASTING["failing check"], 1))
         node.pass_time(3 * RECOUNT_S, step_s=RECOUNT_S)
     node.pass_time(3 * RECOUNT_S, step_s=RECOUNT_S)
     share = largest_share(node.core.counters, NOTE)
-    assert (share.count, share.uri) == (4, "wamp/a")
+    assert (share.count, share.uri) == (4, "checked/failing")
 
 
 def test_unanswered_messages_take_no_memory():
     node = node_with_refusals()
     device = node.connect("device", 4, clean=False)
-    packets = [packet(LASTING["payload check"], 2, number) for number in range(1, 401)]
+    packets = [packet(LASTING["failing check"], 2, number) for number in range(1, 401)]
     device.send(*packets[:100])
     node.rest()
     assert held_bytes(node, lambda: device.send(*packets[100:])) < 10_000

@@ -564,7 +564,10 @@ def test_a_malformed_trace_context_is_omitted(value: str) -> None:
 
 def test_a_trace_context_takes_no_request_over_a_limit() -> None:
     headers = {**TRACED, "baggage": "b=" + 4000 * "x"}
-    web = Web(baggage=True, node={"histories": (ExtendedHistorySpec("prefix", "com.", 100, 10**6, ordered=True),)})
+    history = ExtendedHistorySpec("prefix", "com.", 100, 10**6, ordered=True)
+    limits = Limits(kept_event_bytes_max=65_536)
+    web = Web(baggage=True, node={"histories": (history,), "limits": limits})
+    web.bench.service.limits = limits  # type: ignore[misc]  # a real node's listeners share its limits
     subscriber = web.node.join()
     subscriber.subscribed("com.topic")
     for size in (1000, 62_000, 65_000):

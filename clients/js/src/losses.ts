@@ -3,7 +3,7 @@ import { CANCELED, WampError } from "./values.js";
 
 export const LOST_CALLEES_MAX = 3;
 
-/** Return how many callees have failed while they ran a call. The router reports it only with `limit_repeats`. */
+/** Return how many callees have failed while they ran a call. It is 0 with `limit_repeats: false`. */
 export function lostCallees(error: unknown): number {
   if (!(error instanceof WampError) || error.uri !== CANCELED) return 0;
   const count = error.kwargs.lost_callees;

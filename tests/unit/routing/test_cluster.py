@@ -229,7 +229,8 @@ def test_remote_callers_get_an_error_when_the_callee_leaves(cluster: Cluster) ->
     callee.client_handler.lost()
     cluster.settle()
     error = caller.one()
-    assert (error.error, error.payload.kwargs()) == ("wamp.error.canceled", {"outcome": "unknown"})
+    assert error.error == "wamp.error.canceled"
+    assert error.payload.kwargs() == {"outcome": "unknown", "lost_callees": 1}
     caller.call("p")
     assert caller.one().error == "wamp.error.no_such_procedure"
 

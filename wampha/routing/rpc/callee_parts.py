@@ -52,7 +52,6 @@ class CalleeParts:
             ports,
             rpc,
             rules,
-            registrations=registrations,
             waits=waits,
             invocations=self.invocations,
             returns=self.returns,

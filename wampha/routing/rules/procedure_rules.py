@@ -23,8 +23,8 @@ class ProcedureRule(NamedTuple):
     least_busy: bool = False
     one_queue: bool = True
     local: bool = False  # only together with `least_busy`, whose rules apply if no local callee is usable
-    limits_repeats: bool = False
-    pauses_streams: bool | None = None  # None: only while no other call needs the stream's slot
+    limits_repeats: bool = True
+    pauses_streams: bool = True
 
 
 class ProcedureRules:
@@ -51,15 +51,16 @@ class ProcedureRules:
         return bool(rules) and all(rule.repeatable for rule in rules)
 
     def limits_repeats(self, procedure: str) -> bool:
-        return any(rule.limits_repeats for rule in self.of(procedure))
+        """Return True unless the best entry has `limit_repeats: false`. Equally specific entries must all have it."""
+        rules = self.of(procedure)
+        return not rules or any(rule.limits_repeats for rule in rules)
 
-    def pauses_streams(self, procedure: str) -> bool | None:
-        """Return `pause_streams` for a called URI, or None if it is not stated.
+    def pauses_streams(self, procedure: str) -> bool:
+        """Return True unless the best entry has `pause_streams: false`.
 
         Among equally specific entries, false wins, because a paused live feed harms all its callers.
         """
-        stated = [rule.pauses_streams for rule in self.of(procedure) if rule.pauses_streams is not None]
-        return all(stated) if stated else None
+        return all(rule.pauses_streams for rule in self.of(procedure))
 
     def of_registration(self, match: str, uri: str) -> Sequence[ProcedureRule]:
         """Return the entries that can apply to the calls of a registered procedure or pattern."""

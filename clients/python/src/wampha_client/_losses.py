@@ -10,7 +10,7 @@ LOST_CALLEES_MAX: Final = 3
 
 
 def lost_callees(error: BaseException) -> int:
-    """Return how many callees have failed while they ran a call. The router reports it only with `limit_repeats`."""
+    """Return how many callees have failed while they ran a call. It is 0 with `limit_repeats: false`."""
     if not isinstance(error, WampError) or error.uri != CANCELED:
         return 0
     count = error.kwargs.get("lost_callees")

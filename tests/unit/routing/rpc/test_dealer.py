@@ -205,7 +205,7 @@ def test_callers_get_outcome_unknown_when_their_callee_leaves(node: Node) -> Non
     assert [refusal(error, 48, request) for error, request in zip(errors, requests, strict=True)] == [
         "wamp.error.canceled"
     ] * 2
-    assert errors[0].payload.kwargs() == {"outcome": "unknown"}
+    assert errors[0].payload.kwargs() == {"outcome": "unknown", "lost_callees": 1}
     assert node.counters["calls"] == node.counters["calls_ended"] == 2
     caller.call("p")
     assert caller.one().error == "wamp.error.no_such_procedure"

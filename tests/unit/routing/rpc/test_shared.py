@@ -812,7 +812,8 @@ def test_a_call_that_is_not_repeatable_ends_with_outcome_unknown(place: Place) -
     place.working(callee)
     place.leave(callee)
     error = place.refused(request)
-    assert (error.error, error.payload.kwargs()) == ("wamp.error.canceled", {"outcome": "unknown"})
+    assert error.error == "wamp.error.canceled"
+    assert error.payload.kwargs() == {"outcome": "unknown", "lost_callees": 1}
     assert other.take() == []
     place.check_nothing_is_left()
 
@@ -824,7 +825,8 @@ def test_the_outcome_is_unknown_if_all_callees_are_lost(place: Place) -> None:
         place.working(callee)
         place.leave(callee)
     error = place.refused(request)
-    assert (error.error, error.payload.kwargs()) == ("wamp.error.canceled", {"outcome": "unknown"})
+    assert error.error == "wamp.error.canceled"
+    assert error.payload.kwargs() == {"outcome": "unknown", "lost_callees": 2}
     place.check_nothing_is_left()
 
 

@@ -9,15 +9,15 @@ from tests.support.default_rules import limits_with, procedure_with, rules_with
 from tests.support.settings import settings_from
 from tests.unit.routing.rpc.flow.downloads import FULL, PIECE, PLACES, Download
 from wampha.config.rules import realm_rules
-from wampha.messages.model import Invocation, Result
+from wampha.messages.model import Result
 from wampha.routing.rules.permissions import Permissions
 from wampha.routing.rules.procedure_rules import ProcedureRules
 
 
-def configure(download, pauses, nodes="abc", queue_max=10):
+def configure(download, pauses, nodes="abc"):
     """Set `pause_streams` for the procedure `file`, as a reload of these nodes does."""
     procedures = (procedure_with("exact", "file", pauses_streams=pauses),)
-    realm = rules_with("realm1", {"user": Permissions((ALL,))}, procedures=procedures, call_queue_max=queue_max)
+    realm = rules_with("realm1", {"user": Permissions((ALL,))}, procedures=procedures)
     for name in nodes:
         download.cluster[name].router.reconfigure([realm])
 
@@ -38,18 +38,18 @@ def rules_from(*entries):
 
 def test_each_procedure_has_its_own_value():
     rules = rules_from(
-        {"uri": "api.*", "pause_streams": True},
-        {"uri": "api.camera", "pause_streams": False},
+        {"uri": "api.*", "pause_streams": False},
+        {"uri": "api.file", "pause_streams": True},
         {"uri": "api.chat"},
     )
     found = [rules.pauses_streams(uri) for uri in ("api.file", "api.camera", "api.chat", "other")]
-    assert found == [True, False, None, None]
+    assert found == [True, False, True, True]
 
 
-@pytest.mark.parametrize(("other", "expected"), [(False, False), (None, True)])
-def test_false_wins_among_equally_specific_entries(other, expected):
+@pytest.mark.parametrize("other", [False, True])
+def test_false_wins_among_equally_specific_entries(other):
     rules = rules_from({"uri": "a.*.c", "pause_streams": True}, {"uri": "*.b.c", "pause_streams": other})
-    assert rules.pauses_streams("a.b.c") is expected
+    assert rules.pauses_streams("a.b.c") is other
 
 
 # ---- live feeds
@@ -113,72 +113,16 @@ def test_the_called_uri_decides_for_a_pattern_registration(home):
     assert download.signals() == [(other, "pause"), (feed, "stop")]
 
 
-# ---- downloads
-
-
-@PLACES
-@pytest.mark.parametrize("invoke", ["single", "roundrobin"])
-def test_a_queued_call_waits_for_a_paused_download(home, invoke):
-    download = with_setting(home, True, register={"concurrency": 1, "invoke": invoke})
-    stream = download.paused()
-    download.cluster["c"].join().call("file")
-    download.run(1)
-    download.send(stream)  # results that were on their way
-    assert download.callee.take() == []
-    download.caller.client.result_bytes = 0
-    download.run()
-    assert download.signals() == [(stream, "resume")]
-    download.callee.result(stream)
-    download.run()
-    assert download.errors() == []
-    assert isinstance(download.callee.one(), Invocation)
-
-
-@PLACES
-def test_a_download_keeps_the_last_slot_although_calls_cannot_wait(home):
-    download = Download(home, register={"concurrency": 1})
-    configure(download, True, queue_max=0)
-    download.paused()
-    download.run(1)
-    assert download.signals() == []
-    assert download.errors() == []
-
-
-@PLACES
-def test_a_caller_that_stops_reading_loses_its_slot_after_a_minute(home):
-    download = with_setting(home, True, register={"concurrency": 1})
-    download.paused()
-    download.cluster["c"].join().call("file")
-    download.run(58, 2)
-    assert download.callee.take() == []
-    download.run(6, 2)
-    (error,) = download.errors()
-    assert "has taken none for 60 s" in error
-    assert sum(isinstance(each, Invocation) for each in download.callee.take()) == 1
-
-
-@PLACES
-def test_a_download_still_fails_if_its_library_cannot_pause(home):
-    download = with_setting(home, True, features=EVERYTHING)
-    stream = download.start()
-    download.caller.client.result_bytes = FULL
-    download.send(stream)
-    assert download.signals() == [(stream, "stop")]
-
-
 # ---- reloads
 
 
 @PLACES
-@pytest.mark.parametrize(("before", "after"), [(None, False), (True, False), (True, None)])
-def test_a_reload_ends_a_pause_that_it_forbids(home, before, after):
-    download = with_setting(home, before, register={"concurrency": 1})
+def test_a_reload_ends_a_pause_that_it_forbids(home):
+    download = Download(home)
     stream = download.paused()
-    if before:
-        download.cluster["c"].join().call("file")
     download.run(1)
     assert download.signals() == []
-    configure(download, after)
+    configure(download, False)
     download.run()
     assert download.signals() == [(stream, "resume")]
     download.send(stream, 1)

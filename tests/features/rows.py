@@ -71,9 +71,7 @@ FEATURES: Final = (
     Feature("pattern_based_registration", "dealer"),
     Feature("session_meta_api", "broker", remark="see [meta API](meta-api.md)"),
     Feature("session_meta_api", "dealer", remark="see [meta API](meta-api.md)"),
-    Feature(
-        "testament_meta_api", "dealer", remark="see [testaments](meta-api.md#testaments); a realm can allow `retain`"
-    ),
+    Feature("testament_meta_api", "dealer", remark="see [testaments](meta-api.md#testaments); they can have `retain`"),
     Feature(
         "event_history",
         "broker",

@@ -75,7 +75,7 @@ def test_the_first_event_and_call(node: NodeProcess) -> None:
 
 
 def test_a_subscriber_gets_the_retained_event_and_then_the_testament(node: NodeProcess) -> None:
-    retaining, testament = blocks("docs/build/state.md", "python")
+    retaining, testament, _ = blocks("docs/build/state.md", "python")
     publish, subscribe = retaining.splitlines()
 
     async def check() -> None:
@@ -86,6 +86,26 @@ def test_a_subscriber_gets_the_retained_event_and_then_the_testament(node: NodeP
                 await run(subscribe, watcher, printed)
                 assert [*await printed.get()] == ["on"]
             assert [*await printed.get()] == ["offline"]
+
+    asyncio.run(asyncio.wait_for(check(), LIMIT_S))
+
+
+def test_a_device_stays_online_when_its_old_session_ends(node: NodeProcess) -> None:
+    recipe = blocks("docs/build/state.md", "python")[-1]
+
+    async def check() -> None:
+        events: asyncio.Queue[Any] = asyncio.Queue()
+        old = client_of(node)
+        new = client_of(node)
+        async with client_of(node) as watcher:
+            watcher.subscribe("lamp.status", events.put_nowait, get_retained=True)
+            for lamp in (old, new):
+                await run(recipe, lamp, events)
+                lamp.start()
+                assert [*(await events.get()).args] == ["online"]
+            for lamp, expected in ((old, ["offline", "online"]), (new, ["offline"])):
+                await lamp.close()
+                assert [(await events.get()).args[0] for _ in expected] == expected
 
     asyncio.run(asyncio.wait_for(check(), LIMIT_S))
 

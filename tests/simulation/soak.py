@@ -54,6 +54,7 @@ CONFIGURATIONS = (
     Configuration("nodes, sick links", lambda seed: run_nodes(seed, Setting(sick_links=True))),
     Configuration("nodes 3+1, jobs", lambda seed: run_nodes(seed, Setting(jobs=True))),
     Configuration("nodes 3, rebalance", lambda seed: run_nodes(seed, Setting(rebalance=True))),
+    Configuration("nodes, online states", lambda seed: run_nodes(seed, Setting(online=True))),
 )
 
 

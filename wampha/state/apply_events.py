@@ -6,13 +6,14 @@ one only after the previous one is applied. So it can safely repeat a command th
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from wampha.base.metrics import Counters
 from wampha.state.apply_context import ApplyContext, Handler
 from wampha.state.apply_histories import expire, numbered, record_losses
 from wampha.state.apply_inboxes import REFERENCES_PER_CHANGE, change_inbox
+from wampha.state.apply_testaments import report_ordered, report_ordered_clear
 from wampha.state.batch_notes import NO_EARLY_EVENTS, EarlyEvents
 from wampha.state.changes import EventsStored
 from wampha.state.commands import (
@@ -168,7 +169,7 @@ class EventRules:
                 if isinstance(item, InboxRequest):  # it concerns no history
                     change_inbox(kept, item, inbox_changes or InboxChanges())
                 else:
-                    self._shrink(item, runs)
+                    self._shrink(item, batch.requests[place + 1 : place + 2], runs)
                     run = None
                 continue
             if run is None or item.specs != run.specs or item.realm != run.realm:
@@ -179,9 +180,12 @@ class EventRules:
                 refused.append(place)
                 continue
             else:
-                if item.key and (first := runs.first_with_key(run, item)):
-                    repeated.append((place, first))
-                    continue
+                if item.key:
+                    if first := runs.first_with_key(run, item):
+                        repeated.append((place, first))
+                        continue
+                    if item.retain:
+                        report_ordered(self._apply_context, item, (index, place))
                 if run.is_ordered is None:
                     run.is_ordered = record_losses(kept, item)
                 if run.is_ordered:
@@ -206,14 +210,18 @@ class EventRules:
             runs.shrunk[batch.requests[place].realm] = None
         return events, refused, repeated
 
-    def _shrink(self, request: Clear | Expire, runs: Runs) -> None:
+    def _shrink(self, request: Clear | Expire, following: Sequence[object], runs: Runs) -> None:
+        """Apply a deletion. `following` has the batch's next request, if there is one."""
         context = self._apply_context
         runs.finish()
         if isinstance(request, Expire):
             expire(context, request)
-        else:  # the count limits the work per iteration
-            context.unreported += context.tables.kept.in_realm(request.realm).clear(request.match, request.topic)
-            runs.shrunk[request.realm] = None
+            return
+        if following:
+            report_ordered_clear(context, request, following[0])
+        archive = context.tables.kept.in_realm(request.realm)
+        context.unreported += archive.clear(request.match, request.topic)  # the count limits the work per iteration
+        runs.shrunk[request.realm] = None
 
 
 def apply_without_log(tables: Tables, index: int, batch: StoreBatch) -> InboxChanges:

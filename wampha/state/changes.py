@@ -11,7 +11,7 @@ from wampha.state.commands import Incarnation
 from wampha.state.inbox_table import InboxChanges
 from wampha.state.session_table import LostSession, SessionRow
 from wampha.state.session_updates import Kill, Testament
-from wampha.state.stored_event import StoredEvent
+from wampha.state.stored_event import Order, StoredEvent
 
 
 class Change(msgspec.Struct, frozen=True, gc=False):
@@ -128,6 +128,16 @@ class TestamentsDue(Change, frozen=True, gc=False):
     testaments: tuple[Testament, ...]
     report: int  # the number of the home node's report
     from_log: bool = False  # as in `SessionLeft`
+
+
+class TestamentRetained(Change, frozen=True, gc=False):
+    """A testament of `session` has become its topic's newest retained event, or has deleted the topic's events."""
+
+    realm: str
+    topic: str
+    session: int
+    replaced: StoredEvent | None  # the topic's newest retained event before that
+    order: Order | None  # of the topic's newest retained event after that
 
 
 class SessionsMatched(Change, frozen=True, gc=False):

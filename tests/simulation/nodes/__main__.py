@@ -41,6 +41,7 @@ def main() -> int:
     parser.add_argument("--bystanders", type=int, choices=(0, 1), default=0)
     parser.add_argument("--moves", type=int, choices=(0, 1), default=0)
     parser.add_argument("--rebalance", type=int, choices=(0, 1), default=0)
+    parser.add_argument("--online", type=int, choices=(0, 1), default=0)
     parser.add_argument("--small", type=int, choices=(0, 1), default=None)
     parser.add_argument("--trace", type=Path, help="write the trace of the last seed there, its history beside it")
     declined.add_option(parser)
@@ -65,6 +66,7 @@ def main() -> int:
                 "bystanders",
                 "moves",
                 "rebalance",
+                "online",
             )
         },
     )

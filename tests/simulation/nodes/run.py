@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import random
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from tests.checkers.every import check
@@ -22,6 +22,7 @@ from tests.simulation.nodes.faults import EVERYTHING, Faults
 from tests.simulation.nodes.load import Load, Watchers
 from tests.simulation.nodes.operators import Operators
 from tests.simulation.nodes.world import World
+from tests.simulation.online.run import run_online
 from tests.simulation.outdated.run import run_outdated
 from tests.simulation.sick_links.run import run_sick_links
 from tests.support.seed_search import search
@@ -57,6 +58,7 @@ class Setting:
     bystanders: bool = False  # users and realms that must not get each other's events (`simulation/bystanders/`)
     moves: bool = False  # a fault at one step of a session's planned move (`simulation/moves/`)
     rebalance: bool = False  # a fault during `wampha rebalance` (`simulation/rebalance/`)
+    online: bool = False  # devices whose retained states must end up true (`simulation/online/`)
     small: bool | None = None  # use small limits for snapshots and queues; None lets the seed decide
 
     def command(self, seed: int) -> str:
@@ -81,29 +83,9 @@ class FoundViolationsError(AssertionError):
 def run(seed: int, setting: Setting | None = None, load: type[Load] = Load) -> World:
     """Run a seed and return its closed world for inspection. Raises `FoundViolationsError`."""
     setting = setting or Setting()
-    if setting.bystanders:
-        tenants = run_bystanders(seed, setting.voters)
-        _report(tenants, setting.command(seed))
-        return tenants
-    if setting.moves or setting.rebalance:
-        from tests.simulation.moves.run import run_moves  # only these kinds need the client library
-        from tests.simulation.rebalance.run import run_rebalance
-
-        moved = run_moves(seed) if setting.moves else run_rebalance(seed)
-        _report(moved, setting.command(seed))
-        return moved
-    if setting.sick_links or setting.lost_disks:
-        site = run_sick_links(seed) if setting.sick_links else run_lost_disks(seed)
+    if (site := _run_special(seed, setting)) is not None:
         _report(site, setting.command(seed))
         return site
-    if setting.durability or setting.minority:
-        site = run_minority(seed) if setting.minority else run_durability(seed)
-        _report(site, setting.command(seed))
-        return site
-    if setting.outdated or setting.jobs:
-        cluster = run_jobs(seed, setting) if setting.jobs else run_outdated(seed, setting)
-        _report(cluster, setting.command(seed))
-        return cluster
     draw = random.Random(f"setting {seed}")  # a string seed does not depend on PYTHONHASHSEED
     small = draw.random() < 0.4 if setting.small is None else setting.small
     options = {"log_entries_max": 60, "batch_bytes_max": 4000} if small else {}
@@ -135,6 +117,26 @@ def run(seed: int, setting: Setting | None = None, load: type[Load] = Load) -> W
         world.violations += check_kept(world.history, world.watch.retained())
     _report(world, setting.command(seed))
     return world
+
+
+def _run_special(seed: int, setting: Setting) -> World | None:
+    """Run the seed if the setting names a simulation with its own clients and checks."""
+    if setting.moves or setting.rebalance:
+        from tests.simulation.moves.run import run_moves  # only these kinds need the client library
+        from tests.simulation.rebalance.run import run_rebalance
+
+        return run_moves(seed) if setting.moves else run_rebalance(seed)
+    kinds: dict[str, Callable[[], World]] = {
+        "bystanders": lambda: run_bystanders(seed, setting.voters),
+        "online": lambda: run_online(seed),
+        "sick_links": lambda: run_sick_links(seed),
+        "lost_disks": lambda: run_lost_disks(seed),
+        "minority": lambda: run_minority(seed),
+        "durability": lambda: run_durability(seed),
+        "jobs": lambda: run_jobs(seed, setting),
+        "outdated": lambda: run_outdated(seed, setting),
+    }
+    return next((run_kind() for name, run_kind in kinds.items() if getattr(setting, name)), None)
 
 
 def first_found(setting: Setting, first: int, seeds: Iterable[int]) -> FoundViolationsError | None:

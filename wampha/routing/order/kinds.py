@@ -30,6 +30,7 @@ QUERY: Final = "query"  # a meta call that changes nothing and reads no stored e
 STORE_QUERY: Final = "store query"  # a meta call that reads stored events
 TESTAMENT: Final = "testament"  # a meta call that adds or flushes testaments
 CHECK: Final = "check"  # a testament's payload check, which later testaments must not pass
+REPEAT: Final = "repeat"  # the router publishes the session's retained event again (rule 584)
 END: Final = "end"  # GOODBYE, ABORT or a lost connection
 JOINED: Final = "joined"  # the session's `on_join`
 ADDED: Final = "added"  # the meta events of a SUBSCRIBE or REGISTER

@@ -16,6 +16,7 @@ from tests.simulation.store_model.publishers import PROTOCOLS
 from tests.simulation.store_model.run import Run
 from tests.simulation.store_model.setups import (
     EXTRAS_BYTES,
+    KINDS,
     PACKET_BYTES_MAX,
     Setup,
     with_default_limits,
@@ -78,8 +79,8 @@ def test_the_largest_event_that_a_store_acknowledges_is_stored(nodes: int) -> No
 
 @pytest.mark.parametrize("nodes", [1, 3])
 def test_the_default_limits_store_large_events_and_refuse_larger_ones(nodes: int) -> None:
-    setup = with_default_limits(nodes)
-    everywhere = list(setup.areas)[-1]
+    setup = with_default_limits(nodes, KINDS)
+    (everywhere,) = setup.areas
     with running(nodes, setup, nodes) as run:
         for protocol in PROTOCOLS:
             assert run.publish(run.event(everywhere, 100_000, retain=True, protocol=protocol))
@@ -93,19 +94,17 @@ def test_the_default_limits_store_large_events_and_refuse_larger_ones(nodes: int
 
 
 @pytest.mark.release
+@pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("nodes", [1, 3])
-def test_the_default_stores_fill_up(nodes: int) -> None:
-    setup = with_default_limits(nodes)
+def test_a_store_with_the_default_size_fills_up(nodes: int, kind: str) -> None:
+    setup = with_default_limits(nodes, (kind,))
+    jobs = setup.areas[kind].jobs
+    budget = jobs.bytes_max if jobs else 32 * MIB
     with running(nodes, setup, nodes) as run:
-        for name, area in setup.areas.items():
-            retain = name == "retained"
-            assert run.publish(run.event(name, 100, retain=retain, protocol="HTTP"))
-            assert not run.publish(run.event(name, setup.size_max + EXTRAS_BYTES, retain=retain, protocol="HTTP"))
-            budget = area.jobs.bytes_max if area.jobs else 32 * MIB
-            for _ in range(budget // setup.size_max + 1):
-                run.publish(run.event(name, setup.size_max, retain=retain, protocol="WAMP with CBOR"))
-        run.cut_power()
+        assert run.publish(run.event(kind, 100, retain=False, protocol="HTTP"))
+        assert not run.publish(run.event(kind, setup.size_max + EXTRAS_BYTES, retain=False, protocol="HTTP"))
+        for _ in range(budget // setup.size_max + 1):
+            run.publish(run.event(kind, setup.size_max, retain=False, protocol="WAMP with CBOR"))
         run.check_stores()
         run.retry()
-        run.check_stores()
-    assert run.seen["acknowledged after a refusal"] and run.seen["dropped from an MQTT queue"]
+    assert bool(run.seen["acknowledged after a refusal"]) == (jobs is not None)

@@ -11,7 +11,7 @@ import pytest
 from tests.simulation.file_site import FileSite
 from tests.simulation.store_model.model import MIB
 from tests.simulation.store_model.run import Run
-from tests.simulation.store_model.setups import EXTRAS_BYTES, KINDS, Setup
+from tests.simulation.store_model.setups import EXTRAS_BYTES, KINDS, with_default_limits
 from tests.support.rawclients import raw_frame
 from tests.support.wampclient import PUBLISH, AnsweredError
 from wampha.ledger.founding.growth import StandaloneHandOver
@@ -36,8 +36,7 @@ class GrowingSite(FileSite):
 
 @pytest.mark.slow
 def test_the_largest_event_of_a_standalone_node_reaches_the_new_voters() -> None:
-    setup = Setup(size_max=15 * MIB)
-    setup.add_area(KINDS)
+    setup = with_default_limits(1, KINDS)
     (area,) = setup.areas
     with GrowingSite(3, **setup.sections()) as site:
         run = Run(site, setup, Random(0))
@@ -51,7 +50,7 @@ def test_the_largest_event_of_a_standalone_node_reaches_the_new_voters() -> None
 
 
 def test_a_large_event_that_waits_during_the_hand_over_is_refused() -> None:
-    with GrowingSite(3, listeners=Setup(0).sections()["listeners"]) as site:
+    with GrowingSite(3, **with_default_limits(1, ()).sections()) as site:
         site.subscriber("v0", "device").disconnect()
         publisher = site.join()
         message = publisher.connection.encode([PUBLISH, 1, {"acknowledge": True}, "cmd", ["x" * 500_000]])

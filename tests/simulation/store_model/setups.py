@@ -90,11 +90,10 @@ def with_small_limits(chance: Random) -> Setup:
     return setup
 
 
-def with_default_limits(nodes: int) -> Setup:
-    """Return an area for each kind of store, and one with all kinds."""
+def with_default_limits(nodes: int, kinds: tuple[str, ...]) -> Setup:
+    """Return a single area with these kinds of stores."""
     setup = Setup(size_max=15 * MIB if nodes == 1 else 2 * MIB)
-    for kinds in [(), *((kind,) for kind in KINDS), KINDS]:
-        setup.add_area(kinds)
+    setup.add_area(kinds)
     return setup
 
 

@@ -34,6 +34,13 @@ class Fleet(DiskSite):
         super().__init__(voters=voters)
         self.realm["history"].append({"uri": "ordered.*", "limit": 100, "ordered": True})
 
+    def grow(self) -> None:
+        """Start the other voters beside `v0`, which has run as a standalone node."""
+        self.names = list(self.voters)
+        first = self.hosts["v0"]
+        first.process.enter(first.node.reload)
+        self.serve()
+
     @property
     def tables(self) -> Tables:
         return self.hosts["v0"].node.ledger.tables
@@ -223,6 +230,22 @@ def test_a_voter_that_rejoins_outdates_no_testament() -> None:
             fleet.run(5)
         assert fleet.device("v1").publish("other", "x", 1, retain=True) == 0
         assert fleet.states() == {"device.a": "online"}
+        fleet.crash()
+        assert fleet.states() == {"device.a": "offline"}
+        fleet.check()
+
+
+@pytest.mark.slow
+def test_growth_into_a_cluster_keeps_the_testaments_of_the_open_sessions() -> None:
+    with Fleet(3) as fleet:
+        fleet.operated = True
+        fleet.names = ["v0"]
+        fleet.serve()
+        fleet.online("device.a")
+        fleet.grow()
+        fleet.run(1)
+        assert fleet.states() == {"device.a": "online"}
+        assert fleet.files_have("offline") == [True, True, True]
         fleet.crash()
         assert fleet.states() == {"device.a": "offline"}
         fleet.check()

@@ -16,7 +16,9 @@ from tests.unit.ledger.storing import (
     GENERATION,
     Process,
     Voter,
+    bequeath,
     content,
+    left_topics,
     move_as_former_release,
     publications,
     retained,
@@ -66,6 +68,16 @@ def test_one_process_gets_the_newest_journal(tmp_path: Path, counts: tuple[int, 
     assert sorted(os.listdir(tmp_path)) == ["journal", "lock"]
     assert (tmp_path / "journal").read_bytes().startswith(HEADS[1])
     assert stored(tmp_path) == ([1, 2, 3], 1)
+
+
+def test_the_merged_journal_has_the_testaments_that_the_workers_have_left(tmp_path: Path) -> None:
+    left_by_workers(tmp_path, 1, 1, 1)
+    voter = Voter(tmp_path / "worker-2", "a", "worker-2.a")
+    voter.found(GENERATION + 1)
+    bequeath(voter, "com.state")
+    voter.journal.close()
+    prepare(tmp_path)
+    assert left_topics(tmp_path) == ["com.state"]
 
 
 @pytest.mark.parametrize("workers", [1, 2])

@@ -48,10 +48,12 @@ test-rest: linux forget-skips $(TESTABLE) # run the second tier: all of `make te
 	@[ -n "$(HAS_NODE)" ] || echo "The lint of JavaScript was skipped too: it needs npm, and Node.js 20.19, 22.12 or newer."
 	@echo "make release-check runs the long tests and the simulator's planted faults."
 
-before-tests: lint-backend docs $(if $(HAS_NODE),lint-js js)
+before-tests: $(READY) .venv-inbox/.ready $(if $(HAS_NODE),js $(INBOX)/node_modules/.package-lock.json)
 
-pure: $(READY) $(if $(HAS_NODE),js)
+# The pure tests end first, so the checks that no test needs follow them.
+pure: before-tests
 	@nice $(RUN_SECOND_TIER) --numprocesses $(CORES) --dist worksteal $(PURE)
+	@nice $(MAKE) --no-print-directory lint-backend docs $(if $(HAS_NODE),lint-js)
 
 # The images need no Python package, so they are built during the installation.
 # If this fails, the tests try again and report the error.

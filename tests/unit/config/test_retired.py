@@ -84,6 +84,11 @@ def test_only_null_selects_the_default_time_for_answers(file: Path, value: objec
     assert loaded(file, {"node.drain.answer_s": value}).settings.node.drain.answer_s == seconds
 
 
+def test_null_selects_waiting_streams(file: Path) -> None:
+    realm = loaded(file, {"realms.*.procedures": [{"uri": "com.feed", "pause_streams": None}]}).settings.realms[0]
+    assert realm.procedures[0].pause_streams is True
+
+
 def test_a_reload_that_removes_the_keys_changes_nothing(file: Path) -> None:
     before = loaded(file, {"defaults": "0.15", **dict.fromkeys(SWITCHES, True)})
     plan = plan_reload(before.settings, loaded(file, {}), standalone=False)

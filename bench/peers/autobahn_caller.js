@@ -50,7 +50,7 @@ async function measureRound(calls) {
 
 async function main() {
   const plain = await connect("plain");
-  requireOwn("@wampha/client/autobahn").install(autobahn, { heartbeatS: 2, failPending: true });
+  requireOwn("@wampha/client/autobahn").install(autobahn, { heartbeatS: 2 });
   const calls = { plain, layer: await connect("layer") };
   await measureRound(calls); // it warms up
   const times = { plain: [], layer: [] };

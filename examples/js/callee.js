@@ -20,6 +20,7 @@ async function withRetries(session, request) {
     try {
       return await request();
     } catch (error) {
+      if (error.error === "wamp.error.canceled") return; // the session has ended
       if (!TEMPORARY.includes(error.error) || error.kwargs?.lasting) throw error;
       console.log("trying again after", error.error, ...error.args);
       await new Promise((resolve) => setTimeout(resolve, 1000));

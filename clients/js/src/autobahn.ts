@@ -3,21 +3,22 @@ import { type Factory, type FactoryClass, OPENERS, type Registry } from "./autob
 import { AutobahnDialer, type Settings } from "./autobahn_transport.js";
 import { readOptions } from "./options.js";
 
-/** The options of `install`. Both are off by default, because each can harm a program that was written without it. */
+/** The options of `install`. */
 export interface AutobahnOptions {
   /**
-   * Ping a Wampha node at this interval, and reconnect if it is silent for three intervals. We recommend 2.
-   * A standalone node that stalls for that long then loses the session.
+   * Ping a Wampha node at this interval, and reconnect if it is silent for three intervals. The default is 10.
+   * `null` turns the heartbeat off.
    */
-  heartbeatS?: number;
+  heartbeatS?: number | null;
   /**
-   * Reject the pending requests with `wamp.error.canceled` when their session ends. Otherwise they never end.
-   * Node.js ends a program that does not handle such a rejection.
+   * Reject the pending requests with `wamp.error.canceled` when their session ends. With `false`, they never end.
+   * By default, this is on for Wampha, and off for other routers. Node.js may end a program that does not handle such a rejection.
    */
   failPending?: boolean;
 }
 
 const OPTIONS = { heartbeatS: "number", failPending: "boolean" } as const;
+const HEARTBEAT_S = 10; // longer than `Client`'s, because a program may not reconnect, and never catches up
 const HEARTBEAT_MAX_S = 86_400; // a timer of over 24 days would fire at once
 const PLAIN = Symbol.for("wampha.plainFactory"); // shared by all copies of this file
 const missingNames = new Set<string>(); // those that the layer has warned of
@@ -44,12 +45,12 @@ export function install<Autobahn>(autobahn: Autobahn, options: AutobahnOptions =
 }
 
 function readSettings(options: AutobahnOptions): Settings {
-  const { heartbeatS, failPending } = readOptions(options, OPTIONS, { warn });
-  const settings = { failPending: Boolean(failPending), warn, warnOfMissing };
-  if (heartbeatS == null) return settings;
+  const { heartbeatS = HEARTBEAT_S, failPending } = readOptions(options, OPTIONS, { warn });
+  const settings = { failPending, warn, warnOfMissing };
+  if (heartbeatS === null) return settings;
   if (heartbeatS > 0 && heartbeatS <= HEARTBEAT_MAX_S) return { ...settings, heartbeatS };
-  warn(`\`heartbeatS\` must be a positive number of at most ${HEARTBEAT_MAX_S}. The client ignores it.`);
-  return settings;
+  warn(`\`heartbeatS\` must be a positive number of at most ${HEARTBEAT_MAX_S}, or null for no heartbeat. The client uses ${HEARTBEAT_S}.`);
+  return { ...settings, heartbeatS: HEARTBEAT_S };
 }
 
 function warnOfMissing(name: string): void {

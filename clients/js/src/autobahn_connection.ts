@@ -23,7 +23,7 @@ export class AutobahnConnection extends Scope implements MovingConnection<Messag
   stage = Stage.Connecting;
   /** The argument for AutobahnJS's `onclose`, after the end. */
   closing?: Closing;
-  /** A node announces it only to a session that has moved there. */
+  /** Set only after a move, because the application may not expect the new node's limit. */
   messageBytesMax = Infinity;
   /** The id of the last INVOCATION before the session came here. Later ones have higher ids. */
   invocationsBefore = 0;

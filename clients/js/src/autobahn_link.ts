@@ -11,6 +11,7 @@ import { CANCELED, WampError } from "./values.js";
 
 const { ABORT, CALL, CANCEL, ERROR, GOODBYE, HELLO, INVOCATION, PUBLISH, RESULT, WELCOME, YIELD } = kinds;
 const REQUESTS = new Set([CALL, kinds.SUBSCRIBE, kinds.UNSUBSCRIBE, kinds.REGISTER, kinds.UNREGISTER]);
+const ACTIONS = new Set([PUBLISH, CALL, kinds.REGISTER]);
 const ANSWERS = new Set([RESULT, ERROR, kinds.PUBLISHED, kinds.SUBSCRIBED, kinds.UNSUBSCRIBED, kinds.REGISTERED, kinds.UNREGISTERED]);
 const OWN_IDS_AFTER = 2 ** 52; // AutobahnJS counts from 1
 const LAST_MESSAGES_S = 2; // before the GOODBYE of a session that has moved
@@ -21,7 +22,8 @@ const UNCHECKED = "wamp.error.authorization_failed";
 /** The transport that owns a link. */
 export interface LinkHost {
   readonly dialer: MoveDialer<AutobahnConnection>;
-  readonly failPending: boolean;
+  /** The option, if the program has stated it. */
+  readonly failPending?: boolean;
   /** Pass a message to AutobahnJS's session. */
   deliver(message: Message): void;
   warn(text: string): void;
@@ -67,6 +69,9 @@ export class AutobahnLink
   readonly #hello: Message;
   readonly #id: number;
   readonly #isWampha: boolean;
+  readonly #failsPending: boolean;
+  #handle: string; // from the latest WELCOME, since a move changes it
+  #hasActed = false; // the application has published, called or registered
   #held?: Outgoing[]; // during a move
   #unconfirmed = 0; // messages that were held, until a node has answered a later call
   #lastInvocation = 0;
@@ -80,9 +85,16 @@ export class AutobahnLink
     this.#hello = hello;
     this.#id = id;
     this.#isWampha = String(details.agent).startsWith("wampha");
+    this.#failsPending = host.failPending ?? this.#isWampha;
+    this.#handle = details.x_handle ?? "";
     this.connection = connection;
     connection.stage = this.#isWampha ? Stage.Session : Stage.Unwatched;
     connection.invocationsBefore = 0; // an earlier session may have moved to this connection
+  }
+
+  /** The handle for the next HELLO (rule 190). It is empty if this session can neither act late nor take calls. */
+  get former(): string {
+    return this.#hasActed ? this.#handle : "";
   }
 
   // ---- the application's messages
@@ -91,6 +103,7 @@ export class AutobahnLink
     const outgoing = this.#prepare(message);
     if (!outgoing) return this.connection.socket.transport.send(message); // AutobahnJS reports the error in its own way
     const [kind, id, options] = message;
+    if (ACTIONS.has(kind)) this.#hasActed = true;
     if (isRequest(message)) this.#await(outgoing);
     else if (kind === CANCEL && options.mode !== "kill") this.#requests.delete(id); // AutobahnJS forgets that call
     else if (kind === GOODBYE) this.#isLeaving = true;
@@ -296,7 +309,7 @@ export class AutobahnLink
     if (this.#unconfirmed && !isOrderly) {
       this.#host.warn(`The session has ended during a move. ${this.#unconfirmed} message(s) that have waited for the move may be lost.`);
     }
-    if (this.#host.failPending) {
+    if (this.#failsPending) {
       const pending = Array.from(this.#requests.values(), ({ message }) => message);
       this.#fail(pending, CANCELED, "The session has ended. The request may have taken effect.");
     }
@@ -362,6 +375,7 @@ export class AutobahnLink
     next.messageBytesMax = details.x_message_bytes_max ?? Infinity;
     next.invocationsBefore = this.#lastInvocation;
     this.connection = next;
+    this.#handle = details.x_handle;
     this.#hasMoved = true;
     const tail = new Tail<Message, AutobahnConnection>(this, old);
     this.tail = tail;
@@ -383,7 +397,7 @@ export class AutobahnLink
     const unanswered = [...this.#requests.values()].filter(({ connection }) => connection === old).map(({ message }) => message);
     if (!unanswered.length) return;
     // Without `failPending`, only the session's end can show the application that no answer will come.
-    const canFailAlone = this.#host.failPending && unanswered.every(([kind]) => kind === CALL);
+    const canFailAlone = this.#failsPending && unanswered.every(([kind]) => kind === CALL);
     if (canFailAlone) this.#fail(unanswered, CANCELED, "The call's connection was lost. The call may have run.");
     else this.drop("The session's previous connection has ended too early.");
   }

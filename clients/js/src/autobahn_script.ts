@@ -4,10 +4,15 @@ import { install } from "./autobahn.js";
 const { heartbeatS, failPending } = document.currentScript?.dataset ?? {};
 const { autobahn } = globalThis as { autobahn?: unknown };
 
+function readHeartbeat(): number | null | undefined {
+  if (heartbeatS === undefined) return undefined;
+  return heartbeatS === "null" ? null : Number(heartbeatS);
+}
+
 if (autobahn) {
   install(autobahn, {
-    heartbeatS: heartbeatS === undefined ? undefined : Number(heartbeatS),
-    failPending: failPending !== undefined && failPending !== "false",
+    heartbeatS: readHeartbeat(),
+    failPending: failPending === undefined ? undefined : failPending !== "false",
   });
 } else {
   console.warn("Wampha client: Sessions will not move, because the page has no `autobahn` yet. Load AutobahnJS before this file.");

@@ -1,4 +1,5 @@
 // All that the layer knows about the inside of AutobahnJS: its transport factories, and the sockets that they open.
+import { pingBetweenFragments, type PingingSocket } from "./autobahn_pings.js";
 
 /** A decoded WAMP message. */
 export type Message = any[];
@@ -87,10 +88,19 @@ function createWithProtocolList(factory: Factory): Transport {
   }
 }
 
+/** A WebSocket, with the further methods of the package `ws`. */
+type NativeSocket = WebSocket & {
+  terminate?(): void;
+  once?(event: "upgrade", listener: (response: { socket: Stream }) => void): void;
+};
+
 class AutobahnWebSocket implements Socket {
   readonly transport: Transport;
-  #native?: WebSocket & { terminate?(): void }; // absent if an old AutobahnJS loads the package `ws` itself
+  #native?: NativeSocket; // absent if an old AutobahnJS loads the package `ws` itself
+  #stream?: Stream; // only the package `ws` shows it
+  #hasPings = false;
   #buffered = 0;
+  #bytesRead = 0;
 
   constructor(factory: Factory) {
     const Native = globalThis.WebSocket;
@@ -107,6 +117,7 @@ class AutobahnWebSocket implements Socket {
     }
     // With the package `ws`, a failed attempt to move would otherwise end the program.
     this.#native?.addEventListener?.("error", () => this.#onError());
+    this.#native?.once?.("upgrade", ({ socket }) => (this.#stream = socket));
   }
 
   /** Report a failed attempt to connect. The WebSocket of Node.js 22 never reports its close, so no other URL would follow. */
@@ -128,6 +139,10 @@ class AutobahnWebSocket implements Socket {
   }
 
   send(message: Message, payload: Payload): unknown {
+    if (this.#stream && !this.#hasPings) {
+      this.#hasPings = true; // only now, because another router's messages never pass here
+      pingBetweenFragments(this.#native as unknown as PingingSocket);
+    }
     const { transport } = this;
     const serializer = transport.serializer!;
     transport.serializer = { SERIALIZER_ID: serializer.SERIALIZER_ID, BINARY: serializer.BINARY, serialize: () => payload };
@@ -139,9 +154,11 @@ class AutobahnWebSocket implements Socket {
   }
 
   hasProgressed(): boolean {
-    const before = this.#buffered;
+    const bufferedBefore = this.#buffered;
+    const readBefore = this.#bytesRead;
     this.#buffered = this.#native?.bufferedAmount ?? 0;
-    return this.#buffered + UPLOADED_MIN < before;
+    this.#bytesRead = this.#stream?.bytesRead ?? 0;
+    return this.#buffered + UPLOADED_MIN < bufferedBefore || this.#bytesRead > readBefore;
   }
 
   destroy(): void {

@@ -6,10 +6,13 @@ import { HELLO, WELCOME } from "./kinds.js";
 import type { Attempt, MoveDialer } from "./move.js";
 import { ignore } from "./scope.js";
 
+// The details that `x_former` adds to WELCOME. A program may log its details, and the handle is a secret.
+const LAYER_DETAILS = new Set(["x_handle", "x_register_bytes_max", "x_message_bytes_max", "x_rate", "x_key_lifetime_s"]);
+
 /** The layer's options, and its ways to report a problem. */
 export interface Settings {
   readonly heartbeatS?: number;
-  readonly failPending: boolean;
+  readonly failPending?: boolean;
   warn(text: string): void;
   /** Warn, once for each name, that the layer is off because this name is missing. */
   warnOfMissing(name: string): void;
@@ -18,6 +21,8 @@ export interface Settings {
 /** The URLs of one `autobahn.Connection`. It outlasts that connection's transports. */
 export class AutobahnDialer {
   readonly urls: string[];
+  /** For HELLO: the router ends that session before it opens the next one. */
+  former = "";
   readonly #factories: Map<string, Factory>; // by URL
   readonly #open: (factory: Factory) => Socket;
   readonly #settings: Settings;
@@ -64,7 +69,7 @@ class MovingTransport implements Listener<Message>, LinkHost {
   /** The object that AutobahnJS gets. It has no private fields, so Vue may wrap it in a Proxy. */
   readonly facade: Transport;
   readonly dialer: MoveDialer<AutobahnConnection>;
-  readonly failPending: boolean;
+  readonly failPending?: boolean;
   readonly warn: (text: string) => void;
   readonly #nodes: AutobahnDialer;
   readonly #settings: Settings;
@@ -121,7 +126,7 @@ class MovingTransport implements Listener<Message>, LinkHost {
     }
     const [, realm, details] = hello;
     const caller = { features: { ...details.roles.caller?.features, x_handover: true } };
-    this.#hello = [HELLO, realm, { ...details, roles: { ...details.roles, caller } }];
+    this.#hello = [HELLO, realm, { ...details, roles: { ...details.roles, caller }, x_former: this.#nodes.former }];
     return this.#hello;
   }
 
@@ -142,16 +147,18 @@ class MovingTransport implements Listener<Message>, LinkHost {
   }
 
   onMessage(message: Message): void {
-    if (message[0] === WELCOME && this.#hello) {
-      this.#link = new AutobahnLink(this, this.#connection, this.#hello, message);
-      this.#connection.listen(this.#link);
-    }
-    this.deliver(message);
+    if (message[0] !== WELCOME || !this.#hello) return this.deliver(message);
+    this.#link = new AutobahnLink(this, this.#connection, this.#hello, message);
+    this.#connection.listen(this.#link);
+    const [, id, details] = message;
+    const plainDetails = Object.entries(details).filter(([name]) => !LAYER_DETAILS.has(name));
+    this.deliver([WELCOME, id, Object.fromEntries(plainDetails)]);
   }
 
   onBeat(): void {} // only a session can make a call
 
   onEnded(connection: AutobahnConnection, farewell?: Message): void {
+    this.#nodes.former = this.#link!.former;
     this.#link = undefined;
     this.#connection = connection;
     if (connection.stage === Stage.Session) connection.stage = Stage.Login;

@@ -94,19 +94,20 @@ export class Scene {
     this.serializer = serializer;
     const serializers = [SERIALIZERS[serializer], ...Object.values(SERIALIZERS)];
     this.connection = new autobahn.Connection({ url, realm: "realm1", serializers, use_es6_promises: true, retry_delay_jitter: 1e-9 });
-    this.connection.onopen = (session) => {
+    this.connection.onopen = (session, details) => {
       this.session = session;
+      this.details = details;
       this.joins++;
     };
     this.connection.onclose = (reason) => void this.closes.push(reason);
     this.connection.open();
   }
 
-  async join(agent = "wampha-0.15.0") {
+  async join(agent = "wampha-0.15.0", details = {}) {
     this.node = sockets.at(-1);
     await this.node.open(this.serializer);
     [this.hello] = this.node.take();
-    await this.node.receive(WELCOME, SESSION, { agent, roles: {} });
+    await this.node.receive(WELCOME, SESSION, { agent, roles: {}, ...details });
     return this;
   }
 

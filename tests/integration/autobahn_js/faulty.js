@@ -70,7 +70,7 @@ function hear([fault, number]) {
 
 async function start() {
   await join(plan.urls[2], (session) => Promise.all([session.subscribe(`${plan.prefix}.tick`, hear), session.register(`${plan.prefix}.echo`, () => 1)]));
-  installLayer({ failPending: true });
+  installLayer();
   await Promise.all(plan.faults.map(startPublisher));
 }
 

@@ -22,7 +22,7 @@ from tests.support.releases import ROOT
 HERE: Final = Path(__file__).parent
 NEWEST: Final = ROOT / "tests/integration/js"  # a directory whose node_modules has that AutobahnJS
 OLDEST: Final = HERE / "oldest"
-RECOMMENDED: Final = {"heartbeatS": 2, "failPending": True}
+QUICK: Final = {"heartbeatS": 2}  # the options of the guide
 SERIALIZERS: Final = ("json", "msgpack", "cbor")
 PUBLIC_KEY: Final = Ed25519PrivateKey.from_private_bytes(b"\x11" * 32).public_key().public_bytes_raw().hex()
 ROLE: Final = {

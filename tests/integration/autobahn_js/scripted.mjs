@@ -567,7 +567,7 @@ const failedMoves = {
     await scene.node.answer("running", "late");
     scene.connection.transport.close();
     await wait(0);
-    same([call.outcome, scene.closes], ["pending", ["lost"]]);
+    same([call.outcome, scene.closes], [CANCELED, ["lost"]]);
   },
 
   async "a WELCOME counts that has waited for a blocked event loop"() {
@@ -648,9 +648,72 @@ const badMessages = {
   },
 };
 
+const WAMPHA = "wampha-0.15.0";
+
+/** Lose the connection, and return the former session that the next login names. */
+async function namedNext(scene) {
+  await scene.node.lose();
+  await wait(2);
+  await scene.join(WAMPHA, { x_handle: "next" });
+  return scene.hello[2].x_former;
+}
+
+const formerSessions = {
+  async "a login names only a former session that has acted"() {
+    for (const [method, argument, former] of [["publish", [], "first"], ["call", [], "first"], ["register", () => {}, "first"], ["subscribe", () => {}, ""]]) {
+      const scene = await new Scene().join(WAMPHA, { x_handle: "first" });
+      same(scene.hello[2].x_former, "");
+      scene.session[method]("uri", argument)?.catch(() => {});
+      await wait(10);
+      await scene.node.answer(PING); // the layer's own call does not count
+      same([await namedNext(scene), await namedNext(scene)], [former, ""]);
+    }
+  },
+
+  async "a login names the handle of the last move until it succeeds"() {
+    const scene = await new Scene().join(WAMPHA, { x_handle: "first" });
+    scene.session.publish("news");
+    await scene.endOld(await scene.move({ x_handle: "moved" }));
+    await scene.node.lose();
+    await wait(2);
+    scene.node = sockets.at(-1);
+    await scene.node.open();
+    same(await namedNext(scene), "moved");
+  },
+
+  async "the program does not get the handle"() {
+    const scene = await new Scene().join(WAMPHA, { x_handle: "secret", x_rate: [1, 1] });
+    same(Object.keys(scene.details), ["agent", "roles", "transport"]);
+  },
+};
+
 const options = {
-  async "without options, a silent node is kept and pending requests wait"() {
+  async "without options, a silent node is left after 40 s and pending requests fail"() {
     const scene = await start();
+    const call = watch(scene.session.call("slow"));
+    await wait(39.9);
+    same([call.outcome, scene.closes], ["pending", []]);
+    await wait(0.2);
+    same([call.outcome, scene.closes], [CANCELED, ["lost"]]);
+  },
+
+  async "without options, another router's loss fails no request"() {
+    const scene = await new Scene().join("Crossbar.io");
+    const call = watch(scene.session.call("slow"));
+    await wait(90);
+    await scene.node.lose();
+    same([kindsOf(scene.node), call.outcome], [[CALL], "pending"]);
+  },
+
+  async "a request without catch gives an unhandled rejection"() {
+    const scene = await start();
+    scene.session.call("slow");
+    await scene.node.lose();
+    same(unhandled.splice(0).map(({ error }) => error), [CANCELED]);
+  },
+
+  async "with both options off, a silent node is kept and pending requests wait"() {
+    const scene = await start({ heartbeatS: null, failPending: false });
     const call = watch(scene.session.call("slow"));
     await wait(60);
     same([kindsOf(scene.node), scene.closes], [[CALL], []]);
@@ -758,7 +821,7 @@ const options = {
     for (const [bad, pattern] of [[{ heartbeat_s: 2 }, /no option/], [{ heartbeatS: 0 }, /positive/], [{ heartbeatS: Infinity }, /at most/], [2, /object/]]) {
       const scene = await start(bad);
       await wait(10);
-      same([scene.node.take(), scene.closes], [[], []]);
+      same([scene.node.take().map((message) => message[3]), scene.closes], [[PING], []]);
       warned(pattern);
     }
   },
@@ -768,7 +831,7 @@ const installation = {
   async "require gives the same layer, and a second install replaces the first"() {
     createRequire(new URL("../../../clients/js/", import.meta.url))("@wampha/client/autobahn").install(autobahn, { heartbeatS: 1 });
     const scene = await start();
-    await wait(10);
+    await wait(9);
     same([scene.node.take(), globalThis.WebSocket], [[], FakeSocket]);
   },
 
@@ -825,7 +888,7 @@ const installation = {
 };
 
 const errors = {};
-for (const [name, check] of Object.entries({ ...moves, ...failedMoves, ...badMessages, ...options, ...installation })) {
+for (const [name, check] of Object.entries({ ...moves, ...failedMoves, ...badMessages, ...formerSessions, ...options, ...installation })) {
   timers.clear();
   sockets.length = warnings.length = unhandled.length = 0;
   try {

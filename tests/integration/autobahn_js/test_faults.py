@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import pytest
 
-from tests.integration.autobahn_js.scene import RECOMMENDED, Program, Scene
+from tests.integration.autobahn_js.scene import QUICK, Program, Scene
 from tests.support.nodes import NodeProcess
 from tests.support.ports import free_ports
 
@@ -63,7 +63,7 @@ def test_a_move_outlasts_an_event_loop_that_blocks_before_welcome(reports: dict[
 def idle_sessions(stack: ExitStack, node: NodeProcess) -> Program:
     node.launch().wait_until_serving()
     styles = {"websocket": {"url": node.url, "serializer": "json"}, "rawsocket": {"port": node.port}}
-    return Program(stack, "idle.js", styles=styles, options=RECOMMENDED, hasCall=True)
+    return Program(stack, "idle.js", styles=styles, options=QUICK, hasCall=True)
 
 
 @pytest.mark.alone

@@ -20,6 +20,7 @@ from urllib.parse import urlencode
 import pytest
 
 from tests.chaos.proxy import FAIR, Line, Proxy, Weather
+from tests.integration.autobahn_js.scene import NEWEST
 from tests.integration.packages.web import site
 from tests.integration.programs import answer
 from tests.support.nodes import ALL_RIGHTS, REALM, START_S, NodeProcess, eventually
@@ -67,8 +68,15 @@ def options_of(browser: str, profile: Path) -> list[str]:
     return ["--no-remote", "--profile", str(profile)]
 
 
+@pytest.fixture
+def page() -> str:
+    return "tab.html"
+
+
 @pytest.fixture(params=["chromium", "firefox-esr"])
-def tab(request: pytest.FixtureRequest, fresh_node: Callable[..., NodeProcess], tmp_path: Path) -> Iterator[Tab]:
+def tab(
+    request: pytest.FixtureRequest, fresh_node: Callable[..., NodeProcess], tmp_path: Path, page: str
+) -> Iterator[Tab]:
     rights = dict.fromkeys(("call", "register", "publish", "subscribe", "presence"), True)
     role = {**ALL_RIGHTS, "permissions": [{"uri": "*", "allow": rights}]}
     stored = {"history": [{"uri": "doc.*", "ordered": True}], "presence": [{"uri": "doc.*", "leave_s": LEAVE_S}]}
@@ -76,7 +84,9 @@ def tab(request: pytest.FixtureRequest, fresh_node: Callable[..., NodeProcess], 
     node.settings["listeners"][0]["auth"]["ticket"] = {"principals": {"ann": {"ticket": "demo", "role": role["name"]}}}
     node.launch().wait_until_serving()
     shutil.copy(BUNDLE, tmp_path / "client.js")
-    shutil.copy(Path(__file__).with_name("tab.html"), tmp_path)
+    shutil.copy(BUNDLE.with_name("wampha-autobahn.js"), tmp_path)
+    shutil.copy(NEWEST / "node_modules/autobahn-browser/autobahn.min.js", tmp_path)
+    shutil.copy(Path(__file__).with_name(page), tmp_path / "tab.html")
     (tmp_path / "empty.html").write_text("")
     (tmp_path / "other.html").write_text(f"<script>setTimeout(() => history.back(), {AWAY_S * 1000})</script>")
     with Proxy() as proxy, site(tmp_path) as url:
@@ -91,7 +101,8 @@ def tab(request: pytest.FixtureRequest, fresh_node: Callable[..., NodeProcess], 
                 os.killpg(process.pid, signal.SIGKILL)
 
 
-def test_a_hidden_tab_leaves_a_silent_node(tab: Tab) -> None:
+def hide(tab: Tab) -> None:
+    """Hide the tab, and wait until the browser throttles its timers."""
     tab.ask("hide")
     eventually(lambda: tab.ask("look")["isHidden"], START_S, "the tab is hidden")
     deadline = time.monotonic() + THROTTLED_S
@@ -99,6 +110,10 @@ def test_a_hidden_tab_leaves_a_silent_node(tab: Tab) -> None:
     while tab.browser == "chromium" and tab.ask("look")["tickAgeMs"] < 10_000:
         assert time.monotonic() < deadline, "the browser does not throttle the tab"
         time.sleep(5)
+
+
+def test_a_hidden_tab_leaves_a_silent_node(tab: Tab) -> None:
+    hide(tab)
     before = tab.ask("look")["sent"] + 1  # with this answer
     time.sleep(60)
     print(f"{tab.browser}: {tab.ask('look')['sent'] - before} messages in a minute")
@@ -109,6 +124,21 @@ def test_a_hidden_tab_leaves_a_silent_node(tab: Tab) -> None:
     eventually(lambda: tab.lines[1].accepted > accepted and tab.callee() not in (former, None), 20, "a new session")
     print(f"{tab.browser}: a new session after {time.monotonic() - started:.1f} s")
     assert tab.ask("look")["isHidden"]
+
+
+@pytest.mark.parametrize("page", ["autobahn_tab.html"])
+def test_a_hidden_tab_with_the_layer_keeps_a_healthy_node_and_leaves_a_silent_one(tab: Tab) -> None:
+    former = tab.callee()
+    tab.ask("wait")
+    hide(tab)
+    time.sleep(100)  # without a command, which would be a sign of life
+    assert (tab.callee(), tab.ask("look")["failures"]) == (former, [])
+    tab.lines[0].weather = Weather(swallows=True)
+    started = time.monotonic()
+    eventually(lambda: tab.lines[1].accepted and tab.callee() not in (former, None), 150, "a new session")
+    print(f"{tab.browser}: a new session after {time.monotonic() - started:.1f} s")
+    seen = tab.ask("look")
+    assert (seen["failures"], seen["isHidden"]) == (["wamp.error.canceled"], True)
 
 
 def test_a_user_follows_a_link_and_goes_back(tab: Tab) -> None:

@@ -49,9 +49,11 @@ class Line:
         self.unread: Final[list[Message]] = []
         self.node: Final = dial.node
         self.is_closed = False
+        self.backlog: bytearray | None = None  # if set, the program's bytes wait here for `carry`
         self._clock: Final = clock
         self._is_json: Final = serializer == "json"
         self._websocket: Final = ServerProtocol(subprotocols=[f"wamp.2.{serializer}"])
+        self._fragments = b""  # of an incomplete message
         self._protocol: Final = dial.factory.buildProtocol(None)
         self._protocol.makeConnection(self)
         dial.connected.callback(self._protocol)
@@ -72,6 +74,15 @@ class Line:
     def flush(self) -> None:
         """Deliver the answer to the program's handshake, or to its closing frame."""
         self.deliver(b"".join(self._websocket.data_to_send()))
+
+    def carry(self, count: int) -> None:
+        """Let the node read that many bytes of the backlog, and deliver its answers to WebSocket pings."""
+        assert self.backlog is not None
+        data = bytes(self.backlog[:count])
+        del self.backlog[:count]
+        self._read(data)
+        if answers := b"".join(self._websocket.data_to_send()):
+            self.deliver(answers)
 
     def send(self, *message: Any) -> None:
         self.deliver(self.frame(*message))
@@ -96,7 +107,7 @@ class Line:
         self.send(WELCOME, SESSION, {"realm": "realm1", "roles": {"broker": {}, "dealer": {}}, **details})
 
     def resume(self, *repeat: int, dropped: int = 0, **details: Any) -> Line:
-        self.welcome(x_handle="h", x_handover={"repeat": repeat, "dropped": dropped}, **details)
+        self.welcome(x_handle="moved", x_handover={"repeat": repeat, "dropped": dropped}, **details)
         return self
 
     def lose(self) -> None:
@@ -107,15 +118,27 @@ class Line:
     def got_closing_frame(self) -> bool:
         return self._websocket.close_rcvd is not None
 
-    # ---- for the program
-
-    def write(self, data: bytes) -> None:
+    def _read(self, data: bytes) -> None:
         self._websocket.receive_data(data)
         for event in self._websocket.events_received():
             if data.startswith(b"GET "):
                 self._websocket.send_response(self._websocket.accept(event))
-            elif event.opcode in (Opcode.TEXT, Opcode.BINARY):
-                self.unread.append(json.loads(event.data) if self._is_json else cbor2.loads(event.data))
+            elif event.opcode in (Opcode.TEXT, Opcode.BINARY, Opcode.CONT):
+                self._add_fragment(event)
+
+    def _add_fragment(self, frame: Any) -> None:
+        self._fragments += frame.data
+        if frame.fin:
+            self.unread.append(json.loads(self._fragments) if self._is_json else cbor2.loads(self._fragments))
+            self._fragments = b""
+
+    # ---- for the program
+
+    def write(self, data: bytes) -> None:
+        if self.backlog is None:
+            self._read(data)
+        else:
+            self.backlog += data
 
     def loseConnection(self) -> None:  # noqa: N802 - Twisted's name
         self._close(ConnectionDone())

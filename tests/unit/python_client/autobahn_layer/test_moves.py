@@ -37,7 +37,7 @@ def close_old(old: Line, new: Line) -> None:
 
 
 def test_the_new_node_gets_the_returned_calls_and_then_the_held_messages(scene: Scene) -> None:
-    old = scene.connect()
+    old = scene.connect(heartbeat_s=None)
     waiting = scene.session.call("waiting")
     request = old.take(CALL)[1]
     new = scene.offer(old)
@@ -262,7 +262,7 @@ def test_abort_ends_a_session_during_its_move(scene: Scene, caplog: pytest.LogCa
 
 @pytest.mark.parametrize("fault", ["refused", "no handshake"])
 def test_a_session_stays_at_once_if_no_second_connection_opens(scene: Scene, fault: str) -> None:
-    old = scene.connect()
+    old = scene.connect(heartbeat_s=None)
     old.send(RESULT, 0, {"x_handover": 4})
     for _ in range(3):
         dial = scene.dials.pop()
@@ -347,7 +347,7 @@ def test_a_component_reconnects_if_its_session_is_lost_on_the_way(
 
 
 def test_a_move_succeeds_if_the_old_connection_ends_behind_the_token(scene: Scene) -> None:
-    old = scene.connect()
+    old = scene.connect(heartbeat_s=None)
     new = scene.offer(old)
     old.lose()
     new.resume().answer(FLUSH)

@@ -92,8 +92,83 @@ def test_a_session_can_join_again_on_its_connection_and_then_move(scene: Scene) 
     new.answer("work")
 
 
-def test_without_a_heartbeat_a_silent_node_keeps_its_session(scene: Scene) -> None:
+def named_next(scene: Scene) -> str:
+    """Give the program's next connection a session, and return the former session that it has named."""
+    line = scene.accept()
+    former: str = line.take(HELLO)[2]["x_former"]
+    line.welcome(x_handle="next")
+    line.lose()
+    return former
+
+
+@pytest.mark.parametrize(
+    ("method", "args", "former"),
+    [
+        ("publish", ["news"], "h"),
+        ("call", ["work"], "h"),
+        ("register", [print, "work"], "h"),
+        ("subscribe", [print, "news"], ""),
+    ],
+)
+def test_a_login_names_only_a_former_session_that_has_acted(
+    scene: Scene, method: str, args: list[Any], former: str
+) -> None:
     line = scene.connect()
+    request = getattr(scene.session, method)(*args)
+    scene.wait(10)
+    assert PING in line.unread[-1]  # the layer's own call does not count
+    line.lose()
+    assert request is None or error_of(request) == LOST
+    assert [named_next(scene), named_next(scene)] == [former, ""]
+
+
+def test_a_login_names_the_handle_of_the_last_move_until_it_succeeds(scene: Scene) -> None:
+    old = scene.connect()
+    scene.session.publish("news")
+    old.unread.clear()
+    scene.offer(old).resume().lose()
+    scene.accept().lose()
+    assert named_next(scene) == "moved"
+
+
+def test_by_default_a_silent_node_is_left_after_40_s(scene: Scene, caplog: pytest.LogCaptureFixture) -> None:
+    scene.connect()
+    pending = scene.session.call("work")
+    scene.wait(39.875)
+    assert not pending.called
+    scene.wait(0.125)
+    assert error_of(pending) == LOST
+    assert named_next(scene) == "h"
+    caplog.clear()
+
+
+def test_a_blocked_event_loop_does_not_end_a_session(scene: Scene) -> None:
+    line = scene.connect()
+    scene.wait(10)
+    for _ in range(3):
+        scene.clock.advance(600)  # the timers run before the sockets are read
+    line.answer(PING)
+    assert scene.story == ["join"]
+
+
+@pytest.mark.parametrize("count", [1, 100], ids=["one large message", "many small ones"])
+def test_a_slow_upload_does_not_end_a_session(scene: Scene, count: int) -> None:
+    line = scene.connect(heartbeat_s=1)
+    line.backlog = bytearray()
+    text = "x" * (100_000 // count)
+    for _ in range(count):
+        scene.session.publish("news", text)
+    for _ in range(11):
+        line.carry(10_000)
+        scene.wait(1)
+    assert scene.story == ["join"]
+    assert [message[4] for message in line.unread if "news" in message] == [[text]] * count
+    line.backlog = None
+    line.lose()
+
+
+def test_without_a_heartbeat_a_silent_node_keeps_its_session(scene: Scene) -> None:
+    line = scene.connect(heartbeat_s=None)
     scene.wait(60)
     assert line.unread == []
     assert scene.story == ["join"]
@@ -218,6 +293,19 @@ def test_a_canceled_runner_tries_no_further_url(scene: Scene) -> None:
     _, connected = run(scene)
     connected.addErrback(lambda _: None).cancel()
     assert [dial.node for dial in scene.dials] == ["a"]
+
+
+@pytest.mark.usefixtures("triggers")
+def test_a_runner_has_the_heartbeat_and_names_its_former_session(
+    scene: Scene, caplog: pytest.LogCaptureFixture
+) -> None:
+    run(scene, auto_reconnect=True)
+    line = scene.admit()
+    scene.session.publish("news")
+    scene.wait(40)
+    assert line.is_closed
+    assert named_next(scene) == "h"
+    caplog.clear()
 
 
 def test_a_runner_leaves_at_the_reactors_stop_on_its_latest_connection(

@@ -9,14 +9,14 @@ from wampha_client.autobahn._internals import Connect, ConnectionHook
 from wampha_client.autobahn._leg import Leg
 from wampha_client.autobahn._options import checked_heartbeat
 from wampha_client.autobahn._txaio import txaio
-from wampha_client.autobahn._wire import Wire
+from wampha_client.autobahn._wire import Series, Wire
 
 
 class MovableComponent(ConnectionHook):
     """A mixin for Autobahn's `Component`. The component sees one connection, however often its session moves."""
 
     def __init__(self, *args: Any, heartbeat_s: float | None, **kwargs: Any) -> None:
-        self._heartbeat_s: Final = checked_heartbeat(heartbeat_s)
+        self._series: Final = Series(checked_heartbeat(heartbeat_s))
         super().__init__(*args, **kwargs)
         self.can_hook()  # for its warning
 
@@ -28,7 +28,7 @@ class MovableComponent(ConnectionHook):
         def connect(leg: Leg) -> Any:
             return plain(transports[names.index(leg.url)], lambda: leg.handler, _Done(done, leg))
 
-        wire = Wire(names[transports.index(transport)], names, connect, self._heartbeat_s)
+        wire = Wire(names[transports.index(transport)], names, connect, self._series)
         return plain(transport, lambda: wire.adopt(make_session()), _Done(done, wire.connection))
 
 

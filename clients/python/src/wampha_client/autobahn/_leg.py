@@ -12,6 +12,9 @@ from wampha_client.autobahn import _internals
 from wampha_client.autobahn._timers import Timers
 from wampha_client.autobahn._txaio import txaio
 
+_PING_BYTES: Final = 8192  # sent between two WebSocket pings
+_CONTROL_OPCODES_FROM: Final = 8  # RFC 6455, section 5.5
+
 
 class Leg(Channel[Any]):
     """A connection that Autobahn opens, frames and closes. It delivers Autobahn's message objects."""
@@ -87,8 +90,36 @@ class Leg(Channel[Any]):
     def start_beats(self, heartbeat_s: float) -> None:
         if not self._counts_bytes:
             self._counts_bytes = True
-            self._count_bytes("dataReceived" if hasattr(self.protocol, "dataReceived") else "data_received")
+            self._watch_transfers()
         super().start_beats(heartbeat_s)
+
+    def _watch_transfers(self) -> None:
+        """Let a slow download or upload count as a sign of life."""
+        if hasattr(self.protocol, "dataReceived"):
+            self._count_bytes("dataReceived")
+        else:
+            self._count_bytes("data_received")
+            if self.protocol.transport is not None:
+                self.protocol.transport.set_protocol(self.protocol)  # uvloop would keep the former method
+        if hasattr(self.protocol, "sendPing"):  # RawSocket cannot interrupt a message
+            self._ping_between_frames()
+
+    def _ping_between_frames(self) -> None:
+        """Mix WebSocket pings into the outgoing data, since the heartbeat's own call waits behind all of it."""
+        protocol = self.protocol
+        protocol.autoFragmentSize = min(protocol.autoFragmentSize or _PING_BYTES, _PING_BYTES)
+        send_frame: Callable[..., object] = protocol.sendFrame
+        unpinged_bytes = 0
+
+        def send_and_ping(opcode: int, payload: bytes = b"", *args: Any, **kwargs: Any) -> None:
+            nonlocal unpinged_bytes
+            send_frame(opcode, payload, *args, **kwargs)
+            unpinged_bytes += len(payload)
+            if unpinged_bytes >= _PING_BYTES and opcode < _CONTROL_OPCODES_FROM:
+                unpinged_bytes = 0
+                protocol.sendPing()
+
+        protocol.sendFrame = send_and_ping
 
     def _count_bytes(self, method_name: str) -> None:
         """Wrap the method through which Twisted or asyncio passes bytes, since a large message takes time."""
@@ -114,7 +145,7 @@ class _Handler:
         self._leg.on_protocol_open(protocol)
 
     def onMessage(self, message: Any) -> None:
-        self._leg.on_bytes()  # uvloop never calls the wrapper of `_count_bytes`
+        self._leg.on_bytes()  # WELCOME comes before `_count_bytes`
         self._leg.on_message(message)
 
     def onClose(self, was_clean: bool) -> None:

@@ -58,12 +58,12 @@ class ResultParser:
         return result
 
 
-def movable_hello(hello: Any) -> Listed:
-    """Return a copy of HELLO that asks for offers. The role `caller` must be among its roles.
+def movable_hello(hello: Any, former: str) -> Listed:
+    """Return a copy of HELLO that asks for offers, and names the former session. It must have the role `caller`.
 
     Autobahn's parser drops the `agent` in WELCOME. Wampha answers `x_former` with `x_handle`, which identifies it.
     """
     kind, realm, details = hello.marshal()
     details["roles"]["caller"].setdefault("features", {})["x_handover"] = True
-    details["x_former"] = ""
+    details["x_former"] = former
     return Listed([kind, realm, details])

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
+
+HEARTBEAT_S: Final = 10  # longer than `Client`'s, because a program may not reconnect, and never catches up
 
 
 def checked_heartbeat(heartbeat_s: float | None) -> float | None:

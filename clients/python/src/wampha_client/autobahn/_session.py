@@ -26,6 +26,7 @@ _LAST_MESSAGES_S: Final = 2.0  # GOODBYE or the close waits this long for the me
 _TOO_LARGE: Final = "wamp.error.payload_size_exceeded"
 _UNCHECKED: Final = "wamp.error.authorization_failed"
 _REQUESTS: Final = {wamp.Call, wamp.Subscribe, wamp.Unsubscribe, wamp.Register, wamp.Unregister}
+_ACTIONS: Final = {wamp.Publish, wamp.Call, wamp.Register}
 _ACKNOWLEDGEMENTS: Final = {wamp.Published, wamp.Subscribed, wamp.Unsubscribed, wamp.Registered, wamp.Unregistered}
 
 
@@ -76,6 +77,8 @@ class MovableSession(Scope):
         self._last_invocation = 0
         self._invoked_before_move = 0  # the last id on any earlier connection
         self._invoked_before_tail = 0  # the last id on a connection that has closed
+        self._handle = ""  # from the latest WELCOME, since a move changes it
+        self._has_acted = False  # the application has published, called or registered
         self._has_moved = False
         self._is_leaving = False  # the application has asked to leave or to disconnect
         self._has_left = False  # the node has got GOODBYE or the close, and must get no further call
@@ -84,7 +87,13 @@ class MovableSession(Scope):
     def __repr__(self) -> str:
         return f"<MovableSession {self._welcome.session} on {self.connection!r}>"
 
+    @property
+    def former(self) -> str:
+        """The handle for the next HELLO (rule 190). It is empty if this session can neither act late nor take calls."""
+        return self._handle if self._has_acted else ""
+
     def _adopt(self, connection: Leg, welcome: Any) -> None:
+        self._handle = welcome.custom["x_handle"]
         connection.node_bytes_max = welcome.custom.get("x_message_bytes_max") or 0
         if self._owner.heartbeat_s is not None and not connection.error:
             connection.start_beats(self._owner.heartbeat_s)
@@ -94,6 +103,8 @@ class MovableSession(Scope):
     def send(self, message: Any) -> None:
         """Send a message now or later. Raises Autobahn's errors for a payload or a stream that cannot be sent."""
         kind = type(message)
+        if kind in _ACTIONS:
+            self._has_acted = True
         if kind is wamp.Goodbye or kind is wamp.Abort:
             self.leave_with(partial(self._write_own, message))
         elif self._released is not None:

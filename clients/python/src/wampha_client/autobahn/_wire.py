@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
 
@@ -22,22 +23,31 @@ from wampha_client.autobahn._txaio import txaio
 Connect = Callable[[Leg], Any]  # lets Autobahn open a connection for `leg.handler`, and returns a future
 
 
+@dataclass
+class Series:
+    """The state that the successive wires of a component or runner share."""
+
+    heartbeat_s: float | None
+    former: str = field(default="", repr=False)  # for HELLO: the router ends that session before it opens the next one
+
+
 class Wire:
     """The thing that the application takes for one connection. It lasts through all moves.
 
     It passes each message on unchanged, except HELLO. Only a WELCOME of Wampha begins a `MovableSession`.
     """
 
-    def __init__(self, url: str, urls: Sequence[str], connect: Connect, heartbeat_s: float | None) -> None:
+    def __init__(self, url: str, urls: Sequence[str], connect: Connect, series: Series) -> None:
         """`url` is that of the first connection. The caller opens that one, with the result of `adopt`."""
         self._attributes: Final[dict[str, object]] = {}  # name -> the application's value for each further connection
         self.urls = list(urls)
-        self.heartbeat_s = heartbeat_s
+        self.heartbeat_s = series.heartbeat_s
         self.session: Any = None  # Autobahn's
         self.transport: Final = Transport(self)
         self.ended: Final[Outcome[None]] = Outcome()  # settled after the session's `onClose`
         self.has_ended = False
         self._connect: Final = connect
+        self._series: Final = series
         self._connection = Leg(url)  # unless `_movable` has one
         self._movable: MovableSession | None = None
         self._roles: dict[str, Any] | None = None  # of the latest HELLO, if that has asked for offers
@@ -108,7 +118,7 @@ class Wire:
         if leg.codec.NAME == "flatbuffers":
             return hello
         _read_offers(leg)
-        movable = movable_hello(hello)
+        movable = movable_hello(hello, self._series.former)
         self._roles = movable.marshal()[2]["roles"]
         return movable
 
@@ -144,6 +154,7 @@ class Wire:
 
     def on_goodbye(self, goodbye: Any) -> None:
         """Pass GOODBYE on. The application may then join again, on the same connection."""
+        self._note_former()
         self._connection = self.connection
         self._movable = None
         self.session.onMessage(goodbye)
@@ -153,6 +164,7 @@ class Wire:
         if self.has_ended:
             return
         self.has_ended = True
+        self._note_former()
         leg = self.connection
         if self._is_wampha and not leg.has_closed:
             LOG.warning("The session has ended. %s", leg.error)
@@ -163,6 +175,11 @@ class Wire:
         finally:
             leg.session_closed.settle()
             self.ended.settle()
+
+    def _note_former(self) -> None:
+        """Keep the handle only once its session has ended, because one runner can have several sessions at a time."""
+        if self._movable is not None:
+            self._series.former = self._movable.former
 
     def _close_session(self, leg: Leg) -> None:
         if self.session is None:

@@ -18,10 +18,10 @@ from autobahn.asyncio.wamp import ApplicationSession, ApplicationSessionFactory,
 from wampha_client.autobahn import _internals
 from wampha_client.autobahn._component import MovableComponent
 from wampha_client.autobahn._leg import Leg
-from wampha_client.autobahn._options import checked_heartbeat, checked_urls
+from wampha_client.autobahn._options import HEARTBEAT_S, checked_heartbeat, checked_urls
 from wampha_client.autobahn._transport import Stream, Transport
 from wampha_client.autobahn._txaio import txaio
-from wampha_client.autobahn._wire import Wire
+from wampha_client.autobahn._wire import Series, Wire
 
 __all__ = ["ApplicationRunner", "ApplicationSession", "ApplicationSessionFactory", "Component", "Session", "run"]
 
@@ -29,12 +29,12 @@ __all__ = ["ApplicationRunner", "ApplicationSession", "ApplicationSessionFactory
 class Component(MovableComponent, component.Component):
     """Autobahn's `Component`. Its session moves among its `transports`, which must all lead to one cluster."""
 
-    def __init__(self, *args: Any, heartbeat_s: float | None = None, **kwargs: Any) -> None:
+    def __init__(self, *args: Any, heartbeat_s: float | None = HEARTBEAT_S, **kwargs: Any) -> None:
         """All other arguments are Autobahn's.
 
         Args:
             heartbeat_s: The session ends if its Wampha node is silent for three such intervals. The component then
-                reconnects as usual.
+                reconnects as usual. The default is 10, and None means no heartbeat.
         """
         super().__init__(*args, heartbeat_s=heartbeat_s, **kwargs)
 
@@ -42,17 +42,19 @@ class Component(MovableComponent, component.Component):
 class ApplicationRunner(wamp.ApplicationRunner):
     """Autobahn's `ApplicationRunner`. Its session moves among its URLs, which must all lead to one cluster."""
 
-    def __init__(self, url: str | Sequence[str], *args: Any, heartbeat_s: float | None = None, **kwargs: Any) -> None:
+    def __init__(
+        self, url: str | Sequence[str], *args: Any, heartbeat_s: float | None = HEARTBEAT_S, **kwargs: Any
+    ) -> None:
         """All other arguments are Autobahn's.
 
         Args:
             url: A load balancer's URL, or a list of the nodes' URLs in the order to try.
             heartbeat_s: The session ends if its Wampha node is silent for three such intervals. Like Autobahn's, this
-                runner never reconnects.
+                runner never reconnects. The default is 10, and None means no heartbeat.
         """
         first, *others = checked_urls(url)
         self._other_urls: Final = others
-        self._heartbeat_s: Final = checked_heartbeat(heartbeat_s)
+        self._series: Final = Series(checked_heartbeat(heartbeat_s))
         super().__init__(first, *args, **kwargs)
 
     def run(self, make: Any, start_loop: bool = True, log_level: str = "info") -> Any:
@@ -82,7 +84,7 @@ class ApplicationRunner(wamp.ApplicationRunner):
         return await self._connect_to(urls[-1], urls, make)
 
     async def _connect_to(self, url: str, urls: list[str], make: Any) -> tuple[Stream, Transport]:
-        wire = Wire(url, urls, self._open_further, self._heartbeat_s)
+        wire = Wire(url, urls, self._open_further, self._series)
         await self._open(wire.connection, lambda config: wire.adopt(make(config) if callable(make) else make))
         return Stream(wire), wire.transport
 

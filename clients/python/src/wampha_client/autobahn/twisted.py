@@ -22,10 +22,10 @@ from twisted.python.failure import Failure
 from wampha_client.autobahn import _internals
 from wampha_client.autobahn._component import MovableComponent
 from wampha_client.autobahn._leg import Leg
-from wampha_client.autobahn._options import checked_heartbeat, checked_urls
+from wampha_client.autobahn._options import HEARTBEAT_S, checked_heartbeat, checked_urls
 from wampha_client.autobahn._transport import Stream
 from wampha_client.autobahn._txaio import txaio
-from wampha_client.autobahn._wire import Wire
+from wampha_client.autobahn._wire import Series, Wire
 
 __all__ = ["ApplicationRunner", "ApplicationSession", "ApplicationSessionFactory", "Component", "Session", "run"]
 
@@ -33,12 +33,12 @@ __all__ = ["ApplicationRunner", "ApplicationSession", "ApplicationSessionFactory
 class Component(MovableComponent, component.Component):
     """Autobahn's `Component`. Its session moves among its `transports`, which must all lead to one cluster."""
 
-    def __init__(self, *args: Any, heartbeat_s: float | None = None, **kwargs: Any) -> None:
+    def __init__(self, *args: Any, heartbeat_s: float | None = HEARTBEAT_S, **kwargs: Any) -> None:
         """All other arguments are Autobahn's.
 
         Args:
             heartbeat_s: The session ends if its Wampha node is silent for three such intervals. The component then
-                reconnects as usual.
+                reconnects as usual. The default is 10, and None means no heartbeat.
         """
         super().__init__(*args, heartbeat_s=heartbeat_s, **kwargs)
 
@@ -46,17 +46,19 @@ class Component(MovableComponent, component.Component):
 class ApplicationRunner(wamp.ApplicationRunner):
     """Autobahn's `ApplicationRunner`. Its session moves among its URLs, which must all lead to one cluster."""
 
-    def __init__(self, url: str | Sequence[str], *args: Any, heartbeat_s: float | None = None, **kwargs: Any) -> None:
+    def __init__(
+        self, url: str | Sequence[str], *args: Any, heartbeat_s: float | None = HEARTBEAT_S, **kwargs: Any
+    ) -> None:
         """All other arguments are Autobahn's.
 
         Args:
             url: A load balancer's URL, or a list of the nodes' URLs in the order to try.
             heartbeat_s: The session ends if its Wampha node is silent for three such intervals. With `auto_reconnect`,
-                the runner then continues with the next URL.
+                the runner then continues with the next URL. The default is 10, and None means no heartbeat.
         """
         first, *others = checked_urls(url)
         self._other_urls: Final = others
-        self._heartbeat_s: Final = checked_heartbeat(heartbeat_s)
+        self._series: Final = Series(checked_heartbeat(heartbeat_s))
         super().__init__(first, *args, **kwargs)
 
     def run(
@@ -71,7 +73,7 @@ class ApplicationRunner(wamp.ApplicationRunner):
     ) -> Any:
         if _internals.is_supported():
             routes = {url: _Route(self, url, endpoint) for url in [self.url, *self._other_urls]}
-            endpoint = _MovingEndpoint(routes, self._heartbeat_s)
+            endpoint = _MovingEndpoint(routes, self._series)
         return super().run(make, start_reactor, auto_reconnect, log_level, endpoint, *args, **kwargs)
 
 
@@ -127,10 +129,10 @@ class _FactoryTaker:
 class _MovingEndpoint:
     """The runner's endpoint. Each of its connections is a wire, which lasts through all moves."""
 
-    def __init__(self, routes: dict[str, _Route], heartbeat_s: float | None) -> None:
+    def __init__(self, routes: dict[str, _Route], series: Series) -> None:
         self._routes: Final = routes  # by URL
         self._urls: Final = list(routes)
-        self._heartbeat_s: Final = heartbeat_s
+        self._series: Final = series
         self._turn = 0  # the index of the next connection's URL
 
     def connect(self, factory: Any) -> Deferred[Any]:
@@ -150,7 +152,7 @@ class _MovingEndpoint:
     async def _open_next(self, make_session: Callable[[], Any]) -> Wire:
         url = self._urls[self._turn]
         self._continue_after(url)
-        wire = Wire(url, self._urls, self._open_further, self._heartbeat_s)
+        wire = Wire(url, self._urls, self._open_further, self._series)
         await self._routes[url].open(wire.connection, lambda: wire.adopt(make_session()))
         return wire
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from io import BytesIO
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -20,6 +20,7 @@ from wampha.ledger.disk.restore import restore
 from wampha.ledger.disk.stored_data import describe_content
 from wampha.ledger.disk.stored_file import read_stored_file
 from wampha.routing.meta import left_testaments
+from wampha.routing.meta.ordered_testaments import OrderedTestaments
 from wampha.routing.storage.erasures import Target
 from wampha.state.tables import Tables
 
@@ -138,6 +139,19 @@ def test_left_testaments_enter_ordered_histories_once_and_in_steps(fleet: Fleet)
     assert fleet.states("ordered.") == {"ordered.a": "offline", "ordered.b": "second", "ordered.c": "third"}
     fleet.crash()
     assert fleet.ordered_events() == history
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_stored", [False, True])
+def test_an_ordered_testament_is_left_until_its_own_entry_has_stored_it(fleet: Fleet, is_stored: bool) -> None:
+    device = fleet.online("ordered.a")
+    with patch.object(OrderedTestaments, "_send", OrderedTestaments._send if is_stored else Mock()):
+        device.leave()
+        fleet.run(2)
+        fleet.cut_power()
+    fleet.serve()
+    assert [state for _, state in fleet.ordered_events()] == ["online", "offline"]
+    assert fleet.states("ordered.") == {"ordered.a": "offline"}
 
 
 @pytest.mark.slow

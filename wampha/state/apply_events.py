@@ -106,6 +106,8 @@ class EventRules:
         runs.finish()
         for realm in runs.shrunk:
             kept.drop_empty(realm)
+        if context.tables.session_table.testators.unstored:
+            self._forget_stored_testaments(batch)
         handled = kept.handled[batch.owner] = Handled(batch.number, index, tuple(refused), tuple(repeated))
         kept.last_index = index
         context.unreported += inbox_changes.work // REFERENCES_PER_CHANGE if inbox_changes else 0
@@ -124,6 +126,12 @@ class EventRules:
             )
         )
         return Outcome.OK
+
+    def _forget_stored_testaments(self, batch: StoreBatch) -> None:
+        testators = self._apply_context.tables.session_table.testators
+        for request in batch.requests:
+            if isinstance(request, EventToStore):
+                testators.on_stored(request.event)
 
     def replay(self, commands: Iterable[tuple[int, StoreBatch | MoveJobs]]) -> None:
         """Apply a journal's consecutive commands, each with its log index. Check no owner, and record no change.

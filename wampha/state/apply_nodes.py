@@ -15,7 +15,7 @@ from typing import Final
 
 from wampha.names.workers import node_of
 from wampha.state.apply_context import ApplyContext, Handler, RowRules
-from wampha.state.apply_testaments import store_due
+from wampha.state.apply_testaments import keep_unstored, store_due
 from wampha.state.changes import LeaderChanged, NodeGone, NodeUp
 from wampha.state.commands import KEYS_SINCE, Command, Down, Incarnation, Lead, Leave, Outcome, Up
 from wampha.state.tables import DEAD_MAX, NodeRow
@@ -100,6 +100,7 @@ class NodeRules:
         return Outcome.OK
 
     def _store_testaments(self, index: int, incarnation: Incarnation, first: int) -> None:
+        keep_unstored(self._apply_context, first)
         if self._apply_context.tables.newest >= KEYS_SINCE:
             store_due(self._apply_context, index, incarnation, first)
 

@@ -16,7 +16,7 @@ from typing import Any, Final
 import msgspec
 
 from wampha.state.apply_context import ApplyContext, Handler
-from wampha.state.apply_testaments import store_due
+from wampha.state.apply_testaments import keep_unstored, store_due
 from wampha.state.changes import (
     Change,
     SessionIdTaken,
@@ -121,6 +121,7 @@ class SessionRules:
         if type(report) is ExtendedReport:
             tables.newest = max(tables.newest, KEYS_SINCE)  # a standalone node checks no versions
             table.terms = Terms(report.time_ms, report.topics_max, report.bytes_max)
+        keep_unstored(context, first)
         if tables.newest >= KEYS_SINCE:
             store_due(context, index, report.owner, first)
         return Outcome.OK

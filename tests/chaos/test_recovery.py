@@ -9,7 +9,7 @@ from tests.endurance.scenario import small
 from tests.endurance.scenarios.nodes import recovery
 
 
-def test_followers_miss_nothing_in_a_failover_and_are_told_of_a_stop_of_all_nodes(tmp_path: Path) -> None:
+def test_followers_miss_nothing_in_a_failover_and_continue_after_a_kill_of_all_nodes(tmp_path: Path) -> None:
     faults, stop, *_ = recovery(small)
     (feeds,) = stop.workloads
     driver = Driver(tmp_path, stop)

@@ -105,9 +105,7 @@ class _Checker:
             seen.add(key)
             newest[publisher] = number
         for one, two in pairwise(events):
-            if one[5] != two[5]:
-                self._violated(f"new epoch: {name} got {two} after {one}")
-            elif one[4] > two[4]:
+            if one[4] > two[4]:  # also in a new epoch, because it continues the positions unless it reports a loss
                 self._violated(f"reordered: {name} got {two} after {one}")
         return seen
 

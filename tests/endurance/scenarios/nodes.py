@@ -226,13 +226,13 @@ def detours(size: Size) -> Rows:
 
 
 def recovery(size: Size) -> Rows:
-    """In the rows `faults` and `voters`, no client may miss an event. In the others, they must be told of it."""
+    """In the rows `faults` and `voters`, no client may miss an event. In the others, a loss must be reported."""
     setup, returned = Setup(proxied=True, distant=True), {"reconnects": AtLeast(1)}
     kinds = ("kill", "kill", "kill", "kill-beside-lag", "pause", "isolate", "unplug", "cut")
     each = [*(Step(kind, at) for at in ROLES for kind in kinds), *(Step("restart", at) for at in ("leader", *"abc"))]
     steps = size([Step("kill", "leader"), Step("unplug", "follower")], each * 5)
     yield Row(setup, [Feeds()], steps, returned, "faults, seed {seed}")
-    yield Row(setup, [Feeds(told="")], [Step("kill", "all", 0)], title="stop")
+    yield Row(setup, [Feeds(may_miss=True)], [Step("kill", "all", 0)], title="stop")
     yield Row(setup, [Feeds(told="")], [Step("restore", "all")], title="restore")
     yield Row(setup, [Feeds(told=f"asyncio-1@{BUSY}", limit=500)], [Step("kill", "b", 8)], title="overflow")
     steps = [Step("replace-voter", "leader"), Step("kill", "observer"), Step("kill", "leader")]

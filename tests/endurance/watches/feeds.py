@@ -31,8 +31,12 @@ class Feeds(Feature):
     Each publishes without waiting for answers, and follows a busy prefix, a quiet topic and an empty one.
     """
 
-    def __init__(self, told: str | None = None, limit: int = 15_000) -> None:
-        """The feeds whose names end with `told` must report missed events. The default `limit` lasts for a minute."""
+    def __init__(self, told: str | None = None, limit: int = 15_000, *, may_miss: bool = False) -> None:
+        """The feeds whose names end with `told` must report missed events. The default `limit` lasts for a minute.
+
+        With `may_miss`, any feed may report them, as after a crash that has undone its last event.
+        """
+        self._may_miss = may_miss
         self._told, self._limit = told, limit
 
     def prepare(self, cluster: FeatureCluster) -> None:
@@ -71,8 +75,9 @@ class Feeds(Feature):
         stage.total("events delivered", findings.delivered)
         stage.least("reconnects", findings.reconnects)
         stage.none("violations", len(findings.violations) + len(untold))
-        (stage.total if is_told else stage.none)("reports of missed events", sum(findings.missed.values()))
-        (stage.total if is_told else stage.none)("needless reports", findings.needless)
+        count_reports = stage.total if is_told or self._may_miss else stage.none
+        count_reports("reports of missed events", sum(findings.missed.values()))
+        count_reports("needless reports", findings.needless)
 
     def findings(self, *topics: str) -> Findings:
         """Publish a last event on these topics, and check the records once it has arrived."""

@@ -53,7 +53,7 @@ def kinds(findings: Findings) -> set[str]:
         ("a0 a1 b0 b1 a2 b2", {"reordered"}),
         ("a0 b0 a2=12 b1 a1=14 b2", {"reordered", "stored twice"}),
         ("a0 b0 a1 b1 a2 b2=16", {"stored twice"}),
-        ("a0 b0 a1 b1 a2 b2=16=new", {"new epoch"}),
+        ("a0 b0 a1 b1 a2 b2=16=new", set()),
         (f"{ALL} c0", {"unexpected"}),
     ],
 )

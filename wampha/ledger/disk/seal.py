@@ -1,7 +1,7 @@
 """Keep the positions in ordered histories valid across a clean stop of all nodes (protocol rules 261, 262).
 
 A new cluster usually begins a new *epoch*, in which earlier positions are invalid, because a journal may lack the last
-events. Each subscriber that resumes would then get `missed`.
+events. Each subscriber that resumes would then get `missed`. `run_seal.py` extends this module's rules to a crash.
 
 * A node that stops cleanly writes a *seal*: the end of its log, and the facts about ordered histories that a journal
   omits. Every start removes that file, so a seal always describes the last run (rule 261).
@@ -26,7 +26,7 @@ from wampha.state.losses import Loss, Losses
 from wampha.state.stored_event import position_at
 from wampha.state.tables import Tables
 
-_FILE: Final = f"{FILE}.new"  # all releases remove this file when they start, so no seal outlives a later run
+SEAL_FILE: Final = f"{FILE}.new"  # all releases remove this file when they start, so no seal outlives a run
 _HEAD: Final = b"wampha seal 1\n"  # `_checksum` follows, and then the seal in MessagePack
 
 
@@ -46,7 +46,7 @@ class _Totals(NamedTuple):
     newest: int
 
 
-class _HistoryLosses(NamedTuple):
+class HistoryLosses(NamedTuple):
     """The record of the events that an ordered history has lost."""
 
     realm: str
@@ -54,15 +54,18 @@ class _HistoryLosses(NamedTuple):
     totals: _Totals
     records: list[Loss]
 
-    def restore(self, kept: EventTable) -> None:
+    def as_losses(self) -> Losses:
         losses = Losses(self.totals.bytes_max, self.totals.floor, self.totals.newest)
         for loss in self.records:
             losses.restore(loss)
-        kept.in_realm(self.realm).history(*self.pattern).losses = losses
+        return losses
+
+    def restore(self, kept: EventTable) -> None:
+        kept.in_realm(self.realm).history(*self.pattern).losses = self.as_losses()
 
 
 class Seal(msgspec.Struct, frozen=True):
-    """A proof of a clean stop, with the tables of ordered histories that a journal omits.
+    """A proof that no acknowledged event is lost, with the tables of ordered histories that a journal omits.
 
     The file has the names of these fields, so they must not change.
     """
@@ -73,7 +76,7 @@ class Seal(msgspec.Struct, frozen=True):
     epochs: list[str]  # in which a client's position is valid; the current one is first
     since: dict[bytes, int]  # as in `Ordering`
     floor: int  # as in `Ordering`
-    losses: list[_HistoryLosses]
+    losses: list[HistoryLosses]
 
     def continue_in(self, tables: Tables, ends: Iterable[LogEnd | None], unique: int) -> int:
         """Give the journal's `tables` an epoch that continues the sealed one, if the voters' `ends` rule out a loss.
@@ -99,8 +102,8 @@ class Seal(msgspec.Struct, frozen=True):
         return end.digest == self.end.digest and end.needed <= self.stored
 
     def write(self, directory: DataDirectory) -> None:
-        """Store the seal beside the closed journal. If that fails, clients get `missed`, as after a crash."""
-        with suppress(OSError), directory.open(_FILE, "wb") as file:
+        """Store the seal beside the closed journal. If that fails, clients get `missed`."""
+        with suppress(OSError), directory.open(SEAL_FILE, "wb") as file:
             data = msgspec.msgpack.encode(self)
             file.write(_HEAD + _checksum(directory, data) + data)
             directory.sync(file)
@@ -108,15 +111,15 @@ class Seal(msgspec.Struct, frozen=True):
 
 def take_seal(directory: DataDirectory) -> Seal | None:
     """Remove the seal from the disk. Return it if it is whole, and its journal is unchanged. Raises OSError."""
-    if not (directory.exists(_FILE) and directory.exists(FILE)):
+    if not (directory.exists(SEAL_FILE) and directory.exists(FILE)):
         return None
     checksum = b""
     data = b""
-    with directory.open(_FILE, "rb") as file:  # this can also be an unfinished rewrite of the journal
+    with directory.open(SEAL_FILE, "rb") as file:  # this can also be an unfinished rewrite of the journal
         if file.read(len(_HEAD)) == _HEAD:
             checksum = file.readline()
             data = file.read()
-    directory.remove(_FILE)
+    directory.remove(SEAL_FILE)
     directory.sync_names()
     if checksum != _checksum(directory, data):
         return None
@@ -134,14 +137,15 @@ def seal_of(tables: Tables, voters: Sequence[str], *, stored: int, last: int, ne
         return None
     digest = hashlib.sha256(msgspec.msgpack.encode((ordering.epoch, ordering.since, sorted(voters)))).digest()
     end = LogEnd(digest, max(stored, needed), last)
-    losses, floor = _losses_without_erased_names(kept)
+    losses, floor = losses_without_erased_names(kept)
     return Seal(end, len(voters), stored, kept.epochs(), ordering.since, floor, losses)
 
 
-def _losses_without_erased_names(kept: EventTable) -> tuple[list[_HistoryLosses], int]:
+def losses_without_erased_names(kept: EventTable, merged_up_to: int = 0) -> tuple[list[HistoryLosses], int]:
     """Return the losses of each history, and the floor for all histories that this list omits.
 
-    A loss from before the last erasure could name an erased realm or topic. So it only raises a floor.
+    A loss from before the last erasure could name an erased realm or topic. So it only raises a floor, as does one
+    up to the position `merged_up_to`.
     """
     erased_position = position_at(kept.erased)
     common_floor = kept.ordering.floor
@@ -155,16 +159,18 @@ def _losses_without_erased_names(kept: EventTable) -> tuple[list[_HistoryLosses]
             if may_be_erased:
                 common_floor = max(common_floor, losses.newest)
             else:
-                found.append(_losses_after(erased_position, realm, pattern, losses))
+                found.append(losses_after(max(erased_position, merged_up_to), realm, pattern, losses))
     return found, common_floor
 
 
-def _losses_after(position: int, realm: str, pattern: tuple[str, str], losses: Losses) -> _HistoryLosses:
+def losses_after(position: int, realm: str, pattern: tuple[str, str], losses: Losses) -> HistoryLosses:
     """Return a history's losses, with those up to `position` merged into its floor."""
-    records = [loss for loss in losses.by_topic.values() if loss.position > position]
+    records = []
+    if position < losses.newest:
+        records = [loss for loss in losses.by_topic.values() if loss.position > position]
     newest_merged = min(losses.newest, position)
     totals = _Totals(losses.bytes_max, max(losses.floor, newest_merged), losses.newest)
-    return _HistoryLosses(realm, pattern, totals, records)
+    return HistoryLosses(realm, pattern, totals, records)
 
 
 def _checksum(directory: DataDirectory, data: bytes) -> bytes:

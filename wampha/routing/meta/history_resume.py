@@ -9,6 +9,10 @@ when a new cluster starts.
   a position ahead of its events (rule 116).
 * A position ahead of this node's tables may come from a faster node. So the call waits, and refuses it only after all
   members have confirmed that it does not exist (rule 117).
+* Stored events keep their positions in a new epoch, but new events can reuse those that were lost. So a caller from an
+  invalid epoch continues after its last event, or at the start of this epoch if that is earlier (rule 593).
+* An epoch can stay valid through a crash. A caller still gets `missed` if it has had an event that the crash has
+  undone, because the publisher may repeat that event (rule 595).
 """
 
 from __future__ import annotations
@@ -48,7 +52,7 @@ from wampha.routing.runtime.work import Task
 from wampha.routing.sessions.session import Session
 from wampha.routing.storage.declarations import STANDALONE, Declarations
 from wampha.state.commands import ExtendedHistorySpec
-from wampha.state.stored_event import FIRST, POSITION_MIN, StoredEvent, order_at, position_at
+from wampha.state.stored_event import FIRST, POSITION_MIN, Order, StoredEvent, order_at, position_at
 from wampha.state.tables import Route
 
 _EPOCH: Final = re.compile(r"[0-9a-f]{8}-[0-9a-f]{16}")
@@ -75,7 +79,9 @@ class _Request:
     limit: int | None
     rewinds: bool  # return the events up to the position, instead of those after it
     takes_remaining: bool  # return events even with `missed`
+    last: int | None  # the position of the last stored event that the caller has passed
     deadline: float
+    has_undone_event: bool = False  # a crash has undone the caller's last event
     is_reading: bool = False  # the other nodes are being asked for their log index
     is_current: bool = False  # this node has applied all that any node had applied when the call arrived
 
@@ -156,20 +162,22 @@ class ResumeApi:
             raise NoSuchSubscription(
                 f"This session has no subscription {subscription}. Subscribe first, and pass the id from SUBSCRIBED."
             )
-        after = _after(call)
+        after = _position_argument(call, 1, "after")
         limit = limit_of(call, 3)
         rewinds = bool(call.optional(4, "rewind", bool, "true or false"))
-        remaining = bool(call.optional(-1, "remaining", bool, "true or false"))
+        last = _position_argument(call, -1, "last")
+        remaining = call.optional(-1, "remaining", bool, "true or false")
+        if remaining is None:
+            remaining = last is not None
         deadline = self._clock.now() + self._ports.limits.decide_timeout_s
         epoch = None if after is None else _epoch(call)
-        self._try_resume(realm, _Request(route, after, epoch, limit, rewinds, remaining, deadline), call)
+        self._try_resume(realm, _Request(route, after, epoch, limit, rewinds, remaining, last, deadline), call)
 
     def _try_resume(self, realm: Realm, request: _Request, call: MetaCall) -> None:
         if request.route.id not in call.caller.subscriptions:
             raise NoSuchSubscription(f"Subscription {request.route.id} has ended while this call waited.")
         complete = self._complete(realm, _covering(realm, request.route), request.deadline)
-        if request.epoch in self._ledger.tables.kept.epochs():
-            request.epoch = self._epoch
+        self._carry_over(request)
         after = request.after
         now = position_at(self._ledger.applied)
         if not complete or (after is not None and after > now and request.epoch == self._epoch):
@@ -182,6 +190,20 @@ class ResumeApi:
         search = Search(self._ports, call, request.route, ((spec.match, spec.topic) for spec in complete))
         search.run(self._answer(call, request, search, complete))
 
+    def _carry_over(self, request: _Request) -> None:
+        """Move a request to the current epoch if its position is still valid there (rules 262, 595)."""
+        kept = self._ledger.tables.kept
+        if request.after is None or request.epoch is None or request.epoch not in kept.epochs():
+            return
+        crash_index = kept.crash_index(request.epoch)
+        if crash_index is not None:
+            if request.after > position_at(self._ledger.applied):  # the data is an old copy
+                return
+            last = request.last or request.after
+            index, _ = order_at(last)
+            request.has_undone_event = index > crash_index and last != position_at(index)
+        request.epoch = self._epoch
+
     def _answer(self, call: MetaCall, request: _Request, search: Search, specs: _Named) -> Iterator[None]:
         after = request.after
         epoch = self._epoch
@@ -189,25 +211,28 @@ class ResumeApi:
         missed = after is not None and request.epoch != epoch
         found = list[StoredEvent]()
         omitted = None
-        loss = {}
+        extras: dict[str, object] = {}
         if request.rewinds and not missed:
             position = after or position
             events = search.candidates(FIRST, order_at(position + 1), backwards=True)
             found, omitted = yield from search.choose(events, _is_numbered, request.limit)
             found.reverse()
         elif after is not None and not request.rewinds and (request.takes_remaining or not missed):
-            events = search.candidates(FIRST if missed else order_at(after))
+            events = search.candidates(self._continuation(request.last, specs) if missed else order_at(after))
             found, omitted = yield from search.choose(islice(events, _EXAMINED_MAX), lambda _: True, request.limit)
             omitted = omitted or next(events, None)
             # This must follow the search, during which a history may drop events.
             # An event has no number if its node accepted it before the history became ordered.
-            missed = missed or not (self._is_intact(request.route, specs, after) and all(map(_is_numbered, found)))
+            is_intact = self._is_intact(request.route, specs, after) and all(map(_is_numbered, found))
+            missed = missed or request.has_undone_event or not is_intact
             if missed and not request.takes_remaining:
                 found = []
                 omitted = None
             elif missed:
-                loss["loss"] = self._name_of_loss(request.route, specs)
+                extras["loss"] = self._name_of_loss(request.route, specs)
             position = position_at(*omitted.order) - 1 if omitted else position
+        if request.last is not None:
+            extras["last"] = self._last_stored(request.route, specs, position)
         described = []
         for stored in filter(_is_numbered, found):
             described.append(describe(request.route, stored, call))
@@ -215,7 +240,30 @@ class ResumeApi:
         self._ports.counters.add("history_resumes")
         self._ports.counters.add("history_resumes_missed", int(missed))
         page = {"events": described, "more": bool(omitted), "position": position, "epoch": epoch, "missed": missed}
-        call.answer_with(result_of(call.payload.family, [page | loss]))
+        call.answer_with(result_of(call.payload.family, [page | extras]))
+
+    def _continuation(self, last: int | None, specs: _Named) -> Order:
+        """Return the place in the log after which a caller from an invalid epoch gets the events (rule 593)."""
+        if last is None:
+            return FIRST
+        tables = self._ledger.tables
+        since = tables.kept.ordering.since
+        completions = [since[name] for names in specs.values() for name in names if name in since]
+        first_index = min((*tables.up.values(), *completions), default=1)
+        return order_at(min(last, position_at(first_index - 1)))
+
+    def _last_stored(self, route: Route, specs: _Named, position: int) -> int:
+        """Return the position of the histories' last event up to `position`, or else the lowest position."""
+        archive = self._ledger.tables.kept.of(route.realm)
+        last = POSITION_MIN
+        for spec in specs:
+            history = archive.histories.get((spec.match, spec.topic)) if archive else None
+            if history is None:
+                continue
+            newest_first = history.events.between(FIRST, order_at(position + 1), backwards=True)
+            if stored := next(newest_first, None):
+                last = max(last, position_at(*stored.order))
+        return last
 
     def _name_of_loss(self, route: Route, specs: _Named) -> str:
         """Return a string that stays the same on all pages, until the subscription loses further events."""
@@ -314,16 +362,16 @@ def _covering(realm: Realm, route: Route) -> tuple[ExtendedHistorySpec, ...]:
     raise HistoryUnavailable(f"No history is configured for {shown}. Add one with `ordered: true` to the realm.")
 
 
-def _after(call: MetaCall) -> int | None:
-    after = call.given(1, "after")
-    if type(after) is float and after.is_integer():  # JavaScript clients send large integers so in CBOR
-        after = int(after)
-    if after is not None and not (type(after) is int and POSITION_MIN <= after <= ID_MAX):
+def _position_argument(call: MetaCall, number: int, name: str) -> int | None:
+    position = call.given(number, name)
+    if type(position) is float and position.is_integer():  # JavaScript clients send large integers so in CBOR
+        position = int(position)
+    if position is not None and not (type(position) is int and POSITION_MIN <= position <= ID_MAX):
         raise InvalidArgument(
-            f"{call.procedure}: after is no position, which must be an integer from 2^52 to 2^53. Pass a `position`, "
+            f"{call.procedure}: {name} is no position, which must be an integer from 2^52 to 2^53. Pass a `position`, "
             "or the publication id of an event on an ordered topic, or null to start now."
         )
-    return after
+    return position
 
 
 def _epoch(call: MetaCall) -> str:

@@ -34,7 +34,8 @@ from wampha.state.commands import (
     Leave,
     Up,
 )
-from wampha.state.stored_event import StoredEvent
+from wampha.state.event_table import crash_note
+from wampha.state.stored_event import StoredEvent, order_at, position_at
 from wampha.state.tables import Tables
 
 
@@ -367,6 +368,53 @@ def test_after_a_loss_a_client_can_ask_for_the_remaining_events() -> None:
     place.cluster["a"].tick()
     place.cluster.settle()
     assert values_in(place.ask(RESUME, subscription, ids[2], start["epoch"], remaining=True)) == ([4], True, False)
+
+
+def stop_all(place: Place, *notes: str) -> None:
+    """Begin another epoch, as if the nodes had started again. Positions stay valid in the epochs among `notes`."""
+    for node in place.cluster.nodes.values():
+        tables = node.ledger.tables
+        tables.kept.begin_epoch(f"{tables.kept.ordering.epoch[:9]}{'f' * 16}", notes)
+        if not notes:
+            tables.up.update(dict.fromkeys(tables.up, node.ledger.applied + 1))
+            tables.kept.ordering.since.update(dict.fromkeys(tables.kept.ordering.since, node.ledger.applied + 1))
+
+
+def test_a_caller_from_an_invalid_epoch_continues_after_its_last_event(place: Place) -> None:
+    subscription = place.subscribed()
+    start = place.ask(RESUME, subscription, last=2**52)
+    ids = [place.publish(number) for number in range(3)]
+    stop_all(place)
+    ids += [place.publish(number) for number in range(3, 5)]
+
+    def after(last: int, **keywords: bool) -> Any:
+        return values_in(place.ask(RESUME, subscription, 2**53, start["epoch"], last=last, **keywords))
+
+    assert after(start["last"]) == ([0, 1, 2, 3, 4], True, False)
+    assert after(ids[1]) == ([2, 3, 4], True, False)
+    assert after(ids[4]) == ([3, 4], True, False), "new events have the positions of lost ones"
+    assert after(ids[1], remaining=False) == ([], True, False)
+    assert place.ask(RESUME, subscription, last=ids[0])["last"] == ids[4]
+    assert "last is no position" in place.ask(RESUME, subscription, last=7).payload.args()[0]
+
+
+def test_after_a_crash_only_a_caller_with_an_undone_event_has_missed_something(place: Place) -> None:
+    subscription = place.subscribed()
+    survivor = place.publish(0)
+    crash_index, _ = order_at(survivor)
+    place.subscribed("doc.other")
+    end = place.ask(POSITION)
+    undone = position_at(crash_index + 1, 0)
+    stop_all(place, end["epoch"], crash_note(end["epoch"], crash_index))
+    place.publish(1)
+
+    def resume(after: int, **keywords: int) -> Any:
+        return values_in(place.ask(RESUME, subscription, after, end["epoch"], **keywords))
+
+    assert resume(survivor) == resume(end["position"]) == resume(end["position"], last=survivor) == ([1], False, False)
+    assert resume(undone) == ([], True, False)
+    assert resume(end["position"], last=undone) == ([1], True, False)
+    assert resume(2**53) == ([], True, False), "an old copy of the data lacks that position"
 
 
 def hide_slowly(place: Place, monkeypatch: pytest.MonkeyPatch, count: int) -> None:

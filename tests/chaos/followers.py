@@ -46,7 +46,8 @@ class Followers:
         """`urls` has, for each library, the URLs of each of its clients. `feeds` has each topic's match policy.
 
         `plan` may have a `cursor`, `rewind`, `heartbeat_s`, `anonymous`, a topic for `presence`, `registers`,
-        `movable`, and a `token_port` that answers the library's name with a token.
+        `movable`, and a `token_port` that answers the library's name with a token. With `omits_on_missed`, a loss is
+        an error of the client.
         """
         directory.mkdir()
         self.names: Final[list[str]] = []

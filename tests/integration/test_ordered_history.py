@@ -8,9 +8,13 @@ from typing import Any
 
 import pytest
 
+from tests.chaos.followers import LIBRARIES, Followers
+from tests.chaos.proxy import Proxy
+from tests.integration.feeds import publish, seen, switch
 from tests.integration.growing import Publisher, reload, start_others
 from tests.support.commands import commands
 from tests.support.nodes import ALL_RIGHTS, REALM, START_S, Cluster, NodeProcess, eventually
+from tests.support.proxies import BreakingLine
 from tests.support.wampclient import GOODBYE, HELLO, ROLES, Session
 from tests.support.watched import standalone
 
@@ -59,7 +63,43 @@ def stored(node: NodeProcess) -> list[tuple[int, Any]]:
         return [(event["publication"], event["args"][0]) for event in (result[0] if result else ())]
 
 
-def test_positions_and_keys_outlast_a_node_and_a_clean_stop_of_all(
+def errors_after_a_kill(nodes: list[NodeProcess], folder: Path, *, keeps_seals: bool = True) -> list[list[str]]:
+    """Kill the nodes while each library's subscriber is behind, check its events, and return its errors."""
+    node = nodes[0]
+    seals = [Path(each.settings["node"]["data_dir"], "journal.new") for each in nodes]
+    busy = f"doc.{folder.name}.busy"
+    quiet = f"doc.{folder.name}.quiet"
+    with Proxy() as proxy:
+        lines = [proxy.run(BreakingLine(node.port)) for _ in LIBRARIES]
+        urls = {name: [[line.url] * 10] for name, line in zip(LIBRARIES, lines, strict=True)}
+        feeds = {busy: "exact", quiet: "exact"}
+        with Followers(folder, urls, feeds, anonymous=True, omits_on_missed=True) as followers:
+            followers.wait_until_live()
+            publish(node, busy, range(2))
+            seen(followers, busy, 1)
+            switch(lines, up=False)
+            publish(node, busy, range(2, 4))
+            publish(node, quiet, range(1))
+            eventually(lambda: all(seal.exists() and seal.stat().st_size for seal in seals), START_S, "run seals")
+            for each in nodes:
+                each.pause()
+            for each, seal in zip(nodes, seals, strict=True):
+                each.kill()
+                if not keeps_seals:
+                    seal.unlink()
+            for each in nodes:
+                each.launch()
+            for each in nodes:
+                each.wait_until_serving()
+            publish(node, busy, range(4, 5))
+            publish(node, quiet, range(1, 2))
+            switch(lines, up=True)
+            assert seen(followers, busy, 4) == [[0, 1, 2, 3, 4]] * len(lines)
+            assert seen(followers, quiet, 1) == [[0, 1]] * len(lines)
+            return [[error[1] for error in followers.records(name, "error")] for name in followers.names]
+
+
+def test_positions_and_keys_outlast_a_node_and_a_stop_and_a_kill_of_all(
     fresh_cluster: Callable[[], Cluster], tmp_path: Path
 ) -> None:
     cluster = fresh_cluster()
@@ -77,6 +117,8 @@ def test_positions_and_keys_outlast_a_node_and_a_clean_stop_of_all(
     assert resume(cluster["b"].session(), start) == [1, 2]
     assert publish_as_joe(cluster["a"], 1, "k") == first
     assert stored(cluster["c"]) == [(first, 1), (second, 2)]
+    assert errors_after_a_kill(list(cluster), tmp_path / "killed") == [[]] * len(LIBRARIES)
+    assert resume(cluster["c"].session(), start) == [1, 2]
 
 
 def test_a_standalone_node_keeps_ids_and_counts_its_downtime(
@@ -92,6 +134,10 @@ def test_a_standalone_node_keeps_ids_and_counts_its_downtime(
         assert publish_as_joe(node, 1, "k") == first
         second = publish_as_joe(node, 2, "other")
         assert second > first
+        assert errors_after_a_kill([node], tmp_path / "killed") == [[]] * len(LIBRARIES)
+        one_for_each_topic = ["wampha.error.events_missed"] * 2
+        errors = errors_after_a_kill([node], tmp_path / "unsealed", keeps_seals=False)
+        assert errors == [one_for_each_topic] * len(LIBRARIES)
     configure([node], {"uri": "doc.*"})
     with node.serving():
         assert stored(node) == [(first, 1), (second, 2)]

@@ -8,6 +8,7 @@ from typing import Final
 LINKS: Final = """\
 [canceling]: client-packages.md#canceling
 [deploy without failed calls]: ../build/backends.md#deploy-without-failed-calls
+[runs only while it is sent]: client-packages.md#the-offline-queue
 [handle every event]: client-packages.md#handle-every-event
 [hooks]: client-packages.md#hooks
 [HTTP proxy]: client-packages.md#http-proxies

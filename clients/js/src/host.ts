@@ -13,6 +13,8 @@ export interface Failure {
 /** The services of the client for its parts. */
 export interface Host {
   readonly timeoutS: number;
+  /** The program has chosen `timeoutS`. */
+  readonly hasStatedTimeout: boolean;
   readonly heartbeatS: number;
   /** The handlers of calls, also from earlier sessions. */
   readonly running: Set<Promise<unknown>>;

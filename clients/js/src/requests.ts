@@ -55,6 +55,7 @@ interface Request {
   readonly publishOptions?: Kwargs; // a call has none
   readonly command?: Command; // makes a publication wait for a device's reply
   readonly hasRandomKey?: boolean;
+  readonly isPatient?: boolean; // its timer runs only while a node has it
   readonly volatile?: boolean;
   readonly repeatable?: boolean;
   readonly onPart?: (request: Request, ...part: Parameters<OnPart>) => void;
@@ -75,7 +76,7 @@ interface Request {
   keyKnownUntilMs?: number; // by the wall clock, which also runs while the machine sleeps
 }
 
-type Fields = Pick<Request, "uri" | "volatile" | "repeatable" | "publishOptions" | "hasRandomKey" | "command" | "onPart">;
+type Fields = Pick<Request, "uri" | "isPatient" | "volatile" | "repeatable" | "publishOptions" | "hasRandomKey" | "command" | "onPart">;
 
 /** Return the option that lets a job queue forget a random key, if the request times out long before that. */
 function keyExpiry(request: Request, link: Link): Kwargs | undefined {
@@ -146,7 +147,8 @@ export class Requests {
     if (key && typeof key !== "string") throw new TypeError("`key` must be a string.");
     const hash = key || randomKey();
     const publishOptions = { exclude_me: false, transaction_hash: hash, _delay_s: this.#usableDelay(delayS), ...inSnakeCase(others) };
-    return this.#add(args, { kwargs, meta, timeoutS }, { uri, publishOptions, volatile, hasRandomKey: !key });
+    const isPatient = timeoutS === undefined && !this.#host.hasStatedTimeout;
+    return this.#add(args, { kwargs, meta, timeoutS }, { uri, publishOptions, isPatient, volatile, hasRandomKey: !key });
   }
 
   request(uri: string, args: Args, given: RequestOptions): Promise<any> {
@@ -188,7 +190,7 @@ export class Requests {
       signal?.addEventListener("abort", abort);
       const release = () => signal?.removeEventListener("abort", abort);
       const request: Request = { payload, meta, timeoutS, resolve, reject, release, mayHaveRun: false, ...fields }; // V8 is slow after a spread
-      this.#startTimer(request);
+      if (!request.isPatient) this.#startTimer(request);
       this.#pending.add(request);
       this.#characters += payload.length;
       if (request.command) this.#awaitReply(request, request.command);
@@ -254,6 +256,7 @@ export class Requests {
         if (this.#remove(request)) request.resolve(DROPPED);
         continue;
       }
+      if (request.isPatient) clearTimeout(request.timer);
       if (link.untaken.has(request.id!)) {
         Object.assign(request, { sentOn: undefined, user: link.user });
         continue;
@@ -278,14 +281,19 @@ export class Requests {
     if (!link.isOpen || request.sentOn || command?.isHeld || (!publishOptions && this.#paused.has(uri))) return;
     if (request.user !== undefined && !suits(request, link)) return this.#fail(request, failure(CANCELED, OTHER_LOGIN), false);
     link.hasSent = true;
+    const onWritten = () => this.#onWritten(request);
     const [answer, cancel] = publishOptions
-      ? [link.publish(uri, payload, { ...meta, ...publishOptions, ...keyExpiry(request, link), ...command?.options(meta?._mqtt) })]
+      ? [link.publish(uri, payload, { ...meta, ...publishOptions, ...keyExpiry(request, link), ...command?.options(meta?._mqtt) }, onWritten)]
       : link.startCall(uri, payload, onPart?.bind(undefined, request), meta);
     Object.assign(request, { sentOn: link, id: link.lastRequest, cancel });
     answer.then(
       (result) => (command ? this.#confirmed(request, command) : this.#remove(request) && request.resolve(result)),
       (error) => error instanceof Lost || this.#refused(request, link, error),
     );
+  }
+
+  #onWritten(request: Request): void {
+    if (request.isPatient && this.#pending.has(request)) this.#startTimer(request);
   }
 
   /** Wait for the reply at least until the command has expired, which counts from its arrival at the router. */

@@ -30,7 +30,7 @@ function start({ name, urls }) {
   for (const [topic, match] of plan.feeds) {
     const record = recorder(`${name}@${topic}`);
     const onEvent = ({ topic, args, cursor }) => record("event", topic, ...args, cursor?.position, cursor?.epoch);
-    const onMissed = () => record("missed", now());
+    const onMissed = plan.omits_on_missed ? undefined : () => record("missed", now());
     const { cursor, rewind } = plan;
     client.subscribe(topic, onEvent, { match, onMissed, cursor, rewind }).ready().then(() => record("live"), () => {});
   }

@@ -75,7 +75,7 @@ class Follower:
             topic,
             lambda event: record("event", event.topic, *event.args, *event.cursor or (None, None)),
             match=match,
-            on_missed=lambda: record("missed", time.time()),
+            on_missed=None if PLAN.get("omits_on_missed") else lambda: record("missed", time.time()),
             cursor=(PLAN["cursor"]["position"], PLAN["cursor"]["epoch"]) if "cursor" in PLAN else None,
             rewind=PLAN.get("rewind", 0),
         )

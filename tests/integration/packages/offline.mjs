@@ -194,6 +194,40 @@ await run({
     }
   },
 
+  async "the default timeout of a publication runs only while a node has it"() {
+    const { client, live, failOver } = await open({ heartbeatS: 1000 });
+    const outcomes = [];
+    for (const number of upTo(3)) client.publish("news", [number]).catch(({ uri }) => uri).then((each) => outcomes.push(each));
+    await wait(40);
+    await live()[0].admit({ ...ANN, x_rate: [0.02, 1] });
+    await wait(29);
+    await failOver();
+    await wait(40);
+    const [socket] = live();
+    await socket.admit({ ...ANN, x_rate: [0.02, 1] });
+    socket.receive(RESULT, socket.take().at(-1)[1], {}, [{ ordered: true }]);
+    await wait(0);
+    socket.receive(PUBLISHED, socket.take()[0][1], 7);
+    await wait(60);
+    socket.receive(PUBLISHED, socket.take()[0][1], 8);
+    await wait(65);
+    assert.deepEqual(outcomes, [7, 8]);
+    await wait(10);
+    assert.deepEqual(outcomes, [7, 8, "wamp.error.timeout"]);
+  },
+
+  async "a stated timeout includes the wait for a connection"() {
+    for (const [ofClient, ofRequest] of [[30, undefined], [undefined, 30]]) {
+      const { client } = await open({ timeoutS: ofClient });
+      const requests = [client.publish("news", [], { timeoutS: ofRequest }), client.call("work")];
+      const errors = [];
+      for (const request of requests) request.catch(({ uri }) => errors.push(uri));
+      await wait(30.1);
+      assert.deepEqual(errors, Array(2).fill("wamp.error.timeout"));
+      timers.clear();
+    }
+  },
+
   async "a full queue and a refusal fail only their own publications"() {
     const { socket, outcomes } = await withBacklog(10_001);
     const messages = socket.take().slice(1);

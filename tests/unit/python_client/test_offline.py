@@ -6,6 +6,8 @@ import math
 from collections.abc import AsyncIterator
 from typing import Any, Final
 
+import pytest
+
 from tests.support.wampclient import CALL, GOODBYE, INVOCATION, PUBLISH, REGISTER, RESULT, SUBSCRIBE, YIELD
 from tests.unit.python_client.network import DENIED, POSITION, Line, Network, error_of
 from wampha_client import Cursor
@@ -97,6 +99,33 @@ def test_a_backlog_outlasts_a_further_outage(network: Network) -> None:
     line = network.fail_over(network.admit(x_rate=RATE))
     line.answer(POSITION, {"ordered": True})
     assert numbers(line) == list(range(300))
+
+
+def test_the_default_timeout_of_a_publication_runs_only_while_a_node_has_it(network: Network) -> None:
+    network.start()
+    first, second, third = (network.client.publish("news", number) for number in range(3))
+    network.wait(40)
+    line = network.admit(x_rate=[0.02, 1])
+    network.wait(29)
+    line.lose()
+    network.wait(40)
+    line = network.admit(x_rate=[0.02, 1])
+    line.answer(POSITION, {"ordered": True})
+    line.confirm(PUBLISH, 7)
+    network.wait(60)
+    line.confirm(PUBLISH, 8)
+    network.wait(65)
+    assert (first.result, second.result, third.called) == (7, 8, False)
+    network.wait(10)
+    assert error_of(third) == ("wamp.error.timeout", True)
+
+
+@pytest.mark.parametrize(("of_client", "of_request"), [(30, None), (None, 30)])
+def test_a_stated_timeout_includes_the_wait_for_a_connection(network: Network, of_client: Any, of_request: Any) -> None:
+    network.start(timeout_s=of_client)
+    requests = [network.client.publish("news", timeout_s=of_request), network.client.call("work")]
+    network.wait(30)
+    assert list(map(error_of, requests)) == [("wamp.error.timeout", False)] * 2
 
 
 def test_a_full_queue_and_a_refusal_fail_only_their_own_publications(network: Network, monkeypatch: Any) -> None:

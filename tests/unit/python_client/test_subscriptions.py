@@ -90,6 +90,25 @@ def test_a_loss_in_the_history_is_reported_before_the_remaining_events(network: 
 
 
 @pytest.mark.parametrize(
+    ("options", "remaining"),
+    [({}, None), ({"on_missed": print}, False), ({"remaining": False}, False), ({"remaining": True}, True)],
+)
+def test_a_catch_up_names_the_last_stored_event(network: Network, options: dict[str, Any], remaining: Any) -> None:
+    line = network.connect()
+    network.client.subscribe("news", lambda _: None, **options)
+    subscribe(line, **NOW)
+    send_page(line, 10, [], last=7)
+    line = network.fail_over(line)
+    line.confirm(SUBSCRIBE, SUBSCRIPTION)
+    assert line.unread[0][5] == {"last": 7, "remaining": remaining}
+    send_page(line, 10, [], last=7)
+    publish(line, 11)
+    line = network.fail_over(line)
+    line.confirm(SUBSCRIBE, SUBSCRIPTION)
+    assert line.unread[0][5] == {"last": 11, "remaining": remaining}
+
+
+@pytest.mark.parametrize(
     ("losses", "expected"),
     [("aab", ["missed", 4, 5, "missed", 6]), ([None, None], ["missed", 4, "missed", 5])],
     ids=["named", "unnamed"],

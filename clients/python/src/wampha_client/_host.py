@@ -13,6 +13,7 @@ from wampha_client._scope import Interrupted, Loop, Outcome, T, run
 from wampha_client._values import TIMEOUT, Call, Encoder, Event, Outgoing, WampError, failure
 
 LOG: Final = logging.getLogger("wampha_client")
+TIMEOUT_S: Final = 30.0  # unless the program states another
 _NOTE: Final = "Wampha client: "
 
 Hook = Callable[[T], AbstractContextManager[object]]
@@ -57,6 +58,7 @@ class Host:
     encoder: Encoder | None
     request_hooks: Sequence[Hook[Outgoing]]
     handler_hooks: Sequence[Hook[Call | Event]]
+    has_stated_timeout: bool = False  # the program has chosen `timeout_s`
     context: Context = field(default_factory=copy_context)  # that of `start`; each handler gets a copy
     url: str = ""  # of the latest connection
     trying: Callable[[], list[str]] = list  # describes the URLs of an unfinished login attempt

@@ -21,6 +21,7 @@ from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar
 
 from wampha_client import WampError
 from wampha_client._client import BaseClient
+from wampha_client._host import TIMEOUT_S
 from wampha_client._scope import Undo
 from wampha_client._values import State
 from wampha_client.asyncio import Client as AsyncClient
@@ -111,8 +112,11 @@ class Client:
 class _OutageClient(AsyncClient):
     """An asyncio client that fails its requests once it has had no session for `outage_s`."""
 
-    def __init__(self, urls: Sequence[str], *, outage_s: float | None, **options: Any) -> None:
-        super().__init__(urls, **options)
+    def __init__(
+        self, urls: Sequence[str], *, outage_s: float | None, timeout_s: float | None = None, **options: Any
+    ) -> None:
+        # A blocked thread needs an answer, so a publication's timeout includes its wait for a connection.
+        super().__init__(urls, timeout_s=TIMEOUT_S if timeout_s is None else timeout_s, **options)
         self._outage_s: Final = outage_s
         self._stop_outage_timer: Undo = lambda: None
 

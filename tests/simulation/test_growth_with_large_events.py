@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import permutations
 from random import Random
 from typing import Any
 from unittest.mock import patch
@@ -46,6 +47,17 @@ def test_the_largest_event_of_a_standalone_node_reaches_the_new_voters() -> None
         assert run.publish(run.event(area, 200_000, retain=False, protocol="HTTP"))
         assert not run.publish(run.event(area, 3 * MIB, retain=False, protocol="HTTP"))
         site.watch.check_equal_tables()
+        run.check_stores()
+
+
+@pytest.mark.slow
+def test_a_founding_waits_for_an_event_that_needs_long_on_a_narrow_link() -> None:
+    setup = with_default_limits(1, ("plain",))
+    with GrowingSite(3, **setup.sections()) as site:
+        run = Run(site, setup, Random(0))
+        assert run.publish(run.event("plain", 4 * MIB, retain=False, protocol="HTTP"))
+        site.network.limit_bandwidth(list(permutations(site.voters, 2)), MIB / 2)
+        site.grow()
         run.check_stores()
 
 

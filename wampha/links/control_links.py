@@ -93,6 +93,10 @@ class ControlLinks:
         peer = self._peers.get(name)
         return peer is not None and peer.link.is_responsive
 
+    def arriving_frame_bytes(self, name: str) -> int:
+        peer = self._peers.get(name)
+        return 0 if peer is None else peer.link.arriving_frame_bytes
+
     def queued_bytes(self, name: str) -> int:
         peer = self._peers.get(name)
         return 0 if peer is None else peer.carrier.queued_bytes

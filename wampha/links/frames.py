@@ -189,6 +189,11 @@ class FrameReader:
         self._pending: Final = bytearray()  # the start of an incomplete frame, with its length prefix
         self._needed = 0  # the size that `_pending` must reach before it is parsed again
 
+    @property
+    def incomplete_frame_bytes(self) -> int:
+        """The full size of the frame that has begun to arrive, as far as it is known, or else 0."""
+        return self._needed if self._pending else 0
+
     def frames(self, chunk: bytes) -> Iterator[bytes]:
         """Yield the body of each frame that `chunk` completes. Exhaust the iterator before passing the next chunk.
 

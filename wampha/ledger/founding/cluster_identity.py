@@ -52,6 +52,9 @@ class ControlLinks(RosterLinks, Protocol):
     def hears(self, name: str, /) -> bool:
         """Return True if the peer has sent anything on its control link within about the last second."""
 
+    def arriving_frame_bytes(self, name: str, /) -> int:
+        """Return the full size of the control frame that the peer is sending, or 0 if none is arriving."""
+
     def refusal_by(self, name: str, /) -> str | None:
         """Describe the refused handshake with a peer that runs at its address but has no link, or return None."""
 
@@ -378,6 +381,9 @@ class ClusterIdentity:
 
     def hears(self, peer: str) -> bool:
         return self._links.hears(peer)
+
+    def arriving_frame_bytes(self, peer: str) -> int:
+        return self._links.arriving_frame_bytes(peer)
 
     def refusal_by(self, peer: str) -> str | None:
         return self._links.refusal_by(peer)

@@ -14,6 +14,9 @@ class BootstrapHost(Protocol):
 
     def send(self, peer: str, frame: AnyFrame) -> bool: ...
 
+    def arriving_frame_bytes(self, peer: str) -> int:
+        """Return the full size of the control frame that the peer is sending, or 0 if none is arriving."""
+
     def refusal_by(self, peer: str) -> str | None:
         """Describe the refused handshake with a peer that runs at its address but has no link, or return None."""
 

@@ -36,8 +36,10 @@ from wampha.ledger.founding.host import BootstrapHost
 from wampha.ledger.founding.initial_data import InitialDataReceiver, InitialDataSender, initial_data
 from wampha.ledger.founding.voter_reports import is_free
 from wampha.ledger.frames import Found, Go, Piece, Raft, RaftBody, State, Taken
+from wampha.limits import KIB
 from wampha.system.logger import Logger
 
+_LARGE_PIECE_BYTES: Final = 256 * KIB  # above all other frames of a founding
 _log: Final = Logger(namespace="wampha.ledger")
 
 
@@ -141,6 +143,11 @@ class Pledged(Pledge):
         if piece.number < receiver.pieces:  # the founder repeats all pieces after a stall or a lost link
             self._on_progress(now)
         self.send_raft(founder, receiver.acknowledgement(piece))
+
+    def watch_link(self, now: float) -> None:
+        """Count the arriving bytes of a large piece as progress. On a narrow link, it outlasts the pledge's timeout."""
+        if self._life.host.arriving_frame_bytes(self.proposal.founder) > _LARGE_PIECE_BYTES:
+            self._on_progress(now)
 
     def waiting_reason(self) -> str:
         share = f"; this node has {self._receiver.percent} % of it" if self._receiver else ""

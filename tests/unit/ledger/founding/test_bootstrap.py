@@ -35,6 +35,7 @@ class Bench:
         self.sent: list[tuple[str, AnyFrame]] = []
         self.founded: list[tuple[int, float]] = []
         self.dropped = 0
+        self.arriving: dict[str, int] = {}  # voter -> the size of its incomplete frame
         self.member = None
         context = make_context(VirtualClock(), name, voters)
         self.storage = Storage(None)
@@ -45,6 +46,9 @@ class Bench:
 
     def on_founded(self, cluster: int, grants_from: float, data: object) -> None:
         self.founded.append((cluster, grants_from))
+
+    def arriving_frame_bytes(self, voter: str) -> int:
+        return self.arriving.get(voter, 0)
 
     def refusal_by(self, voter: str) -> None:
         """Return None: no voter refuses its link."""
@@ -314,6 +318,20 @@ def test_a_founding_member_does_not_pledge_again() -> None:
     bench.tick(200.0)
     assert len(bench.founded) == 1
     assert (bench.bootstrap.pledge, bench.dropped) == (CLUSTER, 0)
+
+
+@pytest.mark.parametrize(
+    ("arriving", "lasts"), [({"a": 15 << 20}, True), ({"a": 100}, False), ({"c": 15 << 20}, False)]
+)
+def test_rule_65_a_pledge_lasts_while_a_large_piece_arrives(arriving: dict[str, int], lasts: bool) -> None:
+    bench = Bench("b")
+    bench.bootstrap.on_found("a", Found(CLUSTER, 1, (0, 0), Lineage()), None, 101.0)
+    bench.arriving = arriving
+    bench.tick(110.0)
+    assert (bench.dropped == 0) is lasts
+    bench.arriving = {}
+    bench.tick(110.1 + TIMING.pledge_s)
+    assert bench.dropped
 
 
 def test_rule_65_a_pledge_lasts_while_the_founder_repeats_the_pieces() -> None:

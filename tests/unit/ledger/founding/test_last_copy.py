@@ -38,7 +38,7 @@ def voter(tmp_path: Path) -> Iterator[Voter]:
 
 @pytest.fixture
 def host() -> Mock:
-    return Mock(member=None, refusal_by=lambda _: None)
+    return Mock(member=None, refusal_by=lambda _: None, arriving_frame_bytes=lambda _: 0)
 
 
 @pytest.fixture

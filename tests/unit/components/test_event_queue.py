@@ -141,6 +141,17 @@ def test_an_event_that_its_server_cannot_handle_is_dropped_and_delays_no_other(
     assert web.progress == Progress()
 
 
+def test_events_that_always_time_out_leave_requests_for_the_new_ones(web: Web) -> None:
+    web.status = lambda url, number: None if number < 0 else 200
+    web.publish(*range(-10, 0))
+    web.wait(61)
+    for second in range(300):
+        web.publish(second)
+        assert web.accepted[-1:] == [second]
+        web.wait(1)
+    assert (web.progress.queued, web.dropped) == (10, {})
+
+
 def test_a_stopping_forwarder_repeats_each_second_until_its_queue_is_empty(web: Web) -> None:
     web.status = lambda url, number: 503
     web.publish(1)

@@ -55,6 +55,7 @@ class Handovers:
     _reactor: Any
     _counters: Counters
     _subscribed: Callable[[], dict[str, bool]]  # returns this node's answer to `Forwarders`
+    _home: Callable[[str], str | None]  # returns the node that holds a component's lock
 
     def __attrs_post_init__(self) -> None:
         self._is_stopping = False
@@ -86,12 +87,23 @@ class Handovers:
                 f"{HANDOVER_S:g} s. The log of the successor's node has the cause"
             )
             self.report(ForwarderLoss(forwarder.name, f"{forwarder.name} successor", message, 0))
+        elif successor is not _Successor.SUBSCRIBED and anywhere and needed() and self._is_abandoned(forwarder.name):
+            message = (
+                f"component {forwarder.name} may have missed events: {self._ledger.incarnation.name} has stopped, and "
+                "no other node has taken it over. List it on several nodes, and stop them one at a time"
+            )
+            self.report(ForwarderLoss(forwarder.name, f"{forwarder.name} successor", message, 0))
         elif successor is _Successor.UNKNOWN and needed():
             self._log.warn("{component} stops, although no successor has confirmed its start", component=forwarder.name)
         outlasts_clients = successor is not _Successor.SUBSCRIBED and forwarder.router is None
         while outlasts_clients and needed() and self._has_publishers():
             await self._pause()
         await self._ask(Passed(self._ledger.incarnation), self._ledger.tables.up)  # the events that are under way
+
+    def _is_abandoned(self, name: str) -> bool:
+        """Return True if this node stops, and other nodes may still accept events, but none runs the forwarder."""
+        is_free = self._home(name) in (None, self._ledger.incarnation.name)
+        return self._is_stopping and is_free and bool(self._other_nodes())
 
     async def _find(self, names: Collection[str], *, anywhere: bool) -> _Successor:
         answers = [self._subscribed()]

@@ -60,10 +60,11 @@ class Node:
         self.asked: list[Question] = []
         self.at_b: dict[str, bool] | None = {}  # None: it runs the last release
         self.is_link_slow = False
+        self.holder: str | None = "b"  # of the lock, once `a` has released it
         self.components = Components(
             node="a",
             listeners=Mock(),
-            singletons=Mock(want=self.locks.__setitem__, give_up=self.locks.pop),
+            singletons=Mock(want=self.locks.__setitem__, give_up=self.locks.pop, home=lambda _: self.holder),
             ledger=Mock(incarnation=A, tables=Mock(up=[A, B])),
             cluster_queries=self,  # type: ignore[arg-type]
             counters=self.counters,
@@ -160,6 +161,16 @@ def test_a_successor_that_never_confirms_gets_a_fixed_time(
     assert node.first.signals == []
     node.wait(2)
     assert (node.first.signals, len(node.losses())) == ([signal.SIGTERM], losses)
+
+
+@pytest.mark.parametrize("at_b", [{}, None], ids=["other components", "cannot answer"])
+def test_a_stop_without_a_successor_is_a_loss_while_other_nodes_run(node: Node, at_b: dict[str, bool] | None) -> None:
+    node.at_b = at_b
+    node.holder = None
+    node.components.retire_forwarders()
+    node.wait(HANDOVER_S + 1)
+    (loss,) = (each for each in node.asked if isinstance(each, ForwarderLoss))
+    assert "a has stopped, and no other node has taken it over" in loss.message
 
 
 @pytest.mark.parametrize("changes", [{"role": "other"}, {"name": "renamed"}, {"run": "each"}])

@@ -142,7 +142,9 @@ class ForwarderComponent(Component):
             )
             self._report_loss(subject, loss, progress.queued)
         elif progress.queued:
-            cause = f"requests failed to {progress.failure}" if progress.failure else "the web server was too slow"
+            cause = "the web server had not accepted them"
+            if progress.failure:
+                cause = f"requests failed to {progress.failure}"
             loss = f"has dropped {progress.queued} event(s) when its time to stop on {self._group.node} ended: {cause}"
             self._report_loss(subject, f"{loss}. Check that web server", progress.queued)
 

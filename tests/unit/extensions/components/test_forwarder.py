@@ -210,6 +210,16 @@ def test_the_other_nodes_show_what_a_stopping_node_drops(node: Node) -> None:
     assert other.dropped() == 5
 
 
+def test_a_drop_at_a_stop_names_no_cause_that_is_unknown(node: Node) -> None:
+    node.first.report(Progress(is_subscribed=True, queued=5))  # requests may have failed for under 10 s
+    node.components.retire_forwarders()
+    node.components.finish_forwarders(3, lambda: False)
+    node.wait(3.1)
+    node.first.exit("was ended by SIGKILL")
+    (message,) = node.losses()
+    assert "ended: the web server had not accepted them" in message
+
+
 def test_each_kind_of_loss_is_a_problem_with_its_count(node: Node) -> None:
     for _ in range(2):
         node.first.report(Dropped("http://127.0.0.1/", "refused", "the server returned status 400", 2))

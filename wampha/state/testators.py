@@ -15,7 +15,7 @@ from wampha.state.commands import KeptEvent
 from wampha.state.session_updates import SEALED, Testament
 
 
-class Testator(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class Testator(msgspec.Struct, frozen=True, gc=False):
     """A session with retained testaments."""
 
     session: int

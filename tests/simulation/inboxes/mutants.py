@@ -91,7 +91,7 @@ MUTANTS: Final[dict[str, tuple[str, Callable[[], Any] | None]]] = {
     "receipt-without-digest": ("power", None),
     "free-ids-not-released": ("power", None),
     "will-not-queued": ("deaths", _returns(apply_testaments, "_post", None)),
-    "will-not-in-journal": ("restarts", _returns(Journal, "_add_testaments", None)),
+    "will-not-in-journal": ("restarts", _returns(Journal, "add_testaments", None)),
     "no-expiry": ("calm", _returns(Inbox, "has_expired", False)),
     "clean-start-ignored": ("deaths", _wrap(InboxTable, "apply", _ignores_clean)),
     "user-not-checked": ("calm", _returns(User, "may_replace", True)),

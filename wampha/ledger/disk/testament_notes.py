@@ -12,16 +12,18 @@ notes.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Final
+from typing import Final, Literal
 
 import msgspec
 
 from wampha.limits import KIB
 from wampha.state.commands import NO_OWNER, Command, Incarnation, StoreBatch, UnreadableError, version_of
+from wampha.state.session_updates import Testament
 from wampha.state.tables import Tables
 from wampha.state.testators import Testator, Testators
 
 NO_REQUESTS: Final = StoreBatch(NO_OWNER, 0, 0, 0, ())
+_FORMAT: Final = 1
 _NOTE_PLACE: Final = 6  # in the batch's array, after its tag and its fields
 _NOTE_BYTES: Final = 64 * KIB  # of the testaments in one note of a snapshot, which take about 2 ms to encode
 _ROW_BYTES: Final = 200  # counted for each testament, besides its weight
@@ -30,12 +32,21 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _split: Final = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 
 
-class Note(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """A change to the retained testaments. Its tag is the number of its format."""
+class _Row(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """Some testaments of one session."""
 
+    session: int
+    realm: str
+    testaments: tuple[Testament, ...]
+
+
+class Note(msgspec.Struct, frozen=True, array_like=True):
+    """A change to the retained testaments."""
+
+    format: Literal[1]
     members: list[int]  # the ids of the incarnations that may own the following commands
     ended: Sequence[int]  # the sessions whose earlier testaments no longer count
-    added: Sequence[Testator]  # these testaments follow those that their sessions still have
+    added: Sequence[_Row]  # these testaments follow those that their sessions still have
 
 
 _decode_note: Final = msgspec.msgpack.Decoder(Note).decode
@@ -45,8 +56,9 @@ def take_note(tables: Tables) -> Note:
     """Return the changes to the retained testaments since the last call."""
     testators = tables.session_table.testators
     changed = testators.take_changed()
-    added = list(filter(None, map(testators.by_session.get, changed)))
-    return Note(_members(tables), changed, added)
+    remaining = filter(None, map(testators.by_session.get, changed))
+    added = [_Row(each.session, each.realm, each.testaments) for each in remaining]
+    return Note(_FORMAT, _members(tables), changed, added)
 
 
 def encode_with_note(batch: StoreBatch, note: Note) -> bytes:
@@ -58,20 +70,20 @@ def snapshot_notes(tables: Tables) -> Iterator[bytes]:
     """Return encoded commands with the retained testaments that `tables` have now. The tables may change meanwhile."""
     testators = list(tables.session_table.testators.by_session.values())
     members = _members(tables)
-    return (encode_with_note(NO_REQUESTS, Note(members, (), added)) for added in _portions(testators))
+    return (encode_with_note(NO_REQUESTS, Note(_FORMAT, members, (), added)) for added in _portions(testators))
 
 
 def _members(tables: Tables) -> list[int]:
     return [member.id for member in tables.up]
 
 
-def _portions(testators: Iterable[Testator]) -> Iterator[list[Testator]]:
+def _portions(testators: Iterable[Testator]) -> Iterator[list[_Row]]:
     """Divide the testaments by size. Each gets a row of its own, since those of one session could exceed a frame."""
     portion = []
     size = 0
     for testator in testators:
         for testament in testator.testaments:
-            portion.append(Testator(testator.session, testator.realm, (testament,)))
+            portion.append(_Row(testator.session, testator.realm, (testament,)))
             size += _ROW_BYTES + testament.weight
             if size >= _NOTE_BYTES:
                 yield portion

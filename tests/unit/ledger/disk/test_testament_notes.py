@@ -98,7 +98,7 @@ def test_an_event_of_a_run_that_has_written_no_note_voids_the_earlier_testaments
 
 def test_a_later_format_is_refused(tmp_path: Path) -> None:
     process = Process(tmp_path)
-    with patch.object(testament_notes, "Note", lambda *fields: (2, *fields)):
+    with patch.object(testament_notes, "_FORMAT", 2):
         bequeath(process, "com.a")
     process.journal.close()
     with pytest.raises(StartError, match=r"testaments in an unknown format.*start the release that wrote it"):

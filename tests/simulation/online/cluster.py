@@ -14,7 +14,7 @@ from tests.simulation.nodes.timeline import Process
 from tests.simulation.nodes.world import World
 from wampha.names.workers import worker_name
 
-HOME = "v0"  # the node of the subscribers and the operator; only a crash of all nodes affects it
+HOME = "v0"  # the node of the subscribers and the operator; it is never a fault's victim
 PREFIX = "state."
 ORDERED = "state.ordered."
 _LOG_ENTRIES_MAX = 4  # so that a node that lags needs a snapshot
@@ -37,7 +37,7 @@ class OnlineCluster(World):
 
     def sections(self, name: str) -> dict[str, Any]:
         actions = dict.fromkeys(("call", "publish", "subscribe"), True)
-        role = {"name": "user", "permissions": [{"uri": uri, "allow": actions} for uri in ("*", "wamp.*")]}
+        role = {"name": "user", "permissions": [{"uri": uri, "allow": actions} for uri in ("*", "wamp.*", "wampha.*")]}
         realm = {
             "name": REALM,
             "roles": [role],

@@ -79,9 +79,9 @@ class WampConnection(Connection):
         await self.join(resumable=True, **{"resume-session": former.session, "resume-token": token})
 
     def _on_message(self, _: object, message: list[Any]) -> None:
-        if message[0] == wamp.EVENT:
+        if message[0] == wamp.EVENT and "topic" in message[3]:
             self._on_state(message[3]["topic"], message[4][0])
-        elif message[0] == wamp.GOODBYE:
+        elif message[0] in (wamp.EVENT, wamp.GOODBYE):  # after a gap, the subscriber must read all states again
             self.abort()
         else:
             self._answers.put(message)
@@ -96,6 +96,7 @@ class WampConnection(Connection):
         await self._ask(wamp.CALL, {}, procedure, list(args), answer=wamp.RESULT)
 
     async def subscribe(self) -> None:
+        await self._ask(wamp.SUBSCRIBE, {}, "wampha.link.on_gap", answer=wamp.SUBSCRIBED)
         await self._ask(wamp.SUBSCRIBE, {"match": "prefix", "get_retained": True}, PREFIX, answer=wamp.SUBSCRIBED)
 
     async def publish(self, topic: str, state: str) -> None:

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 import attrs
 
 from wampha.errors import AuthorizationFailed, AwaitingAuthorization, NotAuthorized
+from wampha.routing.meta.ordered_testaments import OrderedTestaments
 from wampha.routing.meta.state_repeats import StateRepeats
 from wampha.routing.ports import Ports
 from wampha.routing.runtime.life_cycle import Part
@@ -24,8 +25,8 @@ from wampha.routing.sessions.session import Session
 from wampha.routing.storage.store_conditions import StoreRequest
 from wampha.state.apply_testaments import is_testament_key
 from wampha.state.changes import TestamentRetained
-from wampha.state.commands import EventToStore, KeptEvent
-from wampha.state.session_updates import CLEAR
+from wampha.state.commands import EventToStore, ExtendedEventToStore, KeptEvent
+from wampha.state.session_updates import CLEAR, Testament
 from wampha.state.stored_event import Order, StoredEvent
 from wampha.state.tables import Tables
 
@@ -51,7 +52,9 @@ class _Note:
 class ReplacedStates(Part):
     """The notes of all sessions' replaced states. There is at most one for each retained testament."""
 
-    def __init__(self, ports: Ports, *, sessions: Mapping[int, Session], repeats: StateRepeats) -> None:
+    def __init__(
+        self, ports: Ports, *, sessions: Mapping[int, Session], repeats: StateRepeats, ordered: OrderedTestaments
+    ) -> None:
         self.notes: Final[dict[_Topic, _Note]] = {}  # topic -> the state that it should have
         self._repeating: Final[set[_Topic]] = set()  # the topics whose repeat waits for its turn, or for the log
         self._ledger: Final = ports.ledger
@@ -59,6 +62,7 @@ class ReplacedStates(Part):
         self._work: Final = ports.work
         self._sessions: Final = sessions
         self._repeats: Final = repeats
+        self._ordered: Final = ordered
         self._review_at = 0.0
 
     # ---- following the log
@@ -70,14 +74,9 @@ class ReplacedStates(Part):
     def _on_testament(self, change: TestamentRetained) -> _Topic:
         topic = _Topic(change.realm, change.topic)
         state = _last_state(self.notes.pop(topic, None), change.replaced)
-        if state is not None and state.publisher != change.session and self._has_testament(state):
+        if state is not None and state.publisher != change.session and _has_testament(self._ledger.tables, state):
             self.notes[topic] = _Note(state, change.order, self._ledger.tables.kept.erased)
         return topic
-
-    def _has_testament(self, state: KeptEvent) -> bool:
-        """Return True if the event's session is alive, and has a retained testament on the event's topic."""
-        testaments = self._ledger.tables.session_table.testaments(state.publisher)
-        return any(each.topic == state.topic for each in testaments.retained())
 
     def reset(self) -> None:
         self.notes.clear()
@@ -95,17 +94,21 @@ class ReplacedStates(Part):
         published = {
             _Topic(each.realm, each.event.topic): each.event
             for each in skipped
-            if isinstance(each, EventToStore) and each.retain
+            if isinstance(each, EventToStore) and each.retain and not _stores_testament(each)
         }
-        self._work.run_later(self, Task(self._recovering(former, dict(self.notes), published)))
+        pending = ((due.member.realm, due.testament.unsealed()) for due in self._ordered.pending.values())
+        clearing = {_Topic(realm, each.topic) for realm, each in pending if _clears(each)}
+        self._work.run_later(self, Task(self._recovering(former, dict(self.notes), published, clearing)))
 
-    def _recovering(self, former: Tables, notes: dict[_Topic, _Note], published: dict[_Topic, KeptEvent]) -> Steps:
-        clearing = set[_Topic]()  # the topics with a testament that deletes their events, and that is now gone
+    def _recovering(
+        self, former: Tables, notes: dict[_Topic, _Note], published: dict[_Topic, KeptEvent], clearing: set[_Topic]
+    ) -> Steps:
+        """`clearing` collects the topics whose events a skipped testament may have deleted."""
 
         def find_clearing(session: int) -> None:
             present = self._ledger.tables.session_table.testaments(session).retained()
             for each in former.session_table.testaments(session).retained():
-                if each.details.get(CLEAR) is True and each not in present:
+                if _clears(each) and each not in present:
                     clearing.add(_Topic(rows[session].realm, each.topic))
 
         def compare(session: Session) -> None:
@@ -115,7 +118,7 @@ class ReplacedStates(Part):
                 if state is None or state.publisher != session.id or self._valid_note(topic) is not None:
                     continue
                 newest = self._ledger.tables.kept.newest_retained(*topic)
-                is_replaced = topic in clearing if newest is None else _is_others_testament(newest, state, former)
+                is_replaced = topic in clearing if newest is None else _may_be_others_testament(newest, state, former)
                 if is_replaced:
                     self.notes[topic] = _Note(state, _order_of(newest), former.kept.erased)
 
@@ -144,7 +147,7 @@ class ReplacedStates(Part):
         kept = self._ledger.tables.kept
         is_erased = kept.erased != note.erased and kept.was_erased_last(topic.realm)
         is_unchanged = _order_of(kept.newest_retained(*topic)) == note.order and not is_erased
-        if is_unchanged and self._has_testament(note.state):
+        if is_unchanged and _has_testament(self._ledger.tables, note.state):
             return note
         del self.notes[topic]
         return None
@@ -196,9 +199,21 @@ def _order_of(stored: StoredEvent | None) -> Order | None:
     return None if stored is None else stored.order
 
 
-def _is_others_testament(stored: StoredEvent, state: KeptEvent, former: Tables) -> bool:
-    event = stored.event
-    if event.publisher == state.publisher:
+def _has_testament(tables: Tables, event: KeptEvent) -> bool:
+    """Return True if the event's session is alive, and has a retained testament on the event's topic."""
+    return any(each.topic == event.topic for each in tables.session_table.testaments(event.publisher).retained())
+
+
+def _clears(testament: Testament) -> bool:
+    return testament.is_retained and testament.details.get(CLEAR) is True
+
+
+def _stores_testament(request: EventToStore) -> bool:
+    return isinstance(request, ExtendedEventToStore) and is_testament_key(request.key)
+
+
+def _may_be_others_testament(stored: StoredEvent, state: KeptEvent, former: Tables) -> bool:
+    """Return True if a snapshot's event may be another session's testament or repeat (protocol rule 585)."""
+    if stored.event.publisher == state.publisher:
         return False
-    testaments = former.session_table.testaments(event.publisher).all()
-    return is_testament_key(stored.key) or any(each.publication == event.publication for each in testaments)
+    return is_testament_key(stored.key) or _has_testament(former, stored.event)

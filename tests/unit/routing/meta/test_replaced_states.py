@@ -394,7 +394,7 @@ def skip(devices: Devices, name: str, action: Callable[[], object]) -> None:
 @pytest.mark.parametrize("clears", [False, True])
 def test_a_snapshot_that_skips_the_testament_causes_the_repeat(histories: Any, clears: bool) -> None:
     devices = cluster(histories=histories)
-    old = devices.device("a", **{"_clear": True} if clears else {})
+    old = devices.device("a", _clear=clears)
     online(devices, "c")
     skip(devices, "c", old.client_leaves)
     assert devices.retained() == ["online"]
@@ -414,14 +414,45 @@ def test_a_snapshot_may_skip_the_state_too(devices: Devices) -> None:
     assert devices.retained() == ["online"]
 
 
-def test_a_snapshot_may_skip_only_the_entry_of_an_ordered_testament() -> None:
+@pytest.mark.parametrize("clears", [False, True])
+def test_a_snapshot_may_skip_only_the_entry_of_an_ordered_testament(clears: bool) -> None:
     devices = cluster(histories=(HISTORY,))
-    old = devices.device("a")
+    old = devices.device("a", _clear=clears)
     online(devices, "c")
     with slow(devices["a"]):
         end(devices, old)
     skip(devices, "c", lambda: None)
     assert devices.retained() == ["online"]
+
+
+def test_a_snapshot_may_skip_an_ordered_testament_that_this_node_has_proposed() -> None:
+    devices = cluster(histories=(HISTORY,))
+    old = devices.device("c")
+    online(devices, "c")
+    with slow(devices["c"]):
+        end(devices, old)
+    devices["c"].tick(0.025)
+    devices.hear("c")
+    command, _ = devices["c"].ledger.forget()
+    skip(devices, "c", lambda: devices.log.append(command))
+    assert stored(devices) == ["online", "offline", "online"]
+
+
+def test_a_snapshot_may_skip_an_older_sessions_repeat(devices: Devices) -> None:
+    first = devices.device("a")
+    online(devices, "b", "second")
+    first.client_leaves()
+    put_back = run_until_proposed(devices, "b")
+    online(devices, "c", "third")
+    skip(devices, "c", put_back)
+    assert devices.retained() == ["third"]
+
+
+def test_a_newer_state_in_a_snapshot_stays(devices: Devices) -> None:
+    online(devices, "c", "first")
+    second = devices.device("a")
+    skip(devices, "c", lambda: says(second, "second", retain=True))
+    assert devices.retained() == ["second"]
 
 
 def test_a_snapshot_with_an_ended_hubs_event_or_a_deletion_causes_no_repeat(devices: Devices) -> None:

@@ -21,7 +21,7 @@ from tests.support.releases import ROOT
 pytestmark = [pytest.mark.javascript, pytest.mark.long("make release-check")]
 
 
-def test_a_page_outlasts_a_freeze_and_leaves_a_silent_node(
+def test_a_page_outlasts_a_pause_and_leaves_a_silent_node(
     fresh_node: Callable[..., NodeProcess], tmp_path: Path
 ) -> None:
     node = fresh_node().launch()
@@ -40,10 +40,11 @@ def test_a_page_outlasts_a_freeze_and_leaves_a_silent_node(
         page.wait_for("connection.session.registrations.length === 2")
         page.value("commands.wait()")
 
-        page.call("Page.setWebLifecycleState", state="frozen")
+        page.call("Debugger.enable")
+        page.call("Debugger.pause")
         time.sleep(50)
-        assert page.value("commands.look()")["tickAgeMs"] > 45_000
-        page.call("Page.setWebLifecycleState", state="active")
+        assert page.call("Runtime.evaluate", expression="Date.now() - tickedAt")["result"]["value"] > 45_000
+        page.call("Debugger.resume")
         time.sleep(2)
         assert page.value("[connection.isOpen, failures]") == [True, []]
 
@@ -51,3 +52,10 @@ def test_a_page_outlasts_a_freeze_and_leaves_a_silent_node(
         assert page.wait_for("failures[0]", 45) == "wamp.error.canceled"
         page.wait_for("connection.session.registrations.length === 2")
         assert [line.accepted for line in lines] == [1, 1]
+
+        lines[0].weather = FAIR
+        page.call("Page.setWebLifecycleState", state="frozen")  # Chromium itself may close the WebSocket now
+        time.sleep(2)
+        page.call("Page.setWebLifecycleState", state="active")
+        time.sleep(2)
+        page.wait_for("connection.isOpen && connection.session.registrations.length === 2")

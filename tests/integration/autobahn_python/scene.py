@@ -164,7 +164,7 @@ def leave_silent_node(stack: ExitStack, place: Scene, plans: list[dict[str, Any]
     """Freeze the node of each plan's frontend. Check that these leave it in time, unlike one without a heartbeat."""
     common = {"backend_urls": place.urls[2:], "reconnects": True}
     watching = [Program(stack, "busy.py", heartbeat_s=2, **plan, **common) for plan in plans]
-    patient = Program(stack, "busy.py", "twisted-component", urls=place.urls, **common)
+    patient = Program(stack, "busy.py", "twisted-component", urls=place.urls, heartbeat_s=None, **common)
     ask_all([*watching, patient], "report")
     silent_at = time.time()
     place.cluster["a"].pause()

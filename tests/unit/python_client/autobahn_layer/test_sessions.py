@@ -79,6 +79,8 @@ def test_a_session_can_join_again_on_its_connection_and_then_move(scene: Scene) 
 
     old = scene.connect(session_factory=Rejoining, heartbeat_s=1)
     middle = scene.offer(old).resume()
+    pending = scene.session.call("work")
+    middle.take(CALL)
     middle.send(GOODBYE, {}, "app.killed")
     middle.take(GOODBYE)
     middle.take(HELLO)
@@ -86,6 +88,7 @@ def test_a_session_can_join_again_on_its_connection_and_then_move(scene: Scene) 
     assert old.is_closed
     assert middle.unread == []
     middle.welcome(x_handle="h")
+    assert error_of(pending) == LOST
     scene.dials.clear()  # the component's own reconnect after a leave
     new = scene.offer(middle).resume()
     scene.session.call("work")

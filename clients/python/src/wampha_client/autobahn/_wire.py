@@ -144,6 +144,8 @@ class Wire:
 
     def on_message(self, message: Any) -> None:
         if type(message) is wamp.Welcome and self._roles is not None and "x_handle" in message.custom:
+            if self._is_wampha and not message.resumed:  # the program has joined again on its connection
+                self._fail_requests("The session has ended.")
             self._is_wampha = True
             self._movable = MovableSession(self, self._connection, self._roles, message)
             self._connection.listen(self._movable)
@@ -186,8 +188,11 @@ class Wire:
             return
         self.session.onClose(leg.was_clean)
         if self._is_wampha:  # `ApplicationSession` has failed them, but a component's `Session` leaves them waiting
-            reason = "The connection was lost. The request may have taken effect."
-            _internals.fail_requests(self.session, ApplicationError("wamp.close.transport_lost", reason))
+            self._fail_requests("The connection was lost.")
+
+    def _fail_requests(self, cause: str) -> None:
+        error = ApplicationError("wamp.close.transport_lost", f"{cause} The request may have taken effect.")
+        _internals.fail_requests(self.session, error)
 
 
 def _read_offers(leg: Leg) -> None:

@@ -221,10 +221,12 @@ class Backlog(deque[bytes]):
     callee's first frames and its transport's buffer may hold any messages, and count as INVOCATIONs.
 
     RESULTs count only beyond a room of their own (`RESULT_QUEUES`), because the router pauses their sources too.
+    Large retained events bring their own room, because a new subscriber gets all of them at once.
     """
 
     __slots__ = (
         "_accounted",
+        "_added_room_bytes",
         "_in_transport",
         "_is_callee",
         "_removed",
@@ -257,6 +259,7 @@ class Backlog(deque[bytes]):
         self._slow: Final = slow
         self._in_transport = 0  # upper estimate of the bytes in the transport's buffer
         self._room_bytes = slow.bytes_max  # the limit for `used_bytes`
+        self._added_room_bytes = 0
         self._accounted = 0  # this backlog's share of the node's total
         self._removed = 0  # events removed from the front, sent or dropped
         self._required: Final[deque[_Required]] = deque()
@@ -292,9 +295,14 @@ class Backlog(deque[bytes]):
         self._in_transport = unsent
         self._update_room()
 
+    def add_room(self, size: int, total_bytes_max: int) -> None:
+        if self._added_room_bytes < total_bytes_max:
+            self._added_room_bytes = min(self._added_room_bytes + size, total_bytes_max)
+            self._update_room()
+
     def _update_room(self) -> None:
         bytes_max = self._slow.bytes_max
-        self._room_bytes = bytes_max + min(self.result_bytes, RESULT_QUEUES * bytes_max)
+        self._room_bytes = bytes_max + self._added_room_bytes + min(self.result_bytes, RESULT_QUEUES * bytes_max)
         if not self._is_callee:
             self._room_bytes -= self._in_transport
 

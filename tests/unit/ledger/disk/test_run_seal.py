@@ -117,7 +117,6 @@ def test_an_empty_history_outlasts_a_crash(tmp_path: Path) -> None:
         assert FIRST in run.kept.epochs()
 
 
-@pytest.mark.limit("_RESERVE")
 def test_the_ceiling_stays_above_the_log(tmp_path: Path) -> None:
     with crashing(tmp_path, FIRST) as first:
         for _ in range(3):

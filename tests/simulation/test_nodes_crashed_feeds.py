@@ -1,0 +1,94 @@
+"""After a power failure of all nodes, a subscriber gets each acknowledged event once (protocol rules 593-595)."""
+
+from __future__ import annotations
+
+from itertools import count
+from typing import Any, Final
+
+import pytest
+
+from tests.simulation.acknowledged import DiskSite
+from tests.support.wampclient import CALL, EVENT, PUBLISH, PUBLISHED, SUBSCRIBE
+from wampha.state.stored_event import POSITION_MIN
+
+TOPIC: Final = "history.a"
+FAILURES: Final = 3
+
+
+class Follower:
+    """A subscriber that resumes as Wampha's libraries do."""
+
+    def __init__(self, site: DiskSite) -> None:
+        self.numbers: Final[list[int]] = []  # of its events
+        self._site: Final = site
+        self._cursor: list[Any] = []
+        self._last = POSITION_MIN
+        self._live: list[Any] = []
+
+    def resume(self, node: str) -> bool:
+        """Subscribe and catch up. Return True if the node has reported a loss."""
+        line, got = self._site.session(node, resumable=False)
+        line.send([SUBSCRIBE, 1, {}, TOPIC])
+        assert self._site.run(10, lambda: len(got) == 2)
+        line.send([CALL, 2, {}, "wampha.history.resume", [got[1][2], *self._cursor], {"last": self._last}])
+        assert self._site.run(10, lambda: len(got) == 3)
+        (page,) = got[2][3]
+        assert not page["more"]
+        self.numbers.extend(event["args"][0] for event in page["events"])
+        self._cursor = [page["position"], page["epoch"]]
+        self._last = page["last"]
+        self._live = got
+        return bool(page["missed"])
+
+    def take_live_events(self) -> None:
+        for message in self._live:
+            if message[0] == EVENT:
+                self.numbers.append(message[4][0])
+                self._cursor[0] = self._last = message[2]
+        self._live = []
+
+
+def publish_until_power_fails(site: DiskSite, numbers: Any) -> set[int]:
+    """Return the numbers of the acknowledged events."""
+    chance = site.chance
+    for name in chance.sample(site.voters, chance.randint(0, len(site.voters) // 2)):
+        site.disks[name].hanging = True
+    line, got = site.session(chance.choice(site.names))
+    for _ in range(chance.randint(5, 20)):
+        number = next(numbers)
+        line.send([PUBLISH, number, {"acknowledge": True}, TOPIC, [number]])
+        site.run(chance.expovariate(50))
+    site.cut_power()
+    site.run(0.1)
+    return {message[1] for message in got if message[0] == PUBLISHED}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("voters", [1, 3])
+@pytest.mark.parametrize("seeds", [2, pytest.param(30, marks=pytest.mark.release)])
+def test_only_an_undone_event_is_reported(voters: int, seeds: int) -> None:
+    for seed in range(seeds):
+        with DiskSite(seed, voters) as site:
+            site.realm["history"][0]["ordered"] = True
+            site.serve()
+            live = Follower(site)
+            absent = Follower(site)
+            absent.resume("v0")
+            live.resume("v0")
+            numbers = count(1)
+            acknowledged = set[int]()
+            reports = []  # for each failure: the subscriber's last event before it, and if it got a report
+            for _ in range(FAILURES):
+                site.run(3)
+                acknowledged |= publish_until_power_fails(site, numbers)
+                live.take_live_events()
+                last = live.numbers[-1:]
+                majority = site.chance.sample(site.voters, voters // 2 + 1)
+                site.serve(*majority)
+                site.serve()
+                reports.append((last, live.resume(site.chance.choice(site.names))))
+            assert not absent.resume("v0"), seed
+            assert acknowledged <= set(absent.numbers) <= set(live.numbers), seed
+            assert live.numbers == sorted(set(live.numbers)), seed
+            for last, is_reported in reports:
+                assert is_reported == (not set(last) <= set(absent.numbers)), seed

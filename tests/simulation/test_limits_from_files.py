@@ -410,3 +410,17 @@ def test_an_event_that_exceeds_another_nodes_frames_is_reported(limit: int, is_r
         site.run(0.2)
         kinds = [each.kind for each in site.hosts["v0"].node.counters.problems.current()]
         assert ("event_too_large_for_link" in kinds) is is_reported
+
+
+def test_a_restarted_node_copies_the_stored_events_despite_the_smallest_link_limits() -> None:
+    limits = {"message_bytes_max": 512 * KIB, "link_frame_bytes_max": MIB, "link_queue_bytes_max": 2 * MIB}
+    with FileSite(3, limits=limits, ledger_options={"log_entries_max": 20}) as site:
+        publisher = site.join()
+        for number in range(12):
+            publisher.publish(f"a.{number}", ["x" * 300_000], retain=True, acknowledge=True)
+        name = next(host.name for host in site.running if host is not site.leader)
+        site.kill(name)
+        site.run(8)
+        site.start(name)
+        site.until_serving()
+        assert len(site.hosts[name].node.ledger.tables.kept.archives["realm1"].retained) == 12

@@ -7,11 +7,12 @@ from typing import Final, Protocol
 import attrs
 
 from wampha.base.metrics import Counters
-from wampha.limits import Limits
+from wampha.limits import LINK_FRAME_BYTES, Limits
 from wampha.links.channels import ControlCarrier, ControlReceiver
 from wampha.links.link import Link, State
 
 _EARLY_MAX: Final = 100  # frames to buffer until the peer's data link is up; about 10 s of pings
+_SNAPSHOT_ROOM_BYTES: Final = 2 * LINK_FRAME_BYTES  # with a smaller queue, a snapshot would reset the link each time
 
 
 class Flusher(Protocol):
@@ -76,10 +77,10 @@ class ControlLinks:
         If the queue exceeds its limit, reset the link and also return False.
         """
         peer = self._peers.get(name)
-        if peer is None or peer.link.state is not State.OPEN or len(data) > self._limits.link_frame_bytes_max:
+        if peer is None or peer.link.state is not State.OPEN or len(data) > peer.link.frame_bytes_max:
             return False
         queued = peer.carrier.add(data)
-        if queued > self._limits.link_queue_bytes_max:
+        if queued > self._limits.link_queue_bytes_max and queued > _SNAPSHOT_ROOM_BYTES:
             self._counters.add("link_queue_resets")
             peer.link.reset(f"the peer reads too slowly: {queued} queued bytes exceed link_queue_bytes_max")
             return False

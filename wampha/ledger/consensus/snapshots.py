@@ -27,7 +27,7 @@ from wampha.system.logger import Logger
 
 UNDER_WAY_MAX: Final = 4  # pieces per receiver and event-loop iteration; so many may be unacknowledged
 _UNDER_WAY_BYTES_MAX: Final = 6 << 20  # unless they have this size already, because one event can fill a link's frame
-WINDOW_BYTES: Final = 3 << 19  # more pieces may be, up to this size, which fits the smallest `link_queue_bytes_max`
+WINDOW_BYTES: Final = 3 << 19  # more pieces may be, up to this size
 RESEND_S: Final = 1.0  # unacknowledged pieces are sent again after this time, plus the first one's time on a slow link
 _SLOW_BYTES_PER_S: Final = 1 << 18
 UNKNOWN_OUTCOME: Final = 7  # a result code of pysyncobj

@@ -177,9 +177,9 @@ class _RetainedUsage:
         sizes = kept.plus(weight(event))
         if former == _EMPTY and self._topics_left <= 0:
             return False
-        if sizes.small - former.small > max(0, self._small_left) or sizes.large - former.large > max(
-            0, self._large_left
-        ):
+        if sizes.small - former.small > max(0, self._small_left):
+            return False
+        if sizes.large - former.large > max(0, self._large_left):
             return False
         self._replace(event.topic, former, sizes)
         return True

@@ -16,7 +16,7 @@ from wampha.state import apply_events
 ONLINE = Setting(online=True)
 
 
-@pytest.mark.parametrize("seed", [8, *map(slow, (1, 3, 9, 24, 65, 92))])
+@pytest.mark.parametrize("seed", [2, *map(slow, (1, 3, 9, 24, 65, 92))])
 def test_the_states_end_up_true(seed: int) -> None:
     assert run(seed, ONLINE).counts["states"]
 
@@ -27,7 +27,7 @@ def test_the_states_end_up_true(seed: int) -> None:
     [
         (ReplacedStates, "applied", 0, "is online, but"),
         (apply_events, "report_ordered", 0, "state.ordered."),
-        (ReplacedStates, "recover", 8, "is online, but"),
+        (ReplacedStates, "recover", 2, "is online, but"),
         (Api, "_may_have_inboxes", 0, "is offline, but the MQTT subscriber"),
     ],
     ids=["583", "583 ordered", "585", "586"],

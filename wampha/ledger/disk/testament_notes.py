@@ -5,8 +5,8 @@ A *note* is one more field at the end of a `StoreBatch` whose owner is `NO_OWNER
     [format, members, ended, [[session, realm, testaments], ...]]
 
 Release 0.15.0 ignores such a field, so it can use the file, and its rewrites drop the notes. But it may also append to
-a file with notes, which outdates them. So each note lists the members, and a command of another owner voids all earlier
-notes.
+a file with notes, which outdates them. So each note lists the members. A batch of another owner voids all earlier
+notes, unless it has a note itself.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Final, Literal
 import msgspec
 
 from wampha.limits import KIB
-from wampha.state.commands import NO_OWNER, Command, Incarnation, StoreBatch, UnreadableError, version_of
+from wampha.state.commands import NO_OWNER, Command, StoreBatch, UnreadableError, version_of
 from wampha.state.session_updates import Testament
 from wampha.state.tables import Tables
 from wampha.state.testators import Testator, Testators
@@ -44,7 +44,7 @@ class Note(msgspec.Struct, frozen=True, array_like=True):
     """A change to the retained testaments."""
 
     format: Literal[1]
-    members: list[int]  # the ids of the incarnations that may own the following commands
+    members: list[int]  # the ids of the incarnations that may own the following batches
     ended: Sequence[int]  # the sessions whose earlier testaments no longer count
     added: Sequence[_Row]  # these testaments follow those that their sessions still have
 
@@ -98,23 +98,21 @@ class NoteReader:
 
     def __init__(self) -> None:
         self.testators: Final = Testators()
-        self._members: frozenset[int] | None = None  # of the last note
+        self._members = frozenset[int]()  # of the last note
 
     def add(self, command: Command, encoded: bytes) -> None:
         """Take the journal's next command. Raises UnreadableError."""
-        owner: Incarnation = command.owner  # type: ignore[attr-defined]  # each command in a journal has one
-        if owner.id == NO_OWNER.id:
-            self._read_note(encoded)
-        elif self._members is not None and owner.id not in self._members:
-            self._members = None
+        if not isinstance(command, StoreBatch) or command.owner.id in self._members:
+            return
+        fields = _split(memoryview(encoded)[1:]) if command.owner == NO_OWNER else []
+        if len(fields) > _NOTE_PLACE:
+            self._read_note(fields[_NOTE_PLACE])
+        else:
             self.testators.by_session.clear()
 
-    def _read_note(self, encoded: bytes) -> None:
-        fields = _split(memoryview(encoded)[1:])
-        if len(fields) <= _NOTE_PLACE:
-            return
+    def _read_note(self, encoded: msgspec.Raw) -> None:
         try:
-            note = _decode_note(fields[_NOTE_PLACE])
+            note = _decode_note(encoded)
         except (ValueError, RecursionError) as error:  # msgspec's errors are ValueErrors
             raise UnreadableError(f"It has testaments in an unknown format: {error}.") from None
         self._members = frozenset(note.members)

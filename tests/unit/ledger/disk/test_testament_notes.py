@@ -11,7 +11,7 @@ from tests.unit.ledger.storing import NOW_MS, Process, Voter, bequeath, copy_sam
 from wampha.errors import StartError
 from wampha.ledger.disk import testament_notes
 from wampha.ledger.disk.journal_file import COMMAND, HEADS, Frame, FrameReader, pack
-from wampha.state.commands import Incarnation, StoreBatch, Up, encode
+from wampha.state.commands import NO_OWNER, Incarnation, MoveJobs, StoreBatch, Up, encode
 from wampha.state.session_updates import Bequeath, Detach, End, Flush
 
 
@@ -83,11 +83,23 @@ def test_the_events_of_a_later_member_keep_the_testaments(tmp_path: Path) -> Non
     assert left_topics(tmp_path) == ["com.a"]
 
 
-def test_an_event_of_a_run_that_has_written_no_note_voids_the_earlier_testaments(tmp_path: Path) -> None:
+def test_a_dead_nodes_late_move_of_jobs_keeps_the_testaments(tmp_path: Path) -> None:
+    process = Process(tmp_path)
+    bequeath(process, "com.a")
+    process.execute(MoveJobs(Incarnation("dead", 99), "realm1", "com.jobs", "exact", "", ()))
+    process.journal.close()
+    assert b"com.jobs" in frames(tmp_path)[-1].content
+    assert left_topics(tmp_path) == ["com.a"]
+
+
+@pytest.mark.parametrize("owner", [Incarnation("node", 99), NO_OWNER], ids=["publication", "testament"])
+def test_an_event_of_a_run_that_has_written_no_note_voids_the_earlier_testaments(
+    tmp_path: Path, owner: Incarnation
+) -> None:
     process = Process(tmp_path)
     bequeath(process, "com.a")
     process.journal.close()
-    append(tmp_path, encode(StoreBatch(Incarnation("node", 99), 1, 9, 9000, (retained(1, "com.a"),))))
+    append(tmp_path, encode(StoreBatch(owner, 1, 9, 9000, (retained(1, "com.a"),))))
     assert left_topics(tmp_path) == []
 
     upgraded = Process(tmp_path)

@@ -118,10 +118,12 @@ def test_a_withdrawal_that_no_disk_confirms_fails(fleet: Fleet) -> None:
     for disk in fleet.disks.values():
         disk.hanging = True
     device.pipeline([CALL, {}, ADD, ["device.a", ["offline"], {}, {"retain": True}]])
-    with pytest.raises(AnsweredError, match="a start after a crash may still publish"):
-        device.call(FLUSH)
-    device.call(ADD, ["device.a", ["offline"], {}])
-    device.call(FLUSH)  # no journal has that testament
+    for _ in range(2):  # the second attempt finds no testament in the tables
+        with pytest.raises(AnsweredError, match="a start after a crash may still publish"):
+            device.call(FLUSH)
+    plain = fleet.join()
+    plain.call(ADD, ["device.a", ["offline"], {}])
+    plain.call(FLUSH)  # no journal has that testament
 
 
 @pytest.mark.slow

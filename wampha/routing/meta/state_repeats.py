@@ -3,8 +3,8 @@
 The log ignores a testament of a session that has ended or moved. So no repeat can follow its session's own testament,
 even if another node kills the session. An ordinary publication could, and the log has no conditional one.
 
-A repeat also goes exactly where the testament before it has gone: into ordered histories and inboxes, but into no other
-history, and into no job queue.
+A repeat also goes exactly where the testament before it has gone: into inboxes and an ordered topic's histories, but
+into no other history, and into no job queue.
 """
 
 from __future__ import annotations

@@ -71,7 +71,7 @@ def backup(tables: Tables) -> Iterator[object]:
 
 
 def start(node: Node, tables: Tables) -> Iterator[None]:
-    """Publish the testaments, as the founder of a cluster does."""
+    """Publish the testaments, as a standalone node or the founder of a cluster does."""
     stored = persistent_part(tables)
     index = 2 * len(tables.session_table) + 1
     while stored.session_table.testators:

@@ -14,6 +14,7 @@ from tests.simulation.file_site import BlockingLine
 from tests.simulation.mqtt_site import KEPT
 from tests.support.mqtt import Message
 from tests.support.wampclient import CALL, EVENT, AnsweredError, Session
+from wampha.errors import StartError
 from wampha.ledger.disk.backup_file import Origin, backup_parts
 from wampha.ledger.disk.journal_file import FILE
 from wampha.ledger.disk.restore import restore
@@ -141,6 +142,38 @@ def test_left_testaments_enter_ordered_histories_once_and_in_steps(fleet: Fleet)
     assert fleet.states("ordered.") == {"ordered.a": "offline", "ordered.b": "second", "ordered.c": "third"}
     fleet.crash()
     assert fleet.ordered_events() == history
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("interruption", ["stop", "crash", "growth"])
+def test_a_standalone_start_can_be_interrupted_between_its_steps(interruption: str) -> None:
+    with Fleet(3) as fleet:
+        fleet.operated = True
+        fleet.names = ["v0"]
+        fleet.serve()
+        topics = [f"ordered.{number}" for number in range(9)]
+        for topic in topics:
+            fleet.online(topic)
+        fleet.cut_power()
+        with patch.object(left_testaments, "_STEP_BYTES", 1):
+            fleet.start("v0")
+            host = fleet.hosts["v0"]
+            assert len(fleet.tables.session_table.testators) == len(topics) - 1
+            assert not host.node.listeners.open_to_clients
+            if interruption == "stop":
+                host.process.enter(host.node.stop)
+                fleet.run(5)
+                fleet.kill("v0")
+            elif interruption == "crash":
+                fleet.kill("v0")
+            else:
+                fleet.names = list(fleet.voters)
+                with pytest.raises(StartError, match="still starting"):
+                    host.node._growth.prepare(fleet.settings("v0", certified=True))
+                fleet.names = ["v0"]
+            fleet.serve()
+        assert [state for _, state in fleet.ordered_events()] == ["online"] * len(topics) + ["offline"] * len(topics)
+        assert fleet.states("ordered.") == dict.fromkeys(topics, "offline")
 
 
 @pytest.mark.slow

@@ -174,18 +174,16 @@ class LocalLedger:
         self.flush()
 
     def start(self) -> None:
-        self._publish_left_testaments()
+        """Begin to serve. If the last run has left retained testaments, first publish them in steps (rule 589)."""
+        if self.journal and self.tables.session_table.testators:
+            self.applied = self.safe = index = self.applied + 1
+            self.journal.add_testaments(index, self._events.publish_left_testaments(self.tables, index))
+            self._timer = self._clock.call_later(0, self.start)
+            return
         self.propose(Up(self.incarnation, (), "", self._version, self.machine.reads), _assert_ok)
         self._serving = True
         self._events.serving_changed(True)
         self._tick()
-
-    def _publish_left_testaments(self) -> None:
-        """Publish the retained testaments of the last run's sessions, before any client can connect (rule 589)."""
-        while self.journal and self.tables.session_table.testators:
-            self.applied += 1
-            self.safe = self.applied
-            self.journal.add_testaments(self.applied, self._events.publish_left_testaments(self.tables, self.applied))
 
     def transfer_leadership(self, done: Callable[[], None]) -> None:
         """Call `done()` immediately, because there is no other node."""
@@ -198,6 +196,9 @@ class LocalLedger:
             if self.tables.newest >= KEYS_SINCE:
                 self.propose(SetTime(self.time.now_ms()), _assert_ok)
             self.propose(Leave(self.incarnation), _assert_ok)
+        elif self._timer:  # the next start publishes the remaining testaments
+            self._timer.cancel()
+            self._timer = None
         done()
 
     def stop(self) -> None:

@@ -76,6 +76,8 @@ class ClusterGrowth:
         if settings.cluster is None:
             return self._cancel
         if self._layer.links is None:
+            if not (self._layer.ledger.serving() or self._stopped):
+                raise StartError("cluster: the node is still starting; reload it again once it is ready")
             return partial(self._start, settings, self._layer.open_files(settings))
         return self._layer.prepare_links(settings)
 

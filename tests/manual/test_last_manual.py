@@ -18,7 +18,7 @@ from tests.manual.fragments import completed
 from tests.support import pki, plugins
 from tests.support.releases import LAST, ROOT, require_history
 from tools.docs.commands import command_at
-from wampha.config.retired import RETIRED
+from wampha.config.retired import RETIRED, Retired
 
 PAGES: Final = (
     "README.md",
@@ -102,7 +102,7 @@ def fragments(release: Path) -> Iterator[tuple[str, Any]]:
 
 def declined_switches(text: str) -> list[str]:
     """Return the name of each retired switch that a file turns off."""
-    retired = {key.rpartition(".")[2] for key in RETIRED}
+    retired = {key.rpartition(".")[2] for key, kind in RETIRED.items() if kind is Retired.SWITCH}
     return [name for name in re.findall(r"(\w+): false\b", text) if name in retired]
 
 

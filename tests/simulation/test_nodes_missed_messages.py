@@ -10,7 +10,7 @@ import pytest
 
 from tests.simulation.file_site import LISTENER, FileSite, realm
 from tests.simulation.mqtt_site import KEPT
-from tests.simulation.test_nodes_upgrade import UpgradeSite
+from tests.simulation.upgrade_site import UpgradeSite
 from wampha.cli.operate.status import problems
 from wampha.limits import KIB
 from wampha.observe.status.cluster_status import ReportOf

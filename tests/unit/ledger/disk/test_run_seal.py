@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from tests.support.nodes import START_S, eventually
-from tests.unit.ledger.disk.test_seal import OWNER, SPEC, keep, ordered
+from tests.unit.ledger.disk.sealed import OWNER, SPEC, keep, ordered
 from wampha.base.metrics import Counters
 from wampha.ledger.disk import run_seal
 from wampha.ledger.disk.data_directory import DataDirectory

@@ -10,6 +10,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from tests.unit.ledger.disk.sealed import OWNER, SPEC, keep, ordered
 from wampha.base.metrics import Counters
 from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.journal import Journal
@@ -21,26 +22,13 @@ from wampha.state import event_table
 from wampha.state.commands import (
     DeclareOrdered,
     Erase,
-    ExtendedEventToStore,
-    ExtendedHistorySpec,
     ExtendedStoreBatch,
-    Incarnation,
-    KeptEvent,
     Leave,
     encode,
 )
 from wampha.state.machine import Machine
 from wampha.state.stored_event import position_at
 from wampha.state.tables import Tables
-
-OWNER, SPEC = Incarnation("a", 1), ExtendedHistorySpec("prefix", "", 9, 10**6, ordered=True, topic_events_max=1)
-
-
-def keep(*topics: str) -> ExtendedStoreBatch:
-    events = (KeptEvent(0, topic, 1, 1, False, b"", b"", 0, 0, b"") for topic in topics)
-    return ExtendedStoreBatch(
-        OWNER, 1, 9, 9, tuple(ExtendedEventToStore("realm", each, False, (SPEC,)) for each in events)
-    )
 
 
 @contextmanager
@@ -102,12 +90,6 @@ def test_a_seal_of_format_1_stays_readable(tmp_path: Path) -> None:
     seal, tables = take_seal(DataDirectory(tmp_path)), Tables()
     assert seal.continue_in(tables, [seal.end], 7) == 3
     assert list(tables.kept.losses_of("realm", SPEC).by_topic) == ["busy"]
-
-
-def ordered(since: int = 1) -> Tables:
-    tables = Tables()
-    tables.kept.ordering.epoch, tables.kept.ordering.since = "0-first", {b"history": since}
-    return tables
 
 
 def stopped(tables: Tables, *unapplied: ExtendedStoreBatch | Leave) -> Storage:

@@ -12,7 +12,7 @@ from tests.support.core import ALL, Node, Peer
 from tests.support.default_rules import rules_with
 from tests.unit.routing.inboxes.holders import Fleet
 from tests.unit.routing.meta.keyed import ROUTER, STATUS, Devices, says, session_of, texts
-from tests.unit.routing.meta.test_ordered_testaments import HISTORY, slow, stored
+from tests.unit.routing.meta.ordered_devices import HISTORY, slow, stored
 from tests.unit.routing.resuming import RULES, joined, moved
 from wampha.messages.model import Invocation
 from wampha.messages.payload import Payload

@@ -109,3 +109,24 @@ class UpgradeSite(DiskSite):
         assert not device.pending()
         device.disconnect()
         return found
+
+
+class Feed:
+    """A publisher whose messages are numbered. It does not wait for their acknowledgements."""
+
+    def __init__(self, site: UpgradeSite, node: str) -> None:
+        self.sent: list[bytes] = []
+        self._site = site
+        self._client = site.device(node)
+
+    def send(self, size: int = 0) -> None:
+        self.sent.append(str(len(self.sent)).encode().ljust(size))
+        message = mqtt.Message("cmd", self.sent[-1], 1, id=self._client.packet_id())
+        self._client.send(mqtt.publish_packet(5, message))
+
+    def run_until(self, is_met: Any, pause_s: float = 0.004) -> None:
+        for _ in range(round(5 / pause_s)):
+            self.send()
+            if self._site.run(pause_s, is_met):
+                return
+        raise AssertionError("it has not happened in 5 s")

@@ -92,3 +92,30 @@ def test_only_an_undone_event_is_reported(voters: int, seeds: int) -> None:
             assert live.numbers == sorted(set(live.numbers)), seed
             for last, is_reported in reports:
                 assert is_reported == (not set(last) <= set(absent.numbers)), seed
+
+
+class MixedSite(DiskSite):
+    """Three voters, of which only `v2` acknowledges before the disks."""
+
+    def sections(self, name: str) -> dict[str, Any]:
+        given = super().sections(name)
+        given["limits"]["acknowledge_on_disk"] = name != "v2"
+        return given
+
+
+@pytest.mark.slow
+def test_a_crash_is_reported_if_one_node_acknowledges_before_the_disks() -> None:
+    with MixedSite() as site:
+        site.realm["history"][0]["ordered"] = True
+        site.serve()
+        absent = Follower(site)
+        absent.resume("v0")
+        line, got = site.session("v2")
+        site.run(3)
+        for disk in site.disks.values():
+            disk.hanging = True
+        line.send([PUBLISH, 1, {"acknowledge": True}, TOPIC, [1]])
+        assert site.run(1, lambda: got[-1][0] == PUBLISHED)
+        site.cut_power()
+        site.serve()
+        assert (absent.resume("v0"), absent.numbers) == (True, [])

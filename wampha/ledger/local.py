@@ -50,7 +50,6 @@ class LocalLedger:
         version: str = "",
         flush_follows: Callable[[], bool] = lambda: False,
         journal: Journal | None = None,
-        acknowledges_on_disk: Callable[[], bool] = lambda: False,
     ) -> None:
         """`flush_follows()` returns True if `flush` will be called after the current work, so that no timer is needed.
 
@@ -74,7 +73,6 @@ class LocalLedger:
         self._deferred: tuple[Command, Callable[[Outcome], None]] | None = None  # their writer has one in flight
         self._report_timer: Cancellable | None = None
         self._flush_follows: Final = flush_follows
-        self._acknowledges_on_disk: Final = acknowledges_on_disk
 
     def __repr__(self) -> str:
         return f"<LocalLedger {self.incarnation.name} serving={self._serving} applied={self.applied}>"
@@ -242,7 +240,7 @@ class LocalLedger:
         self._events.ticked()
         if self.journal:
             self.journal.ticked(self._clock.now())
-            self.journal.seal_run(self.voters, self.applied, acknowledges_on_disk=self._acknowledges_on_disk())
+            self.journal.seal_run(self.voters, self.applied)
 
 
 class _Forwarder:

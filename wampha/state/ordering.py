@@ -7,11 +7,15 @@ unless it follows a clean stop (rule 261).
 from __future__ import annotations
 
 from collections.abc import Collection
+from typing import Final
 
 import attrs
 import msgspec
 
 from wampha.state.commands import Incarnation
+
+# A node with `limits.acknowledge_on_disk` declares this beside its histories, whose names are shorter (rule 594).
+ON_DISK: Final = b"acknowledges on disk"
 
 
 class Declaration(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -39,6 +43,11 @@ class Ordering:
             for history in declaration.histories
             if history in self.since or history in agreed
         }
+
+    @property
+    def acknowledges_on_disk(self) -> bool:
+        """True if no node acknowledges an event before the disks have it. Before it declares, a node holds all."""
+        return all(ON_DISK in each.histories for each in self.declared.values())
 
     def agreed(self, members: Collection[Incarnation]) -> frozenset[bytes]:
         """Return the histories that all `members` have declared."""

@@ -96,7 +96,7 @@ class RunSealer:
     def update(self, kept: EventTable, generation: int | None, voters: Sequence[str], applied: int) -> None:
         """Queue a new run seal if the last one is outdated. The journal must have all changes of `kept`."""
         ordering = kept.ordering
-        if not ordering.since or applied > _INDEX_MAX:
+        if not (ordering.since and ordering.acknowledges_on_disk) or applied > _INDEX_MAX:
             self.withdraw()
             return
         facts = _Sealed(ordering.epoch, ordering.since, sorted(voters))

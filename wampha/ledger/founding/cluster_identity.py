@@ -268,8 +268,7 @@ class ClusterIdentity:
         if storage.journal and bootstrap:
             if member and not self.recovering:
                 storage.follow(member, bootstrap.lineage)
-                acknowledges_on_disk = self._context.limits.acknowledge_on_disk
-                storage.seal_run(member, self._context.voters, acknowledges_on_disk=acknowledges_on_disk)
+                storage.seal_run(member, self._context.voters)
             bootstrap.tick_runs(self._context.clock.now())
             self._store_loss()
             has_leader = member is not None and member.leaderless_s() < 2 * self._context.timing.election_max_s

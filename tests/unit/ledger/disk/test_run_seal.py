@@ -25,6 +25,7 @@ from wampha.ledger.disk.stored_data import StoredData
 from wampha.ledger.local import LocalLedger
 from wampha.state.commands import DeclareOrdered, Erase, Expire
 from wampha.state.machine import Machine
+from wampha.state.ordering import ON_DISK
 from wampha.state.stored_event import position_at
 from wampha.state.tables import Tables
 
@@ -37,7 +38,6 @@ class Run:
 
     def __init__(self, path: Path, epoch: str) -> None:
         machine = Machine(Counters())
-        self.acknowledges_on_disk = True
         self.journal: Final = Journal(DataDirectory(path), machine, lambda: 1)
         self.ledger: Final = LocalLedger(
             machine=machine,
@@ -45,11 +45,10 @@ class Run:
             clock=Mock(now=lambda: 0.0, wall_ms=lambda: 1),
             events=Mock(),
             journal=self.journal,
-            acknowledges_on_disk=lambda: self.acknowledges_on_disk,
         )
         self.kept: Final = machine.tables.kept
         self.ledger.start()
-        self.ledger.propose(DeclareOrdered(OWNER, 1, (b"history",), epoch), Mock())
+        self.ledger.propose(DeclareOrdered(OWNER, 1, (b"history", ON_DISK), epoch), Mock())
         self.settle()
 
     def store(self, *topics: str) -> int:
@@ -174,10 +173,10 @@ def test_no_rewrite_hides_a_loss(tmp_path: Path, drop: str, rewrite: str) -> Non
 def test_a_time_without_the_history_outlasts_a_crash(tmp_path: Path) -> None:
     with crashing(tmp_path, FIRST) as first:
         first.ledger.propose(DeclareOrdered(OWNER, 2, (), FIRST), Mock())
-        first.ledger.propose(DeclareOrdered(OWNER, 3, (b"history",), FIRST), Mock())
+        first.ledger.propose(DeclareOrdered(OWNER, 3, (b"history", ON_DISK), FIRST), Mock())
         first.settle()
     with crashing(tmp_path) as run:
-        assert run.kept.ordering.since == {b"history": first.ledger.applied}
+        assert run.kept.ordering.since[b"history"] == first.ledger.applied
 
 
 def _damage(path: Path) -> None:
@@ -208,7 +207,7 @@ def test_doubtful_data_ends_all_positions(tmp_path: Path, fault: str) -> None:
 
 def test_a_node_that_acknowledges_before_its_disk_has_no_run_seal(tmp_path: Path) -> None:
     with crashing(tmp_path, FIRST) as first:
-        first.acknowledges_on_disk = False
+        first.ledger.propose(DeclareOrdered(OWNER, 2, (b"history",), FIRST), Mock())
         first.settle()
     with crashing(tmp_path) as run:
         assert run.kept.epochs() == ["0-new"]

@@ -120,3 +120,11 @@ def test_a_second_founding_does_not_repeat_the_epoch_of_the_first() -> None:
     ends = [storage.seal.end] * 2
     assert "0-first" in storage.founding_offer(0, 7, ends).tables.kept.epochs()
     assert storage.founding_offer(0, 8, ends).tables.kept.epochs() == [""]
+
+
+def test_no_founding_continues_the_epoch_after_testaments_have_reused_its_positions() -> None:
+    storage = stopped(ordered())
+    ends = [storage.seal.end] * 2
+    storage.founding_offer(0, 7, ends[:1])
+    storage.publish_testaments(Mock())
+    assert storage.founding_offer(0, 8, ends).tables.kept.epochs() == [""]

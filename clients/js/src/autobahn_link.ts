@@ -114,6 +114,11 @@ export class AutobahnLink
     this.#unconfirmed++;
   }
 
+  /** Fail a request that follows the session's end. AutobahnJS takes the session for open until `onclose` has returned. */
+  failLate(message: Message): void {
+    if (this.#failsPending && isRequest(message)) this.#host.deliver([ERROR, message[0], message[1], {}, CANCELED, ["The session has ended."]]);
+  }
+
   readonly #warnOfHeld = () => {
     this.#host.warn(`The program has exited during a move, so ${this.#held!.length} message(s) are lost. Wait for an acknowledgement before you exit.`);
   };

@@ -75,6 +75,7 @@ class MovingTransport implements Listener<Message>, LinkHost {
   readonly #settings: Settings;
   #connection: AutobahnConnection; // while there is no link
   #link?: AutobahnLink;
+  #endedLink?: AutobahnLink;
   #hello?: Message; // absent if the layer is off
   #isClosed = false;
 
@@ -113,7 +114,7 @@ class MovingTransport implements Listener<Message>, LinkHost {
 
   #send(message: Message): unknown {
     if (this.#link) return this.#link.send(message);
-    if (this.#connection.error) return undefined; // such as a result of the ended session
+    if (this.#connection.error) return this.#endedLink?.failLate(message);
     return this.#current.send(message[0] === HELLO ? this.#announceMoves(message) : message);
   }
 
@@ -159,6 +160,7 @@ class MovingTransport implements Listener<Message>, LinkHost {
 
   onEnded(connection: AutobahnConnection, farewell?: Message): void {
     this.#nodes.former = this.#link!.former;
+    this.#endedLink = this.#link;
     this.#link = undefined;
     this.#connection = connection;
     if (connection.stage === Stage.Session) connection.stage = Stage.Login;

@@ -705,6 +705,19 @@ const options = {
     same([kindsOf(scene.node), call.outcome], [[CALL], "pending"]);
   },
 
+  async "a request in onclose fails"() {
+    const scene = await start();
+    let requests;
+    scene.connection.onclose = () => {
+      const { session } = scene;
+      const ignore = () => {};
+      session.publish("news");
+      requests = [session.call("bye"), session.publish("news", [], {}, { acknowledge: true }), session.subscribe("news", ignore), session.register("work", ignore)].map(watch);
+    };
+    await scene.node.lose();
+    same(requests.map(({ outcome }) => outcome), Array(4).fill(CANCELED));
+  },
+
   async "a request without catch gives an unhandled rejection"() {
     const scene = await start();
     scene.session.call("slow");

@@ -170,6 +170,18 @@ def test_a_slow_upload_does_not_end_a_session(scene: Scene, count: int) -> None:
     line.lose()
 
 
+def test_a_node_that_is_silent_during_the_login_is_left(scene: Scene) -> None:
+    scene.start(heartbeat_s=1)
+    line = scene.accept()
+    line.take(HELLO)
+    scene.wait(29)
+    assert not line.is_closed
+    scene.wait(1)
+    assert line.is_closed
+    assert scene.admit().node == "b"
+    assert scene.story[-1] == "join"
+
+
 def test_without_a_heartbeat_a_silent_node_keeps_its_session(scene: Scene) -> None:
     line = scene.connect(heartbeat_s=None)
     scene.wait(60)

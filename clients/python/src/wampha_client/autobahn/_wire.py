@@ -12,7 +12,7 @@ from autobahn.wamp.exception import ApplicationError, TransportLost
 
 from wampha_client._host import LOG
 from wampha_client._message_types import RESULT
-from wampha_client._scope import Outcome
+from wampha_client._scope import Outcome, Undo
 from wampha_client.autobahn import _internals
 from wampha_client.autobahn._leg import Leg
 from wampha_client.autobahn._messages import ResultParser, movable_hello
@@ -21,6 +21,8 @@ from wampha_client.autobahn._transport import Transport
 from wampha_client.autobahn._txaio import txaio
 
 Connect = Callable[[Leg], Any]  # lets Autobahn open a connection for `leg.handler`, and returns a future
+
+_LOGIN_BEATS_MAX: Final = 30  # an authenticator, or a user who types a password, may take long
 
 
 @dataclass
@@ -52,6 +54,7 @@ class Wire:
         self._movable: MovableSession | None = None
         self._roles: dict[str, Any] | None = None  # of the latest HELLO, if that has asked for offers
         self._is_wampha = False
+        self._stop_login_timer: Undo = lambda: None
         self._connection.listen(self)
         self._connection.opened.when_done(self._on_open)
 
@@ -105,9 +108,18 @@ class Wire:
         if self._movable is not None:
             self._movable.send(message)
         elif type(message) is wamp.Hello:
+            self._limit_login()
             self._connection.protocol.send(self._announce(message))
         else:
             self._connection.protocol.send(message)
+
+    def _limit_login(self) -> None:
+        """End the connection unless a WELCOME follows in time. Before that, the heartbeat can make no call."""
+        self._stop_login_timer()
+        if self.heartbeat_s is not None:
+            leg = self._connection
+            drop = partial(leg.drop, "The router does not answer the login.")
+            self._stop_login_timer = leg.loop.later(_LOGIN_BEATS_MAX * self.heartbeat_s, drop)
 
     def _announce(self, hello: Any) -> Any:
         """Return the HELLO to send. A move needs calls, and FlatBuffers cannot carry further details."""
@@ -143,6 +155,8 @@ class Wire:
     # ---- the router's side, while there is no `MovableSession`
 
     def on_message(self, message: Any) -> None:
+        if type(message) is wamp.Welcome:
+            self._stop_login_timer()
         if type(message) is wamp.Welcome and self._roles is not None and "x_handle" in message.custom:
             if self._is_wampha and not message.resumed:  # the program has joined again on its connection
                 self._fail_requests("The session has ended.")
@@ -166,6 +180,7 @@ class Wire:
         if self.has_ended:
             return
         self.has_ended = True
+        self._stop_login_timer()
         self._note_former()
         leg = self.connection
         if self._is_wampha and not leg.has_closed:

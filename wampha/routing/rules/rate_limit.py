@@ -9,6 +9,7 @@ Calls that keep a session alive, such as heartbeats, have an allowance of their 
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from typing import Final, NoReturn
 
 from wampha.base.clock import Cancellable, Clock
@@ -20,6 +21,7 @@ _BATCH_S: Final = 0.05  # a paused session waits for this much allowance, so tha
 _UPKEEP_PER_S: Final = 5.0  # the client libraries make one call per heartbeat, and a few after a login
 _UPKEEP_BURST: Final = 20
 _SHOWN_S: Final = 5.0  # the list of sessions shows one as throttled for this long after its last wait
+_LIFE_SIGN_S: Final = 1.0  # a throttled client's heartbeats wait behind its backlog, so it needs another sign of life
 _ROUNDING: Final = 1e-6  # in intervals; keeps floating-point error from delaying a message
 
 
@@ -38,17 +40,29 @@ class RateLimiter:
         "_early_max",
         "_interval",
         "_outbox",
+        "_show_life",
+        "_showed_life_at",
         "_throttled_since",
         "_timer",
         "_upkeep_due",
         "_waited_at",
     )
 
-    def __init__(self, *, per_s: float, burst: int, clock: Clock, outbox: Outbox, counters: Counters) -> None:
+    def __init__(
+        self,
+        *,
+        per_s: float,
+        burst: int,
+        clock: Clock,
+        outbox: Outbox,
+        counters: Counters,
+        show_life: Callable[[], None],
+    ) -> None:
         """`per_s` is the sustained rate and must be positive. `burst` is the number of messages allowed at once."""
         self._clock: Final = clock
         self._outbox: Final = outbox
         self._counters: Final = counters
+        self._show_life: Final = show_life
         self._interval: Final = 1.0 / per_s
         self._early_max: Final = (burst - 1 + _ROUNDING) * self._interval
         self._batch: Final = min(burst, max(1.0, per_s * _BATCH_S))
@@ -57,6 +71,7 @@ class RateLimiter:
         self._timer: Cancellable | None = None
         self._waited_at = -math.inf
         self._throttled_since = self._due
+        self._showed_life_at = self._due
 
     @property
     def per_s(self) -> float:
@@ -97,8 +112,12 @@ class RateLimiter:
             self._unblock()
 
     def _wait(self, seconds: float) -> NoReturn:
+        now = self._clock.now()
         if not self.is_throttling():
-            self._throttled_since = self._clock.now()
+            self._throttled_since = now
+        if now >= max(self._throttled_since, self._showed_life_at) + _LIFE_SIGN_S:
+            self._showed_life_at = now
+            self._show_life()
         if self._timer is None:
             self._counters.add("sessions_throttled")
             self._timer = self._clock.call_later(seconds + (self._batch - 1.0) * self._interval, self._unblock)

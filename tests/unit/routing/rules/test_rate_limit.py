@@ -11,7 +11,7 @@ import pytest
 from tests.support.core import Node, Peer
 from wampha.errors import RetryLater, TooFast
 from wampha.limits import Limits, RoleLimits
-from wampha.messages.model import Goodbye, Publish
+from wampha.messages.model import Goodbye, Interrupt, Publish, Published, Result
 from wampha.messages.payload import NOTHING, Payload
 from wampha.routing.rules.permissions import Authorizer
 from wampha.routing.sessions.session_registry import KILLED
@@ -115,6 +115,26 @@ def test_a_session_killed_while_throttled_is_read_again_including_its_goodbye() 
     assert len(router.outbox.reliefs) == 1
     peer.publish("a.topic")  # the retried message is ignored
     assert isinstance(peer.take()[-1], Goodbye)
+
+
+@pytest.mark.parametrize(
+    ("quirks", "signs"),
+    [
+        ({"overlooks_pings": True, "caller_moves": True}, [Interrupt]),
+        ({"caller_forgets": True, "caller_moves": True}, [Result]),
+        ({"overlooks_pings": True}, []),
+    ],
+    ids=["the layer for Autobahn|Python", "the layer for AutobahnJS", "plain Autobahn|Python"],
+)
+def test_a_throttled_layer_gets_a_sign_of_life_each_second(quirks: dict[str, bool], signs: list[type]) -> None:
+    router = node()
+    peer = router.join()
+    session = peer.client_handler.session
+    session.features = replace(session.features, **quirks)
+    for _ in range(14):
+        sent(peer)
+        router.clock.advance(0.25)
+    assert [type(each) for each in peer.take() if not isinstance(each, Published)] == signs * 3
 
 
 def test_without_a_limit_a_session_has_no_allowance() -> None:

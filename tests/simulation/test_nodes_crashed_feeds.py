@@ -119,3 +119,20 @@ def test_a_crash_is_reported_if_one_node_acknowledges_before_the_disks() -> None
         site.cut_power()
         site.serve()
         assert (absent.resume("v0"), absent.numbers) == (True, [])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("voters", [1, 3])
+def test_a_subscriber_gets_the_testament_that_a_crash_has_left(voters: int) -> None:
+    with DiskSite(voters=voters) as site:
+        site.realm["history"][0]["ordered"] = True
+        site.serve()
+        line, _ = site.session("v0", resumable=False)
+        line.send([CALL, 1, {}, "wamp.session.add_testament", [TOPIC, [2], {}, {"retain": True}]])
+        line.send([PUBLISH, 2, {"acknowledge": True}, TOPIC, [1]])
+        site.run(3)
+        follower = Follower(site)
+        follower.resume("v0")  # its position is beyond the journal's end
+        site.cut_power()
+        site.serve()
+        assert (follower.resume("v0"), follower.numbers) == (False, [2])

@@ -47,11 +47,11 @@ class RunSeal(msgspec.Struct, frozen=True):
 
     def after_crash(self, kept: EventTable, stored: int) -> Seal:
         """Return the seal for the tables of a journal that ends at the log index `stored`."""
-        epoch, *earlier = self.epochs
+        epoch = self.epochs[0]
         # The digest differs from that of a clean stop, whose founder would not record the crash.
         facts = ("crash", self.generation, epoch, self.since, self.voters)
         end = LogEnd(hashlib.sha256(msgspec.msgpack.encode(facts)).digest(), stored, max(stored, self.ceiling))
-        epochs = [epoch, crash_note(epoch, stored), *earlier]
+        epochs = [crash_note(epoch, stored), *self.epochs]  # a full list must lose the epoch before its note
         floor = max(self.floor, kept.ordering.floor)
         return Seal(end, len(self.voters), stored, epochs, self.since, floor, self._losses_with_replayed(kept))
 

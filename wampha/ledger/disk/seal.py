@@ -73,7 +73,7 @@ class Seal(msgspec.Struct, frozen=True):
     end: LogEnd
     voters: int  # their number
     stored: int  # the journal's log index
-    epochs: list[str]  # in which a client's position is valid; the current one is first
+    epochs: list[str]  # in which a client's position is valid, newest first; a crash's note precedes its epoch
     since: dict[bytes, int]  # as in `Ordering`
     floor: int  # as in `Ordering`
     losses: list[HistoryLosses]

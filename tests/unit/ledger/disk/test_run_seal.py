@@ -23,6 +23,7 @@ from wampha.ledger.disk.run_seal import RunSeal, read_run_seal
 from wampha.ledger.disk.seal import seal_of
 from wampha.ledger.disk.stored_data import StoredData
 from wampha.ledger.local import LocalLedger
+from wampha.state import event_table
 from wampha.state.commands import DeclareOrdered, Erase, Expire
 from wampha.state.machine import Machine
 from wampha.state.ordering import ON_DISK
@@ -107,6 +108,14 @@ def test_positions_and_losses_outlast_crashes(tmp_path: Path) -> None:
             assert run.ledger.applied > first.ledger.applied
             assert [run.has_lost(topic, start) for topic in ("busy", "quiet")] == [True, False]
             assert not run.has_lost("busy", end)
+
+
+def test_an_epoch_is_forgotten_before_its_crash(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(event_table, "_EPOCHS_MAX", 3)
+    for _ in range(3):
+        with crashing(tmp_path, FIRST) as run:
+            pass
+    assert FIRST not in run.kept.epochs() or run.kept.crash_index(FIRST) is not None
 
 
 def test_an_empty_history_outlasts_a_crash(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from wampha.state import apply_testaments
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [4, *recorded(107)])
+@pytest.mark.parametrize("seed", [4, *recorded(109)])
 def test_with_faults_each_testament_comes_once_and_before_the_next_holder(seed: int) -> None:
     counts = run(seed)
     assert counts["replaced"] > 10 and counts["offline"] > 10

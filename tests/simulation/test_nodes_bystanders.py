@@ -40,7 +40,7 @@ def test_a_cluster_keeps_users_apart_on_each_fast_path(monkeypatch: pytest.Monke
     for owner, names in PATHS.items():
         for name in names:
             monkeypatch.setattr(owner, name, watched(getattr(owner, name)))
-    world = run(0, Setting(bystanders=True))
+    world = run(1, Setting(bystanders=True))
     assert not unused
     assert all(world.counts.values()), world.counts
 

@@ -35,6 +35,8 @@ def rage(world: World, load: Load) -> dict[str, Any]:
     died: dict[str, Any] = {}
     for _ in range(DEATHS):
         world.run(world.chance.uniform(1.0, 3.0))
+        # A restarted voter serves before it votes, so an earlier kill could end the majority.
+        assert world.run(5.0, lambda: all(host.node.status()["ready"] for host in world.running))
         name = world.chance.choice(mortal)
         world.kill(name, power=world.chance.random() < 0.5)
         died[name] = None

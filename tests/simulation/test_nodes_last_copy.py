@@ -106,6 +106,7 @@ def test_one_lost_disk_loses_nothing_however_late_the_other_copy_is(site: Site) 
 
 @WITH_TIMER
 def test_without_the_setting_a_timer_ends_the_wait(site: Site) -> None:
+    site.run(2)  # the first event was acknowledged by a majority, which need not include C's disk
     store_without_c(site)
     site.off(A)
     site.lose_disks(B)

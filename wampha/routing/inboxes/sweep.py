@@ -140,12 +140,14 @@ class Sweep:
                 self.due_at = 0.0  # the sizes were estimates
             now_ms, expired = self._ledger.time.now_ms(), Counter[str]()  # name -> queued events
             for number, inbox in enumerate(list(table.inboxes.values())):
-                if inbox.has_expired(now_ms) and inbox.has_expired(self._ledger.time.now_ms(inbox.expiry_s)):
+                if table.inboxes.get(inbox.name) is not inbox:
+                    pass  # deleted or replaced during this search
+                elif inbox.has_expired(now_ms) and inbox.has_expired(self._ledger.time.now_ms(inbox.expiry_s)):
                     expired[inbox.name] = inbox.count
                     yield Close(table.realm, inbox.name, inbox.holder, now_ms, 0)
                 elif self._is_abandoned(inbox):
                     yield Close(table.realm, inbox.name, inbox.holder, self._ledger.time.now_ms())
-                elif inbox.closed_ms and table.inboxes.get(inbox.name) is inbox and has_missed(table, inbox):
+                elif inbox.closed_ms and has_missed(table, inbox):
                     missed[table.realm].append(inbox.name)
                 if not number % _STEP:
                     yield None

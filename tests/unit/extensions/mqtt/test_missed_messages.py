@@ -11,7 +11,7 @@ from tests.unit.extensions.mqtt.durable import durable, inboxes, publish, return
 from wampha.extensions.mqtt.durable import _State
 from wampha.extensions.mqtt.wire.packets import Filter
 from wampha.limits import KIB
-from wampha.routing.inboxes import missed
+from wampha.routing.inboxes import missed, sweep
 
 SMALL = limits_with(client_queue_bytes_max=64 * KIB)
 FLOOD = [str(number) * 20 * KIB for number in range(5)]
@@ -124,6 +124,22 @@ def test_the_problem_ends_with_the_session(ending):
     assert shown(node) == []
 
 
+def test_the_sweep_skips_a_session_that_is_replaced_between_its_steps(monkeypatch):
+    monkeypatch.setattr(sweep, "_STEP", 1)
+    node = durable(SMALL)
+    leave(node, "cmd", "stays")
+    leave(node, GROUP, "replaced")
+    miss_by_flood(node)
+    assert shown(node) == ["replaced", "stays"]
+    store = node.core.router.inboxes
+    search = store._sweep._searching()
+    next(search)
+    node.connect("replaced", **WEEK)  # a clean start
+    assert shown(node) == ["stays"]
+    assert not any(search)
+    assert (store.missed.durable, node.audited("inboxes_expired")) == ({"realm1": ["stays"]}, [])
+
+
 @pytest.mark.limit("_NAMED_MAX")
 def test_many_sessions_are_marked_in_portions_and_only_once(monkeypatch):
     monkeypatch.setattr(missed, "_STEP", 2)
@@ -137,6 +153,18 @@ def test_many_sessions_are_marked_in_portions_and_only_once(monkeypatch):
     publish(node, TOO_LARGE)
     shown(node)
     assert all(inbox.state is state for inbox, state in zip(inboxes(node).values(), states, strict=True))
+
+
+def test_marking_pauses_between_portions_of_sessions_that_need_no_mark(monkeypatch):
+    monkeypatch.setattr(missed, "_STEP", 2)
+    node = durable(SMALL)
+    for number in range(6):
+        leave(node, name=f"device{number}")
+    miss_by_size(node)
+    shown(node)
+    marker = node.core.router.inboxes.missed
+    marker._unmarked.update({("realm1", name): inbox.holder for name, inbox in inboxes(node).items()})
+    assert [len(marker._unmarked) for _ in marker._mark_some()] == [4, 2, 0]
 
 
 def test_a_mark_changes_nothing_else_in_a_state_of_any_length():

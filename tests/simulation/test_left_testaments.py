@@ -16,10 +16,12 @@ from tests.support.mqtt import Message
 from tests.support.wampclient import CALL, EVENT, AnsweredError, Session
 from wampha.errors import StartError
 from wampha.ledger.disk.backup_file import Origin, backup_parts
+from wampha.ledger.disk.journal import HURRY_S
 from wampha.ledger.disk.journal_file import FILE
 from wampha.ledger.disk.restore import restore
 from wampha.ledger.disk.stored_data import describe_content
 from wampha.ledger.disk.stored_file import read_stored_file
+from wampha.ledger.founding.bootstrap import Bootstrap
 from wampha.routing.meta import left_testaments
 from wampha.routing.meta.ordered_testaments import OrderedTestaments
 from wampha.routing.storage.erasures import Target
@@ -111,6 +113,26 @@ def test_a_start_publishes_the_testaments_of_the_sessions_that_were_still_open(f
     fleet.join().publish("device.absent", ["scrapped"], retain=True)
     fleet.crash()
     assert fleet.states() == {**expected, "device.absent": "scrapped"}
+
+
+def test_a_founder_takes_the_next_step_without_waiting_for_a_tick() -> None:
+    publish = Bootstrap.publish_testaments
+    steps_at: list[float] = []
+
+    def timed(bootstrap: Bootstrap, now: float) -> bool:
+        are_more_due = publish(bootstrap, now)
+        if are_more_due:
+            steps_at.append(now)
+        return are_more_due
+
+    with Fleet(3) as fleet:
+        fleet.serve()
+        for number in range(5):
+            fleet.online(f"device.{number}")
+        with patch.object(left_testaments, "_STEP_BYTES", 1), patch.object(Bootstrap, "publish_testaments", timed):
+            fleet.crash()
+    assert len(steps_at) > 2
+    assert steps_at[-1] - steps_at[0] < len(steps_at) * HURRY_S
 
 
 @pytest.mark.slow

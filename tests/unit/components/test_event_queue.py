@@ -141,6 +141,17 @@ def test_an_event_that_its_server_cannot_handle_is_dropped_and_delays_no_other(
     assert web.progress == Progress()
 
 
+def test_an_accepted_repeat_ends_the_failure_while_a_backlog_remains(web: Web) -> None:
+    web.status = lambda url, number: 503
+    web.publish(-1)
+    web.wait(20)
+    assert web.progress.failure
+    web.status = lambda url, number: 200 if number < 0 else None
+    web.publish(1)
+    web.wait(31)
+    assert (web.accepted, web.progress) == ([-1], Progress(queued=1))
+
+
 def test_events_that_always_time_out_leave_requests_for_the_new_ones(web: Web) -> None:
     web.status = lambda url, number: None if number < 0 else 200
     web.publish(*range(-10, 0))

@@ -11,6 +11,7 @@ import pytest
 from twisted.internet import defer
 from twisted.internet.task import Clock
 
+from tests.support import core
 from wampha.base.metrics import Counters
 from wampha.base.problems import ADVICE, NOTES, SEPARATE_NOTES
 from wampha.components.reports import Dropped, Progress, Report, line_of
@@ -22,6 +23,7 @@ from wampha.extensions.components.forwarder import EMPTYING_S
 from wampha.extensions.components.handover import HANDOVER_S, ForwarderLoss, Forwarders
 from wampha.routing.order.link_order import Passed
 from wampha.routing.queries.cluster_queries import QueryResult, Question
+from wampha.routing.rules.slow_policy import ON_EVENTS_DROPPED
 from wampha.state.commands import Incarnation
 
 A = Incarnation("a", 1)
@@ -71,7 +73,8 @@ class Node:
             reactor=self.clock,
             threads=Mock(),
         )
-        self.components.sockets = Mock(bind=lambda: defer.succeed(Mock(path="socket")))
+        self.socket = Mock(path="socket")
+        self.components.sockets = Mock(bind=lambda: defer.succeed(self.socket))
         self.components.children.launch = self._launch  # type: ignore[method-assign, assignment]
         self.components.on_serving()
         self.configure(run=run)
@@ -232,3 +235,23 @@ def test_each_kind_of_loss_is_a_problem_with_its_count(node: Node) -> None:
     assert "was ended by SIGKILL on a with 100 queued event(s), and has missed" in killed
     assert node.dropped() == 114
     assert "forwarder_lost_events" not in ADVICE | NOTES | SEPARATE_NOTES
+
+
+def test_the_router_reports_the_events_that_it_drops_for_a_slow_forwarder(node: Node) -> None:
+    node.configure(name="slow", role="user")
+    login = node.socket.open.call_args.args[0]
+    connection = core.Node().router.connected(core.RecorderClient(), login)
+    connection.receive(core.hello("realm1"))
+    announce = connection.slow_announcer()
+    assert announce is not None
+    announce(ON_EVENTS_DROPPED, {"count": 10})
+    assert node.dropped() == 10
+
+
+def test_only_the_node_that_runs_a_component_watches_its_files(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    watch = Mock()
+    monkeypatch.setattr("wampha.extensions.components.component.watch", lambda *_, **__: watch)
+    node.configure(name="watched", watch=["code"])
+    node.locks["watched"].lost()
+    node.locks["watched"].won()
+    assert [name for name, _, _ in watch.method_calls] == ["start", "stop", "start"]

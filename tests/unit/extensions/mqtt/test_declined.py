@@ -6,7 +6,17 @@ import pytest
 
 from tests.support.disruptions import disruption_counts, largest_share
 from tests.support.mqtt import PUBACK
-from tests.unit.extensions.mqtt.durable import KEPT, durable, inboxes, member, publish, stalled, successor, taken
+from tests.unit.extensions.mqtt.durable import (
+    KEPT,
+    durable,
+    inboxes,
+    member,
+    publish,
+    stalled,
+    subscriber,
+    successor,
+    taken,
+)
 from wampha.messages.payload import Payload
 
 NOTE = "mqtt_group_messages_waiting"
@@ -42,6 +52,14 @@ def test_each_message_reaches_one_member_that_can_take_it(options, qos):
     assert node.core.router.inboxes.table("realm1").queue_bytes == 0
 
 
+def test_outside_a_group_such_a_message_is_dropped_and_counted():
+    node = durable()
+    limited = subscriber(node, **SMALL)
+    publish(node, *large(1), "small")
+    assert taken_by(node, limited) == [["small"]]
+    assert node.core.counters["mqtt_messages_dropped"] == 1
+
+
 def test_a_member_acknowledges_its_messages_before_it_returns_the_others():
     node = durable()
     limited = member(node, "a", **SMALL)
@@ -51,6 +69,27 @@ def test_a_member_acknowledges_its_messages_before_it_returns_the_others():
     assert taken_by(node, other) == [[]]
     limited.acknowledge(PUBACK, pending.id)
     assert taken_by(node, limited, other) == [[], large(1)]
+
+
+def test_an_unacknowledged_message_of_another_filter_does_not_delay_the_return():
+    node = durable()
+    limited = member(node, "a", **SMALL)
+    limited.subscribe("news", options=1)
+    publish(node, "unacknowledged", topic="news")
+    limited.message(acknowledge=False)
+    publish(node, *large(1), topic="jobs")
+    assert taken_by(node, member(node, "b")) == [large(1)]
+
+
+def test_a_member_can_leave_after_it_has_returned_its_messages():
+    node = durable()
+    limited = member(node, "a", **SMALL)
+    publish(node, *large(1), topic="jobs")
+    other = member(node, "b")
+    assert taken_by(node, other) == [large(1)]
+    limited.disconnect()
+    publish(node, "first", "second", topic="jobs")
+    assert taken_by(node, other) == [["first", "second"]]
 
 
 def test_without_such_a_member_messages_wait_and_block_no_others():

@@ -67,6 +67,33 @@ def test_simultaneous_large_events_and_the_small_ones_behind_them_displace_nothi
     assert sorted(kilobytes(cluster["b"])) == [1, 2, 900, 900, 900, 900]
 
 
+def test_large_events_of_two_nodes_at_once_displace_no_small_one_from_a_full_history():
+    cluster = started(LOG)
+    for _ in range(20):
+        error_of(cluster, "log", 50_000)
+    for name in "ab":
+        publish(cluster[name].join(), "log", 100_000)
+        cluster.hear(name)
+    cluster.report_sessions()
+    assert kilobytes(cluster["b"]) == [50] * 20 + [100] * 2
+
+
+def test_the_repeat_of_a_stored_event_needs_no_room_among_the_retained_ones():
+    ordered = ExtendedHistorySpec("exact", "log", 1000, MIB, ordered=True)
+    cluster = started(ordered, limits=Limits(retained_bytes_max=128 * KIB))
+    peer = cluster["a"].join()
+    publish(peer, "log", 120_000, retain=True, _key="first")
+    cluster.report_sessions()
+    assert error_of(cluster, "log", 1, retain=True) is None
+    assert error_of(cluster, "other", 120_000, retain=True) is None
+    for key in ("first", "second"):
+        publish(peer, "log", 120_000, retain=True, _key=key)
+        cluster.report_sessions()
+    stored, repeat, refused = peer.take()
+    assert (repeat.publication, refused.error) == (stored.publication, FULL)
+    assert kilobytes(cluster["b"]) == [120, 0]
+
+
 def test_a_cluster_retains_large_and_small_events_within_two_budgets():
     cluster = started(limits=Limits(retained_bytes_max=250_000))
     assert [error_of(cluster, f"large.{each}", 120_000, retain=True) for each in "abca"] == [None, None, FULL, None]

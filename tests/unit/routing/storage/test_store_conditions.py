@@ -86,6 +86,13 @@ def test_a_topic_stays_while_any_of_its_events_is_valid() -> None:
     assert devices.retained() == []
 
 
+def test_a_retained_event_outlasts_the_age_limit_of_its_topic_s_history() -> None:
+    devices = Devices(histories=(ExtendedHistorySpec("exact", STATUS, 100, 10**6, age_ms=1000),))
+    says(devices["a"].join(), "online", retain=True)
+    devices.run(3)
+    assert (devices["a"].counters["history_events_expired"], devices.retained()) == (1, ["online"])
+
+
 def test_a_retained_testament_expires_from_its_publication_on() -> None:
     devices = Devices()
     device = devices.device("b", _mqtt={"message_expiry": 1})

@@ -49,3 +49,10 @@ def test_the_room_ends_when_the_client_has_caught_up():
         bench.delivery.deliver(subscribers(bench), event(LARGE))
     bench.clock.advance(0)
     assert subscriber.aborted
+
+
+def test_a_retained_event_is_written_before_the_next_one_is_queued():
+    bench = Bench()
+    subscriber = bench.open_rawsocket()
+    send_retained(bench, 3, 1024 * KIB)
+    assert len(messages(subscriber)) == 3

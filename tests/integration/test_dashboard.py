@@ -177,7 +177,7 @@ def test_topics_and_procedures_show_their_clients_rates_and_stored_events(nodes:
         assert bob.value("document.querySelector('#list .button')") is None, "bob may not call"
         go(bob, "stored?search=history&sort=size")
         bob.wait_for(f"{ROWS}.map(row => row[2]).join() === 'history,retained'")
-        assert "4.0 MiB" in shows(bob, "#stores", "history prefix history.")
+        assert "32 MiB" in shows(bob, "#stores", "history prefix history.")
         assert "history.prices" in shows(bob, "#largest-users", "history prefix history.")
         assert bob.value("[...document.querySelectorAll('#stores th')].every(th => th.scrollWidth <= th.clientWidth)")
         activate(bob, "#list tr:last-child .button")

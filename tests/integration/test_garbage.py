@@ -80,7 +80,9 @@ class Collected:
                 realm["resumable_sessions"]["grace_s"] = SHORT_S
             if realm["name"] == QUEUED_REALM:
                 realm["history"] = [{"uri": "garbage.ordered", "ordered": True, "event_bytes_max": 4096}]
-                realm["queues"] = [{"name": "garbage", "uri": "garbage.job", "call": "garbage.run"}]
+                realm["queues"] = [
+                    {"name": "garbage", "uri": "garbage.job", "call": "garbage.run", "bytes_max": 131_072}
+                ]
                 worker = {"name": "worker", "permissions": [{"uri": "garbage.run", "allow": {"register": True}}]}
                 realm["roles"].append(worker)
             if realm["name"] == META_REALM:
@@ -209,7 +211,7 @@ def have_requests_refused(join: Join) -> None:
     with join(realm=QUEUED_REALM) as session:
         for topic in ("garbage.ordered", "garbage.job"):
             with pytest.raises(AnsweredError, match="payload_size_exceeded"):
-                session.publish(topic, ["x" * 70_000])
+                session.publish(topic, ["x" * 140_000])
         with pytest.raises(AnsweredError, match="not_authorized"):
             session.register("garbage.run")
         with pytest.raises(AnsweredError, match="nests deeper"):

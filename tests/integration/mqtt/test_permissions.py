@@ -178,15 +178,11 @@ def test_an_authorizer_decides_for_topics_and_filters(node):
             assert client.reply(PUBACK).reason == 0x80
 
 
-@pytest.mark.parametrize("version", [5, 4])
-def test_a_plug_in_checks_and_replaces_payloads(node, version):
+@pytest.mark.parametrize(("version", "reason"), [(5, 0x99), (4, 0)])
+def test_a_plug_in_checks_and_replaces_payloads(node, version, reason):
     with node.user("checked", version=version) as client:
         client.subscribe("checked")
-        for mark in (b"!N", b"!X"):
-            client.send(publish_packet(version, Message("checked", mark, 1, id=client.packet_id())))
-            if version == 5:  # earlier versions get no answer
-                assert client.reply(PUBACK).reason == 0x99
-        assert [client.publish("checked", mark, 1) for mark in ("!R", "good")] == [0, 0]
+        assert [client.publish("checked", mark, 1) for mark in ("!N", "!X", "!R", "good")] == [reason, reason, 0, 0]
         client.publish("checked", "!N")
         client.publish("checked", "last")
         got = [client.message().payload for _ in range(3)]

@@ -80,7 +80,7 @@ def test_two_workers_are_one_node_and_each_can_die(node: NodeProcess, sessions: 
 
     store = '{realm="realm1",store="retained"}'  # the copies of the workers count once
     eventually(lambda: f"wampha_store_bytes{store} 5" in asked(node, "/metrics"), 10, "about 5 KB are stored")
-    assert f"wampha_store_limit_bytes{store} 8.388608e+06\n" in asked(node, "/metrics")
+    assert f"wampha_store_limit_bytes{store} 1.34217728e+08\n" in asked(node, "/metrics")
 
     # The limit applies to both workers together.
     with node.session(), pytest.raises(ConnectionEndedError):

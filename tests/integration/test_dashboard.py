@@ -1,6 +1,7 @@
 """Each function of the dashboard in a real browser, and the commands that do the same, against three real nodes.
 
-The operator alice may act, and bob may only read. The page comes from node a. Node c has two workers.
+The operator alice may act, and bob may only read. carol is confined to a realm.
+The page comes from node a. Node c has two workers.
 """
 
 from __future__ import annotations
@@ -48,7 +49,11 @@ OPERATOR_ROLE = {
         {"uri": "wamp.subscription.get_events", "allow": {"call": True}},
     ],
 }
-OPERATORS = {"alice": {"access": "act", "role": "operator", "ticket_hash": hashed("alice's", bytes(16))}, "bob": {}}
+OPERATORS = {
+    "alice": {"access": "act", "role": "operator", "ticket_hash": hashed("alice's", bytes(16))},
+    "bob": {},
+    "carol": {"access": "act", "role": "operator", "realm": "realm1", "ticket": "carol's"},
+}
 PRINCIPALS = {
     "principals": {
         "bob": {"ticket": "bob's", "role": "operator"},  # bob is also a WAMP user
@@ -437,6 +442,47 @@ def test_the_command_line_has_the_same_functions_and_permissions(nodes: Watched,
         assert "accepts clients again" in wampha("take-back", "--socket", str(nodes.socket("b"))).err
     nodes.becomes("b", "/readyz", 200)
     nodes.cluster["b"].wait_for_log("admin_action action='take-back' node='b'")
+
+
+def test_a_confined_operator_uses_the_commands(nodes: Watched, tmp_path: Path) -> None:
+    carol = ("--url", f"http://127.0.0.1:{nodes.ports['a']}", "--authid", "carol", "--ticket", "carol's")
+    with commands(tmp_path) as wampha, nodes.cluster["b"].session() as client:
+        client.publish("shop.carol", [1], retain=True)
+        deleted = wampha("stored", "--delete", "--realm", "realm1", "--retained", "shop.carol", "--yes", *carol)
+        assert deleted.code == 0 and "Deleted 1 retained" in deleted.out, deleted.err
+        assert "GET /status concerns all realms" in wampha("status", *carol).err
+
+
+def test_a_confined_operator_gets_each_view_but_the_overview(nodes: Watched, _tabs: dict[str, Page]) -> None:
+    page = _tabs["bob"]
+    activate(page, "#log-out")
+    page.wait_for("document.body.classList.contains('locked')")
+    page.complaints.clear()
+    log_in(page, "carol", "carol's")
+    shows(page, "#cluster", "realm realm1")
+    shows(page, "#lists-title", "Clients")
+    for hidden in ("#tabs a", "#verdict", "footer"):
+        assert not page.value(f"document.querySelector({hidden!r}).checkVisibility()"), hidden
+    with nodes.cluster["b"].session() as client:
+        go(page, f"clients?session={client.id}")
+        shows(page, "#session-details", "realm1")
+    for view in ("topics", "procedures", "stored", "jobs"):
+        go(page, view)
+        shows(page, "#lists-title", view.capitalize())
+        shows(page, "#list-more", "in total")
+    go(page, "failures")
+    shows(page, "#list-more", "last 24 hours")
+    go(page, "settings")
+    assert "Listeners" not in shows(page, "#list-cards", "Realm realm1")
+    go(page, "live")
+    fill(page, watch_topic="shop.news")
+    activate(page, "#trace-start")
+    shows(page, "#watch-state", "Tracing")
+    assert page.complaints == [] and page.value("document.querySelector('#banner').hidden")
+    activate(page, "#log-out")
+    page.wait_for("document.body.classList.contains('locked')")
+    log_in(page, "bob", "bob's")
+    shows(page, "#operator", "read only")
 
 
 def test_a_reload_that_removes_an_operator_ends_the_login(nodes: Watched, _tabs: dict[str, Page]) -> None:

@@ -28,7 +28,10 @@ from wampha.transport.proxies.trusted_proxies import TrustedProxies
 ALICE = Account(Operator("alice", True, "user"), TicketHolder("", ticket="right"))
 BOB = Account(Operator("bob", False, "user", "realm1"), TicketHolder("", hashed=hashed("right", bytes(16))))
 CAROL = Account(Operator("carol", True), TicketHolder("", ticket="right"))
-RULES = LoginRules({each.operator.name: each for each in (ALICE, BOB, CAROL)}, public_overview=False, lifetime_s=600)
+DAVE = Account(Operator("dave", False), TicketHolder("", ticket="right"))
+RULES = LoginRules(
+    {each.operator.name: each for each in (ALICE, BOB, CAROL, DAVE)}, public_overview=False, lifetime_s=600
+)
 PERMISSIONS = [
     Permission(uri=uri, match="prefix", allow=frozenset(("subscribe", "publish", "call", "register")))
     for uri in ("open.", "wamp.")

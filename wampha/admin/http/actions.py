@@ -13,7 +13,7 @@ from wampha.admin.http.server import NO, YES, Handler, HttpRequest, Respond, Rou
 _EMPTY_BODIES: Final = (b"", b"{}")
 
 
-def named_realm(request: HttpRequest) -> str | None:
+def _named_realm(request: HttpRequest) -> str | None:
     """Return the realm of an action that its parameter `realm` limits."""
     return request.query.get("realm")
 
@@ -31,7 +31,7 @@ class Action:
     flags: tuple[str, ...] = ()  # options that mean yes or no
     own_node: Callable[[], str] | None = None  # returns the default of the option `node`
     has_body: bool = False  # the handler reads the request's body
-    realm_of: Callable[[HttpRequest], str | None] | None = None  # returns the only realm that a request affects, if any
+    realm_of: Callable[[HttpRequest], str | None] = _named_realm  # returns the only realm that a request affects
 
     @staticmethod
     def of(handler: Handler) -> Action:
@@ -41,10 +41,8 @@ class Action:
     def __call__(self, request: HttpRequest, respond: Respond) -> None:
         self.handler(request._replace(query=self.parameters(request)), respond)
 
-    def stays_within(self, realm: str | None, request: HttpRequest) -> bool:
-        """Return True if the request affects only this realm. An action without `realm_of` may affect all."""
-        if self.realm_of is None or realm is None:
-            return False
+    def stays_within(self, realm: str, request: HttpRequest) -> bool:
+        """Return True if the request affects only this realm. A parameter that the action lacks has no effect."""
         return self.realm_of(request._replace(query=self.parameters(request))) == realm
 
     def audit_fields(self, path: str, request: HttpRequest, **sender: str) -> dict[str, str]:

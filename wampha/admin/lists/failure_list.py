@@ -21,9 +21,9 @@ from wampha.routing.failures import FAILURES_MAX, GROUPS, LOGINS, Failure, Failu
 from wampha.routing.ports import Audit
 from wampha.routing.queries.cluster_queries import ClusterQueries, QueryResult, Question
 
-_LOGIN: Final = "login"
+LOGIN: Final = "login"
 _REFUSALS: Final = {  # kind of audit record -> what was refused
-    "authentication_failed": _LOGIN,
+    "authentication_failed": LOGIN,
     "renewal_refused": "renew",
     "resumption_refused": "resume",
     "handshake_refused": "connect",
@@ -37,7 +37,7 @@ _HARMLESS: Final = frozenset(
     f"wamp.error.{name}"
     for name in ("no_such_realm", "no_matching_auth_method", "no_auth_method", "timeout", "unavailable")
 )
-_HIDDEN: Final = "Only operators with a login see the user and the cause."
+HIDDEN: Final = "Only operators for all realms see the user and the cause."
 
 _ByGroup = dict[str, list[Failure]]
 
@@ -87,10 +87,12 @@ class FailureList:
         """Return the HTTP route. Unless it is `private`, it hides who failed to log in, and why.
 
         A visitor could otherwise find out which users exist, or read a password that was typed as the user's name.
+        It hides them from a confined operator too, because the realms share the listeners' users and tokens.
         """
         return {"/failures": {"GET": partial(self._on_request, private)}}
 
     def _on_request(self, private: bool, request: HttpRequest, respond: Respond) -> None:
+        private = private and not request.is_confined
         question = FailuresOf(request.query.get("search", "").casefold(), request.query.get("realm") or None, private)
         self._shared_answers.ask(("/failures", question), partial(self._ask, question), respond, request.lifetime)
 
@@ -112,11 +114,11 @@ class FailureList:
 def _masked(failure: Failure) -> Failure:
     """Return the failure without the authid and cause of a refused login, unless its cause is harmless."""
     key = failure.key
-    if key.request != _LOGIN:
+    if key.request != LOGIN:
         return failure
     if key.error in _HARMLESS:
         return replace(failure, key=replace(key, subject=""))
-    return replace(failure, key=replace(key, subject="", variant=""), cause=_HIDDEN)
+    return replace(failure, key=replace(key, subject="", variant=""), cause=HIDDEN)
 
 
 def _to_json(result: QueryResult) -> dict[str, Any]:

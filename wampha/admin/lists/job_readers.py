@@ -25,7 +25,7 @@ class JobReader(NamedTuple):
         rules = router.rules_of(realm)
         role = None if rules is None else rules.roles.get(operator.role or "")
         has_receivers = bool(event.lists)  # the publisher has restricted who gets it
-        if operator.realm not in (None, realm) or role is None or role.fixed is None or has_receivers:
+        if role is None or role.fixed is None or has_receivers:
             return False
         is_allowed, deciding = role.fixed.for_name(operator.name).judge("subscribe", EXACT, event.topic)
         return is_allowed and REST not in deciding
@@ -33,5 +33,5 @@ class JobReader(NamedTuple):
     def may_read_error(self, router: Router, realm: str, event: KeptEvent) -> bool:
         """Return True if the reader may see the arguments, or must decide whether to repeat or delete the job."""
         operator = self.operator
-        is_in_charge = operator is not None and operator.may_act and operator.realm in (None, realm)
+        is_in_charge = operator is not None and operator.may_act
         return is_in_charge or self.may_read_arguments(router, realm, event)

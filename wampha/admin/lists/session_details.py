@@ -55,9 +55,12 @@ class SessionDetails:
     def __attrs_post_init__(self) -> None:
         self._router.cluster_queries.answer(DetailsOf, self._answer, answers=Details | None)
 
-    def ask(self, session: int, callback: Callable[[dict[str, Any]], None], *, with_rates: bool) -> None:
+    def ask(
+        self, session: int, realm: str | None, callback: Callable[[dict[str, Any]], None], *, with_rates: bool
+    ) -> None:
         """Call `callback` with a dict whose list `sessions` holds this session's details, or is empty if not found.
 
+        With a `realm`, a session of any other realm counts as not found.
         `with_rates` makes all nodes measure rates for a while. Raises Unavailable if too many queries are pending.
         """
 
@@ -68,6 +71,7 @@ class SessionDetails:
                 sessions = [self._to_json(node, details, rates) for node, details in found[:1]] or self._offline(
                     session
                 )
+                sessions = [each for each in sessions if realm in (None, each["realm"])]
                 callback({"sessions": sessions, "missing": list(result.missing)})
 
             if not with_rates:

@@ -6,12 +6,12 @@ import { $, duration, joinNames, setText, timeOfDay } from "./format.js";
 import { showJob } from "./job.js";
 import { setNodeNames, showList } from "./lists.js";
 import { showLive } from "./live.js";
-import { loadLogin, login, loginLoaded } from "./login.js";
+import { isConfined, loadLogin, login, loginLoaded } from "./login.js";
 import { renderNodes } from "./nodes.js";
 import { renderProblems } from "./problems.js";
 import { ratesOf } from "./rates.js";
 import { showSession } from "./session.js";
-import { currentView, sectionOf, showSection } from "./views.js";
+import { currentView, linkTo, sectionOf, showSection } from "./views.js";
 
 const POLL_MS = 2000;
 const HIDDEN_POLL_MS = 30000; // a hidden tab only keeps the warning in its title current
@@ -24,6 +24,8 @@ const isLockedOut = () => !login.operator && !login.public_overview;
 
 function showView() {
   const view = currentView();
+  document.body.classList.toggle("confined", isConfined());
+  if (isConfined() && view.name === "overview") return location.replace(linkTo("clients"));
   const needsLogin = isLockedOut() || (login.configured && !login.operator && view.name !== "overview");
   const mayList = login.configured ? Boolean(login.operator) : clientsShown;
   document.body.classList.toggle("locked", isLockedOut());
@@ -70,7 +72,8 @@ function renderFailure() {
 async function poll() {
   try {
     if (!loginLoaded) await loadLogin();
-    if (!isLockedOut()) render(await get("status"));
+    if (isConfined()) $("cluster").textContent = `realm ${login.operator.confined_to}`;
+    else if (!isLockedOut()) render(await get("status"));
     respondedAt = Date.now();
     $("banner").hidden = true;
   } catch (error) {

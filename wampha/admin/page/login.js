@@ -5,6 +5,7 @@ import { $ } from "./format.js";
 export const login = { configured: false, public_overview: true, refusal: null, operator: null }; // as in GET /login
 export let loginLoaded = false;
 export const mayAct = () => login.operator?.access === "act";
+export const isConfined = () => Boolean(login.operator?.confined_to); // it sees one realm, and not the cluster
 // Omit the realm for an action on the whole cluster.
 export const mayActIn = (realm) => mayAct() && [undefined, realm].includes(login.operator.confined_to);
 

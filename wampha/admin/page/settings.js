@@ -1,5 +1,6 @@
 // Shows the listeners, realms and roles that one node runs.
 import { badge, count, element, isolated, plural } from "./format.js";
+import { isConfined } from "./login.js";
 import { tableCard } from "./table.js";
 
 const code = (text) => element("code", {}, isolated(text));
@@ -42,6 +43,8 @@ const ROLE = [
   { name: "Permissions", class: "lines", value: permissions },
 ];
 
+const listenersCard = ({ listeners }) => (isConfined() ? null : tableCard({ id: "listeners", title: "Listeners", columns: LISTENER, rows: listeners, none: "No listeners." }));
+
 function realmCard(realm) {
   const histories = realm.history.flatMap((each) => [" · history of ", pattern(each), `: ${plural(each.limit, "event")}`]);
   return tableCard({
@@ -68,6 +71,6 @@ export const SETTINGS = {
   path: "settings",
   ofOneNode: true,
   rows: () => [],
-  cards: (found) => (found.missing.length ? [] : [tableCard({ id: "listeners", title: "Listeners", columns: LISTENER, rows: found.listeners, none: "No listeners." }), ...found.realms.map(realmCard)]),
+  cards: (found) => (found.missing.length ? [] : [listenersCard(found), ...found.realms.map(realmCard)]),
   summary,
 };

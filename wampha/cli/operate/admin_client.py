@@ -43,9 +43,9 @@ class _UnixConnection(http.client.HTTPConnection):
         self.sock.connect(str(self._path))
 
 
-def fetch_status(where: str | Path, login: OperatorLogin | None = None) -> ClusterReport:
-    """Fetch the cluster's status from the node at a URL or Unix socket. Raises CommandFailed."""
-    result = _send(where, "GET", "/status", login)
+def fetch_status(where: str | Path, login: OperatorLogin | None = None, path: str = "/status") -> ClusterReport:
+    """Fetch the cluster's status, or the part at `path`, from the node at a URL or socket. Raises CommandFailed."""
+    result = _send(where, "GET", path, login)
     name = where if isinstance(where, Path) else shown_url(where)
     failed = result.status in _REFUSALS or result.status >= http.client.INTERNAL_SERVER_ERROR
     if failed and result.headers["Server"] == "wampha":
@@ -97,7 +97,7 @@ def _log_in(url: str, login: OperatorLogin) -> None:
         raise CommandFailed(Exit.REFUSED, f"{shown_url(url)} needs a login, but HTTP exposes the password; {advice}")
     body = msgspec.json.encode(login.credentials())
     try:
-        token = msgspec.json.decode(_text(_send_directly(url, "POST", "/login", login, body)), type=_LoggedIn).token
+        found = msgspec.json.decode(_text(_send_directly(url, "POST", "/login", login, body)), type=_LoggedIn)
     except msgspec.DecodeError:
         raise CommandFailed(Exit.FAILED, f"{shown_url(url)} answered the login with no token") from None
 
@@ -107,11 +107,13 @@ def _log_in(url: str, login: OperatorLogin) -> None:
 
     if not login.token and (context := click.get_current_context(silent=True)):
         context.call_on_close(log_out)
-    login.token = token
+    login.token = found.token
+    login.is_confined = "confined_to" in found.operator
 
 
 class _LoggedIn(msgspec.Struct):
     token: str
+    operator: dict[str, Any] = {}
 
 
 def _send_directly(url: str, method: str, request: str, login: OperatorLogin, body: bytes | None = None) -> _Response:

@@ -24,6 +24,7 @@ class OperatorLogin:
     ticket: str | None = field(default=None, repr=False)
     ca: Path | None = None
     token: str = field(default="", repr=False)  # set by a successful login
+    is_confined: bool = False  # set with `token`: the operator has a realm
 
     def credentials(self) -> dict[str, str]:
         """Return the body of POST /login. On a terminal, prompt for a missing password. Raises CommandFailed."""

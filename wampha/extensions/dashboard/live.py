@@ -18,7 +18,7 @@ from typing import Any, Final
 
 import msgspec
 
-from wampha.admin.http.actions import Action, named_realm
+from wampha.admin.http.actions import Action
 from wampha.admin.http.payloads import PAYLOAD_SHOWN_MAX, payload_json
 from wampha.admin.http.server import HttpRequest, HttpResponse, Respond, Routes, json, text
 from wampha.errors import NotAuthorized, ProtocolViolation, Unavailable
@@ -128,14 +128,14 @@ class Live:
         self._numbers: Final = itertools.count(1)
 
     def routes(self) -> Routes:
-        watch = Action(self._watch, ("realm",), options=("topic", "match"), flags=("stored",), realm_of=named_realm)
-        publish = Action(self._publish, ("realm", "topic"), flags=("retain",), has_body=True, realm_of=named_realm)
+        watch = Action(self._watch, ("realm",), options=("topic", "match"), flags=("stored",))
+        publish = Action(self._publish, ("realm", "topic"), flags=("retain",), has_body=True)
         return {
             "/watch": {"POST": watch},
             "/events": {"GET": self._events},
-            "/unwatch": {"POST": Action(self._unwatch, ("watch",), realm_of=_operators_realm)},
+            "/unwatch": {"POST": Action(self._unwatch, ("watch",))},
             "/publish": {"POST": publish},
-            "/call": {"POST": Action(self._call, ("realm", "procedure"), has_body=True, realm_of=named_realm)},
+            "/call": {"POST": Action(self._call, ("realm", "procedure"), has_body=True)},
         }
 
     def _publish(self, request: HttpRequest, respond: Respond) -> None:
@@ -161,15 +161,11 @@ class Live:
     def _message(self, request: HttpRequest, head: list[Any]) -> Any:
         """Build a WAMP message from `head`, its leading elements, and the arguments in the HTTP request's body.
 
-        Return an HttpResponse with an error instead if the request is invalid, or the operator has no role in the
-        realm.
+        Return an HttpResponse with an error instead if the request is invalid, or the operator has no role.
         """
         operator = request.operator
-        realm = request.query["realm"]
         if operator is None or operator.role is None:
             return text("This needs a WAMP role. Give the operator a `role` in monitoring.auth.", HTTPStatus.FORBIDDEN)
-        if operator.realm not in (None, realm):
-            return text(f"Operator {operator.name} has a role only in realm {operator.realm}.", HTTPStatus.FORBIDDEN)
         try:
             payload = msgspec.json.decode(request.body or b"[]", type=list[msgspec.Raw])
             message = self._serializer.parse(msgspec.json.encode([*head, *payload]))  # applies a client's limits
@@ -236,11 +232,6 @@ class Live:
     def _end(self, number: str) -> None:
         if watch := self._watches.pop(number, None):
             watch.finish()
-
-
-def _operators_realm(request: HttpRequest) -> str | None:
-    """Return the realm of an action that affects only the operator's own watches."""
-    return request.operator.realm if request.operator else None
 
 
 def _response(reply: Reply, *, is_call: bool = False) -> HttpResponse:

@@ -42,7 +42,7 @@ def _is_usable(router: Router, operator: Operator, name: str, row: Mapping[str, 
     realm = row["realm"]
     match = row["match"]
     uri = row["uri"]
-    if operator.realm not in (None, realm) or uri.endswith("…"):  # the list has shortened this URI
+    if uri.endswith("…"):  # the list has shortened this URI
         return False
     if name == "procedures" and not operator.may_act:
         return False

@@ -206,7 +206,6 @@ JUDGED = {**OTHER, "name": "judged", "authorizer": "auth.judge"}
         (Operator("bob", False, "watcher", "app"), True, True),
         (Operator("bob", False, "other"), False, False),
         (Operator("bob", False, "judged"), False, False),
-        (Operator("bob", True, "watcher", "elsewhere"), False, False),
     ],
 )
 def test_an_operator_needs_rights_for_error_texts_and_arguments(operator, sees_error, sees_arguments):

@@ -39,6 +39,7 @@ LISTENER = {
     ],
 }
 SETTINGS = Settings.model_validate({"realms": [{"name": "shop", "roles": ROLES}], "listeners": [LISTENER]})
+DESCRIBE_REALM = partial(shown.shown_realm, SETTINGS)
 
 
 def response(*, private: bool = True, **query: str) -> HttpResponse:
@@ -46,7 +47,7 @@ def response(*, private: bool = True, **query: str) -> HttpResponse:
     cluster, responses = Cluster("a", "b", "c"), list[HttpResponse]()
     describe = partial(shown.shown_settings, SETTINGS)
     view, _ = (
-        SettingsView(describe, node.ledger, node.router.cluster_queries, SharedAnswers(node.clock))
+        SettingsView(describe, node.ledger, node.router.cluster_queries, SharedAnswers(node.clock), DESCRIBE_REALM)
         for node in (cluster["a"], cluster["b"])
     )
     view.routes(private=private)["/settings"]["GET"](HttpRequest(query, ""), responses.append)
@@ -73,6 +74,13 @@ def test_any_nodes_settings_are_shown_without_secrets() -> None:
     assert guest["authorizer"] == "shop.authorize"
 
 
+def test_one_realm_is_shown_without_listeners_and_only_for_this_node() -> None:
+    settings = found(realm="shop")
+    assert (settings["listeners"], settings["realms"]) == ([], found()["realms"])
+    assert found(realm="other")["realms"] == []
+    assert response(realm="shop", node="b").status == 400
+
+
 def test_an_endpoints_key_file_is_not_shown() -> None:
     assert shown._address(r"ssl:privateKey=a\:port=b.key:port=443:certKey=c.pem") == "ssl:port=443"
 
@@ -86,7 +94,7 @@ def test_an_operator_never_gets_the_cached_answer_of_the_admin_socket() -> None:
     cluster = Cluster("a")
     node = cluster["a"]
     describe = partial(shown.shown_settings, SETTINGS)
-    view = SettingsView(describe, node.ledger, node.router.cluster_queries, SharedAnswers(node.clock))
+    view = SettingsView(describe, node.ledger, node.router.cluster_queries, SharedAnswers(node.clock), DESCRIBE_REALM)
     responses = list[HttpResponse]()
     for operator in (None, Operator("ann", may_act=True), None):
         view.routes(private=True)["/settings"]["GET"](HttpRequest({}, "", operator=operator), responses.append)

@@ -34,7 +34,6 @@ ROLES = {"dynamic": Authorizer("shop.may"), "both": Authorizer("shop.may", fixed
         ("topics", ALICE._replace(role="both"), {}, True),
         ("topics", ALICE._replace(role="both"), {"uri": "user.alice"}, True),
         ("topics", ALICE._replace(role="both"), {"uri": "user.bob"}, False),
-        ("topics", ALICE._replace(realm="realm2"), {}, False),
         ("topics", ALICE._replace(role=None), {}, None),
         ("topics", None, {}, None),
         ("procedures", ALICE, {"uri": "shop.", "match": "prefix"}, True),

@@ -14,7 +14,7 @@ from wampha.names.workers import node_of
 from wampha.routing.ports import Ledger
 from wampha.routing.queries.job_reports import QueueKey
 from wampha.routing.router import Router
-from wampha.routing.storage.store_users import NEARLY_FULL
+from wampha.routing.storage.store_conditions import NEARLY_FULL
 from wampha.routing.storage_settings.store_settings import QueueRule
 from wampha.state.apply_jobs import queue_bytes, realms_with
 from wampha.state.commands import FAILED_JOBS, JOBS

@@ -92,7 +92,7 @@ class ClientListeners:
         return min(self.descriptors.room(), self.connection_limit.room() // workers)
 
     def _exhausted_resource(self) -> str | None:
-        if self.descriptors.is_full:
+        if self.descriptors.is_full_for_large:
             return "files"
         if self.connection_limit.is_full:
             return "connections"
@@ -102,7 +102,9 @@ class ClientListeners:
         limits = self._common.limits
         counters = self._common.counters
         reserve = DescriptorReserve(descriptors=descriptors(), limits=limits, counters=counters)
-        return reserve, ConnectionLimit(limits=limits, counters=counters, audit=self._common.audit)
+        connection_limit = ConnectionLimit(limits=limits, counters=counters, audit=self._common.audit)
+        connection_limit.descriptors = reserve
+        return reserve, connection_limit
 
     def _make_listener(self, listener: ListenerSettings, points: AccessPoints) -> Listener:
         access = points.add(listener, self._common.limits, self.trusted_proxies(listener.trusted_proxies))

@@ -1,5 +1,7 @@
 """Limit client connections: in total, per address, and by available file descriptors and memory.
 
+Each total has a reserve for addresses with few connections (`base/reserves.py`).
+
 A client above a limit gets its transport's error response. Sending that keeps the connection open for a moment, so only
 a limited number of clients get one. The others are closed at once, as when no descriptor is left.
 """
@@ -17,6 +19,7 @@ from twisted.internet.address import IPv4Address, IPv6Address
 from wampha.auth.throttle import SharedCounts, Unshared, rate_limit_key
 from wampha.base.disruptions import Reason, User
 from wampha.base.metrics import Counters
+from wampha.base.reserves import is_small, limit_for, with_reserve, without_reserve
 from wampha.limits import KIB, MIB, Limits
 from wampha.routing.ports import NO_AUDIT, Audit
 from wampha.system.cgroups import Memory
@@ -33,6 +36,7 @@ _PROBLEM_S: Final = 60.0
 _LAST_PART: Final = 1 / 3  # of the memory reserve; below it, new clients cannot even replace those that have left
 _NEARLY_FULL: Final = 0.8  # of a limit; a rebalance leaves the rest to new clients
 _CLIENT_BYTES: Final = 64 * KIB  # a generous guess for a client with TLS
+_IDLE_CLIENT_BYTES: Final = 16 * KIB  # without TLS; the reserve for small addresses has this for each place
 _ALL: Final = b"*"  # the key of all connections in the shared counts
 _LOCAL: Final = frozenset({"", "127.0.0.1", rate_limit_key("::1")})  # the keys of clients on this machine
 
@@ -62,6 +66,7 @@ class ConnectionLimit:
         self.has_seen_local_client = False  # it stays set, because a local application may connect only now and then
         self.shared: SharedCounts = Unshared()  # workers replace it
         self.memory: MemoryReserve | None = None  # only a real process has one
+        self.descriptors: DescriptorReserve | None = None
 
     def __len__(self) -> int:
         return self._connected
@@ -99,11 +104,11 @@ class ConnectionLimit:
     def hand_over(self, proxy: Any, client: Any) -> str | None:
         """Count a connection under the client's address instead of its proxy's, and return None.
 
-        If the client's address has reached its connection limit, change nothing and return an error message.
+        If the client's address may have no further connection, change nothing and return an error message.
         """
         address = address_of(client)
         self._count_at(address, 1)  # before the check, as in `enter`
-        refusal = self._address_refusal(address)
+        refusal = self._refusal(address, proxy=False)
         self._count_at(address if refusal else address_of(proxy), -1)
         return refusal
 
@@ -143,22 +148,25 @@ class ConnectionLimit:
         """Return an error message for the client if the counted connections exceed a limit, or else None."""
         limit = self._limits.connections_max
         connected = self._connected + self.shared.elsewhere(_ALL)
-        if connected > limit:
+        own = 0 if proxy else self._by_address[address] + self.shared.elsewhere(address.encode())
+        if connected > limit_for(own, limit):
             self._counters.add("connections_refused_max")
             self._warn_full(connected - 1)
             return FULL
-        if self.memory and not self.memory.admits(connected):
+        if self.memory and not self.memory.admits(connected, own):
+            return FULL
+        if self.descriptors and not self.descriptors.admits(own):
             return FULL
         if self._warned and connected - 1 < limit * _RECOVERED:
             self._warned = False
             self._log.info("accepting new clients again")
-        return None if proxy else self._address_refusal(address)
+        return None if proxy else self._address_refusal(address, own)
 
-    def _address_refusal(self, address: str) -> str | None:
+    def _address_refusal(self, address: str, own: int) -> str | None:
         limit = self._limits.address_connections_max
         if not limit or not address:
             return None
-        if self._by_address.get(address, 0) + self.shared.elsewhere(address.encode()) > limit:
+        if own > limit:
             self._counters.add("connections_refused_address")
             self._audit.record("connection_refused", {"address": address, "limit": "address_connections_max"})
             self._counters.problems.count(_ADDRESS_FULL, User("", address))
@@ -192,26 +200,38 @@ class MemoryReserve:
         self._groups: list[Memory] = []
         self._read_at = self._refused_at = -math.inf
         self._most = 0  # connections that the memory has held
+        self._most_for_large = 0  # the same, without the reserve for small addresses
 
     @property
     def is_short(self) -> bool:
         """True if a client was refused in the last minute."""
         return self._counters.seconds() < self._refused_at + _PROBLEM_S
 
-    def admits(self, connected: int) -> bool:
-        """Return True if the node has room for a new client, with which it has that many. If not, report a refusal."""
+    def admits(self, connected: int, own: int) -> bool:
+        """Return True if the node has room for a new client. If not, report a refusal.
+
+        With that client, the node has `connected` ones, and its address has `own`.
+        """
         share = self._limits.memory_reserved_percent / 100
         now = self._counters.seconds()
         self._refresh(now)
         unseen = connected * _SOCKET_BYTES + len(self.handshakes) * _HANDSHAKE_BYTES
+        is_large = not is_small(own, connected)
         if share:
             for limit, free in self._groups:
-                reserve = limit * share * (1 if connected > self._most else _LAST_PART)
+                reserve = limit * share
+                if connected <= (self._most_for_large if is_large else self._most):
+                    reserve *= _LAST_PART
+                elif is_large:
+                    reserve += (with_reserve(connected) - connected) * _IDLE_CLIENT_BYTES
                 if free - unseen < reserve and connected > limit // MIB:  # fewer clients are not what fills the memory
                     self._refuse(connected - 1, limit)
                     self._refused_at = now
                     return False
-        self._most = max(self._most, connected - len(self.handshakes))
+        held = connected - len(self.handshakes)
+        self._most = max(self._most, held)
+        if is_large:
+            self._most_for_large = max(self._most_for_large, held)
         return True
 
     def rooms(self, connected: int) -> Iterator[int]:
@@ -297,6 +317,11 @@ class DescriptorReserve:
         """Return True if clients use all their file descriptors, so that only those reserved for the node are left."""
         return self.connections + self._others >= self.clients_max
 
+    @property
+    def is_full_for_large(self) -> bool:
+        """Return True if only the descriptors for addresses with few connections are left."""
+        return self.connections + self._others >= without_reserve(self.clients_max)
+
     def room(self) -> int:
         """Return the number of further clients with which this process is nearly full. It is negative beyond that."""
         return int(_NEARLY_FULL * self.clients_max) - self.connections - self._others
@@ -340,13 +365,23 @@ class DescriptorReserve:
                 self._warned = False
                 self._log.info("accepting new clients again")
             return True
+        self._refuse(connections)
+        return False
+
+    def admits(self, own: int) -> bool:
+        """Return True if a client may keep its descriptor, with which its address has `own`. If not, count that."""
+        if is_small(own, self.clients_max) or not self.is_full_for_large:
+            return True
+        self._refuse(self.connections + self._others)
+        return False
+
+    def _refuse(self, connections: int) -> None:
         self._counters.add("connections_refused_full")
         if not self._warned:
             self._warned = True
             self._log.warn(
                 "rejecting new clients: {connections} are connected, and the remaining file descriptors are reserved "
-                f"for links and files; {MORE_DESCRIPTORS_ADVICE}, now {{most}}",
+                f"for links, files and addresses with few clients; {MORE_DESCRIPTORS_ADVICE}, now {{most}}",
                 connections=connections,
                 most=self.descriptors,
             )
-        return False

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from twisted.internet.address import UNIXAddress
+from twisted.internet.address import IPv4Address, UNIXAddress
 from twisted.logger import capturedLogs
 
 from wampha.base.metrics import Counters
@@ -17,6 +17,10 @@ from wampha.transport.connection_limits import FULL, ConnectionLimit, MemoryRese
 
 LIMIT = 100 * MIB
 PEER = UNIXAddress(None)
+
+
+def address(number: int) -> IPv4Address:
+    return IPv4Address("TCP", f"10.0.{number // 256}.{number % 256}", 1000)
 
 
 class Node:
@@ -31,12 +35,13 @@ class Node:
     def _read(self) -> list[Memory]:
         return [Memory(LIMIT, LIMIT - self.others - self.most * 28 * KIB)]
 
-    def offer(self, count: int) -> int:
-        """Offer clients, and return how many the node then has."""
+    def offer(self, count: int, peer: Any = None) -> int:
+        """Offer clients, and return how many the node then has. Without `peer`, each has its own address."""
         for _ in range(count):
             self.now += 0.125
-            if self.clients.enter(PEER) is not None:
-                self.clients.leave(PEER, refused=True)
+            client = peer or address(len(self.clients))
+            if self.clients.enter(client) is not None:
+                self.clients.leave(client, refused=True)
             self.most = max(self.most, len(self.clients))
         return len(self.clients)
 
@@ -59,9 +64,27 @@ def test_clients_replace_those_that_left_unless_the_reserve_is_nearly_gone() -> 
     node.offer(330)
     for others_mib, expected in ((85, 320), (89, 120)):
         for _ in range(200):
-            node.clients.leave(PEER, refused=False)
+            node.clients.leave(address(len(node.clients) - 1), refused=False)
         node.others = others_mib * MIB
         assert node.offer(300) == expected
+
+
+def test_one_address_leaves_a_part_of_the_memory_to_the_others() -> None:
+    node = Node(70)
+    assert node.offer(700, PEER) == 610
+    assert node.offer(700) == 640
+    for _ in range(100):
+        node.clients.leave(address(len(node.clients) - 1), refused=False)
+    assert node.offer(100, PEER) == 610
+
+
+def test_clients_of_one_address_replace_those_that_left() -> None:
+    node = Node(70)
+    node.offer(700, PEER)
+    for _ in range(200):
+        node.clients.leave(PEER, refused=False)
+    node.others += MIB
+    assert node.offer(700, PEER) == 610
 
 
 def test_a_node_that_is_near_its_limit_for_other_reasons_admits_a_client_per_mebibyte() -> None:

@@ -101,11 +101,8 @@ class LeftTestaments:
         return tuple(ExtendedHistorySpec.of(without_exceeded(self._stores, archive, each, topic)) for each in specs)
 
     def _batch_of(self, writes: list[Write], kept: EventTable) -> StoreBatch:
-        """Return the command for these requests, with the realms' limits applied."""
-        limits = self._stores.limits
-        writes, unretained = fit(
-            writes, kept, topics_max=limits.retained_topics_max, bytes_max=limits.retained_bytes_max
-        )
+        """Return the command for these requests, within the realms' limits and their reserves."""
+        writes, unretained = fit(writes, kept, self._stores.limits, may_use_reserve=lambda realm, event: True)
         for request in unretained:
             report_no_room(self._ports, request.realm, request.event.topic, request.event.publisher)
         if meets_large_events(writes, kept):

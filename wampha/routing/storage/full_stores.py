@@ -12,7 +12,8 @@ from wampha.names.uri import EXACT
 from wampha.routing.ports import Ports
 from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.runtime.work import Steps, Task
-from wampha.routing.storage.store_users import HISTORY, NEARLY_FULL, LargestUser, StoreId, StoreUsage, StoreUsageByUser
+from wampha.routing.storage.store_conditions import NEARLY_FULL
+from wampha.routing.storage.store_users import HISTORY, LargestUser, StoreId, StoreUsage, StoreUsageByUser
 
 _LOOK_S: Final = 2.0  # between two looks at the sizes of the changed stores
 _REALM_S: Final = 0.001  # that pause grows by this much for each realm

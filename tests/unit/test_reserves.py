@@ -1,0 +1,173 @@
+"""One user cannot take the last of a shared limit (protocol rules 620, 621)."""
+
+from __future__ import annotations
+
+import pytest
+from twisted.internet.address import IPv4Address
+
+from tests.support.jobs import World
+from tests.support.presence import ROLE
+from wampha.base.metrics import Counters
+from wampha.limits import KIB, Limits
+from wampha.messages.model import Error, Published, Registered, Subscribed
+from wampha.messages.payload import Payload
+from wampha.transport.connection_limits import FULL, ConnectionLimit, DescriptorReserve
+
+
+def world_with(*history, **limits):
+    realm = {"name": "app", "roles": [ROLE], "history": list(history)}
+    return World("a", "b", realm=realm, node={"limits": Limits(**limits)})
+
+
+def granted(world, peer, kind):
+    world.cluster.settle()
+    answers = peer.take()
+    assert {type(each) for each in answers} <= {kind, Error}
+    return sum(isinstance(each, kind) for each in answers)
+
+
+# ---- topics and procedures
+
+
+@pytest.mark.parametrize(
+    ("limit", "request_name", "answer"),
+    [("realm_topics_max", "subscribe", Subscribed), ("realm_procedures_max", "register", Registered)],
+)
+def test_small_users_get_rows_in_a_realm_that_one_user_has_filled(limit, request_name, answer):
+    world = world_with(**{limit: 250})
+
+    def ask(node, user, prefix, count):
+        peer = world.client(node, user)
+        for number in range(count):
+            getattr(peer, request_name)(f"{prefix}.{number}")
+        return granted(world, peer, answer)
+
+    assert ask("a", "carl", "leak", 300) == 250
+    assert ask("a", "carl", "tab", 1) == 0
+    assert ask("b", "ann", "ann", 10) == 2
+    assert sum(ask("a", f"user{number}", f"user{number}", 1) for number in range(30)) == 23
+
+
+# ---- retained events
+
+
+def retain(world, peer, prefix, count, text=""):
+    for number in range(count):
+        peer.publish(f"{prefix}.{number}", Payload.of([text]), retain=True, acknowledge=True)
+        if text:
+            world.cluster.settle()  # or else the node pauses this publisher
+    return granted(world, peer, Published)
+
+
+def test_small_users_retain_events_after_one_user_has_taken_all_topics():
+    world = world_with(retained_topics_max=200)
+    carl = world.client("a", "carl")
+    assert retain(world, carl, "leak", 250) == 200
+    assert retain(world, world.client("a", "carl"), "tab", 1) == 0
+    assert retain(world, world.client("b", "ann"), "ann", 10) == 2
+    assert retain(world, carl, "leak", 5, "new") == 5
+    assert sum(retain(world, world.client("a", f"u{number}"), f"u{number}", 1) for number in range(25)) == 18
+    assert {len(world[name].ledger.tables.kept.of("app").retained) for name in "ab"} == {220}
+
+
+def test_small_users_retain_events_after_one_user_has_taken_all_bytes():
+    world = world_with(retained_bytes_max=256 * KIB)
+    carl = world.client("a", "carl")
+    retain(world, carl, "leak", 30, "x" * 10_000)
+    assert 0 < retain(world, carl, "rest", 100) < 100
+    ann = world.client("b", "ann")
+    assert retain(world, ann, "large", 1, "x" * 3000) == 0
+    assert retain(world, ann, "ann", 10, "x" * 500) == 3
+
+
+def test_a_used_reserve_is_no_sign_of_a_lowered_limit():
+    world = world_with(retained_topics_max=100)
+    retain(world, world.client("a", "carl"), "leak", 100)
+    assert retain(world, world.client("a", "ann"), "ann", 1) == 1
+    world.run(15, step_s=0.5)
+    assert "store_over_limit" not in {each.kind for each in world["a"].counters.problems.current()}
+
+
+# ---- histories
+
+
+def counts_after(history, *bursts):
+    world = world_with(history)
+    peer = world.client("a")
+    for topic, count in bursts:
+        for number in range(count):
+            peer.publish(topic, Payload.of([number]), acknowledge=True)
+        assert granted(world, peer, Published) == count
+    world.run(3, step_s=0.5)
+    assert not [kind for name in "ab" for kind, _ in world[name].audit if kind == "deleted_by_setting"]
+    (kept,) = world["b"].ledger.tables.kept.of("app").histories.values()
+    return {topic: kept.count_of(topic) for topic in kept.topics}
+
+
+@pytest.mark.parametrize("more", [{}, {"ordered": True}, {"topic_limit": 100}, {"topic_limit": 5000}])
+def test_a_busy_topic_leaves_the_others_a_tenth(more):
+    history = {"uri": "room.*", "limit": 100, **more}
+    bursts = [("room.old", 30), ("room.quiet", 4), ("room.busy", 300), ("room.new", 2), ("room.busy", 300)]
+    assert counts_after(history, *bursts) == {"room.old": 4, "room.quiet": 4, "room.new": 2, "room.busy": 100}
+
+
+@pytest.mark.parametrize("uri", ["room.*", "room.busy"])
+def test_a_sole_topic_keeps_exactly_the_limit(uri):
+    assert counts_after({"uri": uri, "limit": 100}, ("room.busy", 300)) == {"room.busy": 100}
+
+
+def test_a_lower_topic_limit_needs_no_reserve():
+    history = {"uri": "room.*", "limit": 100, "topic_limit": 99}
+    assert counts_after(history, ("room.a", 99), ("room.b", 300)) == {"room.a": 1, "room.b": 99}
+
+
+# ---- connections
+
+
+def address(number):
+    return IPv4Address("TCP", f"10.0.0.{number}", 1000)
+
+
+def connect(limit, number, count, connections=None):
+    accepted = 0
+    for _ in range(count):
+        if limit.enter(address(number)) is None:
+            accepted += 1
+            if connections is not None:
+                connections.append(number)
+        else:
+            limit.leave(address(number), refused=True)
+    return accepted
+
+
+def test_other_addresses_connect_after_one_has_taken_all_connections():
+    limit = ConnectionLimit(limits=Limits(connections_max=200), counters=Counters())
+    assert connect(limit, 1, 250) == 200
+    assert limit.is_full
+    assert connect(limit, 2, 10) == 2
+    assert sum(connect(limit, number, 1) for number in range(3, 50)) == 18
+
+
+def test_a_trusted_proxy_s_clients_count_under_their_own_addresses():
+    limit = ConnectionLimit(limits=Limits(connections_max=200), counters=Counters())
+
+    def through_proxy(number):
+        assert limit.enter(address(99), proxy=True) is None
+        refusal = limit.hand_over(address(99), address(number))
+        if refusal:
+            limit.leave(address(99), refused=False)
+        return refusal
+
+    assert [through_proxy(1) for _ in range(201)] == [None] * 200 + [FULL]
+    assert through_proxy(2) is None
+
+
+@pytest.mark.parametrize(("descriptors", "large", "small"), [(348, 200, 20), (198, 99, 0)])
+def test_one_address_leaves_some_file_descriptors_to_the_others(descriptors, large, small):
+    counters, connections = Counters(), []
+    limit = ConnectionLimit(limits=Limits(), counters=counters)
+    limit.descriptors = reserve = DescriptorReserve(descriptors=descriptors, limits=Limits(), counters=counters)
+    reserve.share(connections)
+    assert connect(limit, 1, 250, connections) == large
+    assert reserve.is_full_for_large and counters["connections_refused_full"] == 250 - large
+    assert sum(connect(limit, number, 1, connections) for number in range(2, 50) if reserve.has_place()) == small

@@ -8,6 +8,9 @@ from typing import Final
 # A client's unread RESULTs have room of their own: this many times `client_queue_bytes_max`. The router pauses their
 # sources when the first is full. The others are a reserve for the results that are on their way (protocol rule 249).
 RESULT_QUEUES: Final = 3
+# With the policy `disconnect`, a client's unread events have a reserve of this many times `client_queue_bytes_max`. It
+# takes a burst, and the events that are on their way when their publisher is paused (protocol rule 607).
+EVENT_RESERVE_QUEUES: Final = 5
 
 
 class SlowPolicy(enum.Enum):

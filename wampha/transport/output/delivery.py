@@ -13,9 +13,9 @@ from wampha.messages.relayed import Relayed
 from wampha.state.commands import Incarnation
 from wampha.system.logger import Logger
 from wampha.transport.backpressure import Backpressure, Reactor
-from wampha.transport.output.frames import FrameGroup
+from wampha.transport.output.frames import Frame, FrameGroup
 from wampha.transport.output.outbox import ClientOutbox
-from wampha.transport.output.slow_clients import RequiredFrame
+from wampha.transport.output.slow_clients import as_required
 from wampha.transport.output.write_batching import Flushable, WriteBatcher
 
 if TYPE_CHECKING:
@@ -86,11 +86,11 @@ class Delivery:
         """Queue the event for each receiver, framed once per wire format. Skip and log those it can't be sent to."""
         if len(receivers) > _MANY:
             self.write_batcher.reached(len(receivers))
-        frames: dict[FrameGroup | None, bytes] = {None: b""}
+        frames: dict[FrameGroup | None, Frame] = {None: b""}
         mark = self.write_batcher.mark
         skipped: list[Receiver] = []
         group: FrameGroup | None = None
-        frame: bytes | None = None
+        frame: Frame | None = None
         for session in receivers:
             client: ClientOutbox = session.client  # type: ignore[assignment]  # a cast would cost a call per receiver
             if client.group is not group:  # most receivers have the same wire format as the previous one
@@ -133,11 +133,11 @@ class Delivery:
             self._counters.add("events_undeliverable", len(skipped))
             report_undelivered(self._counters, skipped, event, self._problem)
 
-    def _frame(self, group: FrameGroup, event: Any) -> bytes:
+    def _frame(self, group: FrameGroup, event: Any) -> Frame:
         """Return the event's frame for clients of one wire format, or b"" if it is too large or not serializable."""
         try:
             frame = group.frame(event)
-            return RequiredFrame(frame) if event.details and event.is_ordered and type(frame) is bytes else frame
+            return as_required(frame) if event.details and event.is_ordered else frame
         except WamphaError as error:
             self._problem = error.without_frames()
         except Exception as error:  # a failure in one format must not affect the others

@@ -10,6 +10,8 @@ import attrs
 
 from wampha.errors import WamphaError
 
+LARGE: Final = 64 * 1024  # a longer frame is written in pieces; writing this much costs as much as one more client
+
 _FIN: Final = 0x80
 WEBSOCKET_TEXT: Final = 0x81  # FIN and opcode 1 (RFC 6455, section 5.2)
 WEBSOCKET_BINARY: Final = 0x82
@@ -63,6 +65,32 @@ class Serializer(Protocol):
 
 class TooLarge(WamphaError):
     """The message is larger than the client said it would accept."""
+
+
+class LongFrame:
+    """Output above 64 KiB that several clients may share.
+
+    It is no `bytes`, so joining it with other frames raises TypeError. A join would copy it for each client, and a
+    check of each frame's size would slow down the short ones.
+    """
+
+    __slots__ = ("data",)
+
+    def __init__(self, data: bytes) -> None:
+        self.data = data
+
+    def __len__(self) -> int:
+        return len(self.data)
+
+    def __bytes__(self) -> bytes:
+        return self.data
+
+
+Frame = bytes | LongFrame
+
+
+def shareable(data: bytes) -> Frame:
+    return LongFrame(data) if len(data) > LARGE else data
 
 
 def websocket_frame(first: int, body: bytes | memoryview, longest: int = _FRAGMENT) -> bytes:
@@ -177,13 +205,19 @@ class FrameGroup:
     serializer: Serializer
     _framing: Callable[[bytes], bytes]
     bytes_max: int
+    _short_bytes_max: int = attrs.field(init=False)
 
-    def frame(self, message: Any) -> bytes:
+    def __attrs_post_init__(self) -> None:
+        self._short_bytes_max = min(self.bytes_max, LARGE)
+
+    def frame(self, message: Any) -> Frame:
         """Serialize and frame a message. Raises TooLarge, or WamphaError if the serializer cannot represent it."""
         body = self.serializer.encode(message)
+        if len(body) <= self._short_bytes_max:
+            return self._framing(body)
         if len(body) > self.bytes_max:
             raise TooLarge(f"the message has {len(body)} bytes, this client accepts at most {self.bytes_max}")
-        return self._framing(body)
+        return shareable(self._framing(body))
 
 
 class FrameGroups:

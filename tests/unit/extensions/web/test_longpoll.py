@@ -251,7 +251,7 @@ def test_the_slow_client_policy_applies_to_a_client_that_does_not_poll() -> None
         website.bench.router.slow_clients = policy
         client = Client(website)
         outbox = client.conversation.client
-        for _ in range(200):
+        for _ in range(600):
             outbox.send_frames([outbox.group.frame(message)] if outbox.group else [])
             website.bench.turn()
         website.bench.turn()

@@ -170,19 +170,19 @@ def test_only_the_slow_client_is_disconnected_when_its_queue_overflows() -> None
     bench = Bench(client_queue_bytes_max=64 * KIB)
     slow, quick = bench.open_rawsocket(), bench.open_rawsocket()
     slow.full()
-    for publication in range(100):
+    for publication in range(400):
         bench.delivery.deliver(subscribers(bench), event(b" " * KIB, publication))
         bench.delivery.flush()
     bench.clock.advance(0)  # not in the middle of the delivery to many
     assert slow.aborted and not quick.aborted
     assert slow.writes == []
-    assert len(messages(quick)) == 100
+    assert len(messages(quick)) == 400
     assert bench.counted["clients_cut_slow"] == 1
     slow.lose()
     ending = bench.router.conversations[0].ending
     assert ending is not None and ending.cause is EndReason.CUT
     found = re.fullmatch(r"it does not read, and (\d+) bytes are queued for it", ending.message or "")
-    assert found and 64 * KIB < int(found[1]) < 66 * KIB
+    assert found and 6 * 64 * KIB < int(found[1]) < 6 * 64 * KIB + 2 * KIB
 
 
 def test_a_slow_client_gets_everything_in_order_once_it_reads_again() -> None:

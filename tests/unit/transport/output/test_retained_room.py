@@ -33,7 +33,7 @@ def test_repeated_subscriptions_disconnect_a_client_that_does_not_read():
     bench = Bench(client_queue_bytes_max=64 * KIB)
     subscriber = bench.open_rawsocket()
     subscriber.full()
-    send_retained(bench, 6, 64 * KIB)
+    send_retained(bench, 16, 64 * KIB)
     bench.clock.advance(0)
     assert subscriber.aborted
 
@@ -45,7 +45,7 @@ def test_the_room_ends_when_the_client_has_caught_up():
     send_retained(bench, 20, 1024 * KIB)
     subscriber.drained()
     subscriber.full()
-    for _ in range(4):
+    for _ in range(14):
         bench.delivery.deliver(subscribers(bench), event(LARGE))
     bench.clock.advance(0)
     assert subscriber.aborted

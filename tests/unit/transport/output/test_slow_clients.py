@@ -19,6 +19,7 @@ from wampha.routing.rules.slow_policy import ON_EVENTS_DROPPED, ON_SLOW, SlowPol
 from wampha.transport.output.outbox import ClientOutbox
 
 MIB = 1024 * KIB
+ROOM = 6 * 64 * KIB  # for events under the policy `disconnect`, with a limit of 64 KiB
 DROPPING = [SlowPolicy.DROP_NEWEST, SlowPolicy.DROP_OLDEST]
 
 
@@ -138,11 +139,12 @@ def test_events_of_a_session_that_can_be_resumed_count_as_well(policy: SlowPolic
     frame = client.group.frame(event(b" " * KIB))
     transport.full()
     most = 0
-    for _ in range(100):
+    for _ in range(200):
         client.send_frames([frame, frame])
         most = max(most, bench.slow.total_bytes)
     bench.clock.advance(0)
-    assert 60 * KIB < most < 68 * KIB
+    room = ROOM if policy is SlowPolicy.DISCONNECT else 64 * KIB
+    assert room - 4 * KIB < most < room + 4 * KIB
     assert transport.aborted == (policy is SlowPolicy.DISCONNECT)
     if not transport.aborted:
         transport.drained()
@@ -199,7 +201,7 @@ def test_a_smaller_event_that_still_fits_is_queued_in_order() -> None:
 def test_without_dropping_only_one_event_may_exceed_the_limit() -> None:
     bench = open_bench(SlowPolicy.DISCONNECT, client_queue_bytes_max=64 * KIB)
     transports = crowd(bench, 2)
-    publish(bench, 1, bytes_each=80 * KIB)
+    publish(bench, 1, bytes_each=ROOM)
     bench.clock.advance(0)
     transports[0].drained()
     assert heard(transports[0]) == [1]
@@ -212,7 +214,7 @@ def test_without_dropping_only_one_event_may_exceed_the_limit() -> None:
 def test_many_overflowing_clients_are_freed_at_once_and_closed_over_several_iterations() -> None:
     bench = open_bench(SlowPolicy.DISCONNECT, client_queue_bytes_max=64 * KIB)
     transports = crowd(bench, 250)
-    publish(bench, 1, 2, bytes_each=80 * KIB)
+    publish(bench, 1, 2, bytes_each=ROOM)
     assert (bench.counted["clients_cut_slow"], bench.slow.total_bytes) == (250, 0)
     ended = [0]
     while ended[-1] < 250:
@@ -335,12 +337,12 @@ def test_drops_before_and_after_catching_up_share_one_report() -> None:
 def test_a_slow_disconnect_is_reported_with_its_limit() -> None:
     bench = open_bench(SlowPolicy.DISCONNECT, client_queue_bytes_max=64 * KIB)
     bench.open_rawsocket().full()
-    publish(bench, *range(100))
+    publish(bench, *range(400))
     bench.clock.advance(0)
     ((topic, what),) = bench.router.conversations[0].told
     assert topic == ON_SLOW
     assert what["limit"] == "client_queue_bytes_max"
-    assert 64 * KIB < what["waiting"] < 66 * KIB
+    assert ROOM < what["waiting"] < ROOM + 2 * KIB
 
 
 @pytest.mark.limit("_REPORTS_MAX")  # the other reports of dropped events follow in later iterations
@@ -360,7 +362,7 @@ def test_many_drop_reports_are_spread_over_several_iterations() -> None:
 
 
 @pytest.mark.parametrize("policy", DROPPING)
-def test_freed_transport_space_is_used_before_dropping_an_event(policy: SlowPolicy) -> None:
+def test_the_transports_buffer_counts_toward_the_limit(policy: SlowPolicy) -> None:
     ours, theirs = socket.socketpair()
     with ours, theirs:
         bench = open_bench(policy, client_queue_bytes_max=MIB)
@@ -369,14 +371,11 @@ def test_freed_transport_space_is_used_before_dropping_an_event(policy: SlowPoli
         outbox = ClientOutbox(
             connection=connection, transport=transport, write_batcher=bench.delivery.write_batcher, slow=bench.slow
         )
-        transport.dataBuffer = b"x" * MIB
+        transport.dataBuffer = b"x" * (128 * KIB)
         outbox.pauseProducing()
-        outbox.queue.append(b"e" * KIB)
-        assert waiting_bytes(outbox) == MIB
-        transport.offset = 512 * KIB
         for _ in range(1000):
             outbox.queue.append(b"e" * KIB)
-        assert 1020 * KIB > waiting_bytes(outbox) > 980 * KIB
+        assert 980 * KIB > waiting_bytes(outbox) > 960 * KIB
         assert bench.slow.total_bytes <= MIB + KIB
         outbox.drop()
         assert bench.slow.total_bytes == 0
@@ -390,6 +389,7 @@ class SocketTransport(unix.Server):
 
     def __init__(self, connection: socket.socket) -> None:
         self.socket = connection
+        self.connected = True
         self.dataBuffer = b""
         self.offset = 0
         self._tempDataLen = 0

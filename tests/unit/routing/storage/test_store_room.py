@@ -141,7 +141,14 @@ def test_limits_above_the_memory_get_a_note(monkeypatch, workers, notes):
     monkeypatch.setattr(store_size, "all_memory_limits", lambda: [Memory(1024 * MIB, 0)])
     realm = {"name": "realm1", "history": [{"uri": "log", "bytes_max": 400 * MIB}]}
     settings = Settings.model_validate({"node": {"workers": workers}, "realms": [realm], "listeners": []})
-    assert ["about 2616 MiB" in each.message for each in store_size.store_notes(settings)] == [True] * notes
+    assert ["about 2040 MiB" in each.message for each in store_size.store_notes(settings)] == [True] * notes
+
+
+@pytest.mark.parametrize(("limits", "estimate"), [({}, 0), ({"retained_bytes_max": 200 * MIB}, 3000 * MIB)])
+def test_retained_events_count_only_if_their_limit_was_changed(limits, estimate):
+    realms = [{"name": f"realm{number}"} for number in range(10)]
+    settings = Settings.model_validate({"realms": realms, "limits": limits, "listeners": []})
+    assert store_size.store_memory(settings) == estimate
 
 
 def test_automatic_workers_leave_room_for_their_stores(tmp_path, monkeypatch):
@@ -156,7 +163,7 @@ def test_the_note_counts_a_template_and_explains_fewer_automatic_workers(monkeyp
     templates = [{"name": "tenants.*", "history": [{"uri": "log", "bytes_max": 400 * MIB}]}]
     data = {"node": {"workers": "auto"}, "realms": [{"name": "realm1"}], "realm_templates": templates, "listeners": []}
     (note,) = store_size.store_notes(Settings.model_validate(data))
-    assert "about 4256 MiB" in note.message and "`auto` starts only 1" in note.message
+    assert "about 2720 MiB" in note.message and "`auto` starts only 1" in note.message
 
 
 def test_a_reading_of_the_memory_does_not_outlast_the_store():

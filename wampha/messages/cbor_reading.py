@@ -11,13 +11,15 @@ from typing import Any, Final
 
 import cbor2
 
+from wampha.base.gc_pause import uncollected
 from wampha.messages import model
 from wampha.messages.cbor_items import ONE_BYTE_FOLLOWS, TEXT, UNSIGNED, WIDTHS, argument, skip
+from wampha.messages.element_limits import ElementLimits
 from wampha.messages.loading import FAST_CBOR_RULES, load_item
 from wampha.messages.options import EMPTY_LIST, SEALED, OptionsReader, is_transparent
 from wampha.messages.payload import NOTHING, Payload
-from wampha.messages.reading import INVOCATION, ElementLimitExceeded, Unreadable
-from wampha.messages.validation import ID_MAX, exceeds, is_absent, is_map
+from wampha.messages.reading import INVOCATION, Unreadable
+from wampha.messages.validation import ID_MAX, is_absent, is_map
 from wampha.messages.values import CBOR
 
 _EMPTY_MAP: Final = 0xA0
@@ -32,9 +34,10 @@ _SENTINEL_VALUE: Final = 1.1
 class CborReader:
     """The fast CBOR reader. It decodes each payload once, only to check that receivers can decode it."""
 
-    def __init__(self, options: Mapping[str, OptionsReader], depth_max: int, elements_max: int) -> None:
+    def __init__(self, options: Mapping[str, OptionsReader], depth_max: int, limits: ElementLimits) -> None:
         self._options: Final = options
-        self._elements_max: Final = elements_max
+        self._limits: Final = limits
+        self._short: Final = limits.short_bytes
         self._depth_max: Final = depth_max
         # message type -> (number of header elements, the method that reads on after the request id)
         self._rest: Final[Mapping[int, tuple[int, Callable[[bytes, int, int, int], Any]]]] = {
@@ -49,10 +52,12 @@ class CborReader:
             70: (3, self._yield),
         }
 
-    def read(self, data: bytes) -> model.Received:
+    def read(self, data: bytes, is_checked: bool = False) -> model.Received:
         """Parse one message. Raises ProtocolViolation; any other exception means that the fallback reader is needed."""
-        if len(data) > self._elements_max and exceeds(CBOR, data, self._elements_max):
-            raise ElementLimitExceeded
+        if len(data) > self._short and not is_checked:
+            self._limits.check(CBOR, data)
+            with uncollected():  # the decoded values have no cycles, and are freed at once
+                return self.read(data, is_checked=True)
         code, at = (data[1], 2) if data[1] != ONE_BYTE_FOLLOWS else (data[2], 3)
         elements, rest = self._rest[code]
         if code == _ERROR:

@@ -14,6 +14,7 @@ from wampha.messages import session_messages, validation
 from wampha.messages.bare_requests import bare_request
 from wampha.messages.cbor_items import BREAK, SELF_DESCRIBED
 from wampha.messages.cbor_reading import CborReader
+from wampha.messages.element_limits import ElementLimits
 from wampha.messages.fallback_payloads import MalformedPayload, PayloadTooDeep, payload_of
 from wampha.messages.loading import TooManySpecialValues, load_untrusted, portable, reason_of
 from wampha.messages.model import Call, InvalidPayload, Publish
@@ -61,35 +62,15 @@ class FallbackReader:
         self._transcoder: Final = transcoder
         self._limits: Final = limits
         self._depth_max: Final = limits.nesting_depth_max
-        self._elements_max: Final = limits.message_elements_max
-        self._header_elements_max: Final = min(
-            self._elements_max, limits.message_special_values_max or self._elements_max
-        )
+        self._header_elements_max: Final = ElementLimits(limits).short_bytes
         self._options_bytes_max: Final = limits.options_bytes_max
         self._opening_bytes_max: Final = opening_bytes_max(limits)
 
-    def refuse_elements(self, data: bytes) -> Any:
+    def refuse_elements(self, data: bytes, reason: str) -> InvalidPayload:
         """Return `InvalidPayload` if the payload has too many elements, so that only the request fails.
 
         Raise TooManyElements if the header alone has too many, or no payload can be split off.
         """
-        return self._refuse_size(data, f"the message has more than {self._elements_max} lists, maps, keys and scalars")
-
-    def read_with_tag_limit(self, data: bytes) -> Any:
-        """Call the fast reader, unless the message has too many CBOR tags or MessagePack extensions.
-
-        In that case, return `InvalidPayload` or raise TooManyElements, like `refuse_elements`.
-        """
-        tags_max = self._limits.message_special_values_max
-        if len(data) <= tags_max or not validation.tags_exceed(self._family, data, tags_max):
-            return self._fast.read(data)
-        return self._refuse_size(
-            data,
-            f"the message has more than {tags_max} dates, decimals and other tagged values "
-            "(limits.message_special_values_max); send them as strings or numbers",
-        )
-
-    def _refuse_size(self, data: bytes, reason: str) -> InvalidPayload:
         parts = self._split(data.removeprefix(SELF_DESCRIBED) if self._family is CBOR else data)
         if parts is None or validation.exceeds(self._family, parts.header, self._header_elements_max):
             raise TooManyElements(reason)

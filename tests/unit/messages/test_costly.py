@@ -14,6 +14,7 @@ import pytest
 
 from tests.support.wire import FAMILIES, Wire
 from wampha.errors import ProtocolViolation
+from wampha.limits import Limits
 from wampha.messages.payload import Family
 
 LONG = 2**4096
@@ -39,20 +40,21 @@ def holding(family: Family, message: list[Any], item: bytes) -> bytes:
 def test_keys_of_the_same_hash_are_refused_and_no_dict_is_built_of_them(family: Family) -> None:
     keys = islice(product([factor * PRIME for factor in range(8)], repeat=6), MANY)
     colliding = map_of(family, keys)
+    wire = Wire(limits=Limits(message_special_values_max=0))  # the default refuses so many keys earlier
     sentence = "a map or set has more than 100 keys of the same hash"
     for message in (
         [16, 1, {}, "a.topic", ["here"]],
         [16, 1, {}, "a.topic", [], {"k": "here"}],
         [70, 1, {}, [["here"]]],
     ):
-        assert sentence in Wire().refusal(family, holding(family, message, colliding))
+        assert sentence in wire.refusal(family, holding(family, message, colliding))
     for message in (
         [1, "realm1", {"roles": {"caller": {}}, "authextra": "here"}],
         [5, "signature", "here"],
         [16, 1, {"_x": "here"}, "a.topic"],
     ):
         with pytest.raises(ProtocolViolation, match=sentence):
-            Wire()[family].parse(holding(family, message, colliding))
+            wire[family].parse(holding(family, message, colliding))
 
 
 @pytest.mark.slow

@@ -97,7 +97,7 @@ def test_millions_of_empty_maps_are_refused_and_counted_before_they_take_memory(
     wire = Wire()
     data = PUBLISH_HEAD[family] + EMPTY_MAPS[family]
     tracemalloc.start()
-    assert "more than 1000000 lists, maps, keys and scalars" in wire.refusal(family, data)
+    assert "send the data as one binary value" in wire.refusal(family, data)
     _, peak = tracemalloc.get_traced_memory()
     tracemalloc.stop()
     assert peak < 3 * len(data)

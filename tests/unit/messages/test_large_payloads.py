@@ -5,7 +5,10 @@ from __future__ import annotations
 import cProfile
 import json
 import pstats
+from datetime import UTC, datetime
 from decimal import Decimal
+from functools import partial
+from ipaddress import IPv4Address
 from itertools import product
 
 import cbor2
@@ -14,10 +17,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.support.wire import FAMILIES, Wire
+from tests.support.wire import ENCODE, FAMILIES, Wire
 from wampha.errors import PayloadSizeExceeded
 from wampha.limits import Limits
-from wampha.messages.loading import replace_lone_surrogates
+from wampha.messages.element_limits import CONTAINERS_MAX
+from wampha.messages.loading import load, replace_lone_surrogates
 from wampha.messages.model import Call, Result
 from wampha.messages.payload import Payload
 from wampha.messages.values import CBOR, JSON, MSGPACK, dump, dump_large
@@ -72,8 +76,11 @@ def test_exactly_the_lone_surrogates_are_replaced():
         (CBOR, Decimal(1), 100),
         (MSGPACK, msgpack.Timestamp(1), 100),
         (MSGPACK, msgpack.ExtType(1, b"abc"), 100),
-        (CBOR, {1: 2}, 32),
-        (MSGPACK, {1: 2}, 32),
+        (CBOR, IPv4Address(1), 10),
+        (CBOR, {1: 2}, 50),
+        (CBOR, {(1, 2): 3}, 25),
+        (MSGPACK, {1: 2}, 50),
+        (MSGPACK, {(1, 2): 3}, 25),
     ],
 )
 def test_too_many_special_values_fail_only_their_request(family, value, allowed):
@@ -84,6 +91,81 @@ def test_too_many_special_values_fail_only_their_request(family, value, allowed)
     assert refusal.message.request == 7
     assert type(refusal.error) is PayloadSizeExceeded
     assert "limits.message_special_values_max" in str(refusal.error)
+    assert "strings" in str(refusal.error)
+
+
+def calls_to_convert(family, args):
+    """Return the number of function calls for parsing a CALL and converting it to JSON, and that JSON's values."""
+    wire = Wire()
+    data = ENCODE[family]([48, 7, {}, "a", args])
+    with cProfile.Profile() as profile:
+        written = wire[family].parse(data).payload.data_in(JSON)
+    return pstats.Stats(profile).total_calls, json.loads(written)
+
+
+@pytest.mark.parametrize("family", [MSGPACK, CBOR])
+def test_integer_keys_and_their_values_cause_no_call_each(family):
+    series = {1_700_000_000 + second: [second / 7, "ok"] for second in range(20_000)}
+    calls_to_convert(family, [{1: 2}])  # it compiles a pattern
+    calls, received = calls_to_convert(family, [series])
+    assert received == json.loads(json.dumps([series]))
+    assert calls < 1000
+
+
+@pytest.mark.parametrize("canonical", [False, True])
+def test_the_content_of_a_value_beside_an_integer_key_never_passes_as_a_map(canonical):
+    numbers = [0xA1, -0xA2, 0xA1A1, 0xA1A1A1A1, 0xA1A1A1A1A1A1A1A1, 0.010986328125, -0.010986328125, None]
+    values = [*numbers, *(b"\xa1" * length for length in range(300)), *("\xa1" * length for length in range(150))]
+    data = cbor2.dumps([[value, {1: value}] for value in values], canonical=canonical)
+    assert load(CBOR, data) == [[value, {"1": value}] for value in values]
+
+
+@pytest.mark.parametrize("family", [MSGPACK, CBOR])
+def test_one_integer_key_does_not_make_the_other_elements_special(family):
+    assert type(LIMITED.parse(family, [48, 7, {}, "a", [{1: list(range(1000))}]])) is Call
+
+
+@pytest.mark.parametrize("family", [MSGPACK, CBOR])
+@pytest.mark.parametrize("special", [{1: 2}, datetime(2026, 1, 1, tzinfo=UTC)], ids=["key", "date"])
+def test_the_work_before_a_refusal_does_not_grow_with_the_message(family, special):
+    dumps = cbor2.dumps if family is CBOR else partial(msgpack.packb, datetime=True)
+    calls = []
+    for count in (1000, 1000, 10_000):  # the first one compiles a pattern
+        data = dumps([48, 7, {}, "a", [special] * count])
+        with cProfile.Profile() as profile:
+            assert type(LIMITED[family].parse(data).error) is PayloadSizeExceeded
+        calls.append(pstats.Stats(profile).total_calls)
+    assert calls[2] == calls[1]
+
+
+@pytest.mark.parametrize("family", [MSGPACK, CBOR])
+def test_the_default_limit_refuses_many_small_maps_with_integer_keys(family):
+    refusal = Wire().parse(family, [48, 7, {}, "a", [{1: 2}] * 50_001])
+    assert "send the keys and the values as two lists" in str(refusal.error)
+
+
+def test_the_default_limits_accept_a_table_of_1200_by_1200():
+    row = b"[%b]" % b",".join([b"123"] * 1200)
+    assert type(Wire()[JSON].parse(b'[48,7,{},"a",[%b]]' % b",".join([row] * 1200))) is Call
+
+
+@pytest.mark.limit("CONTAINERS_MAX")
+@pytest.mark.parametrize("family", FAMILIES)
+def test_lists_and_maps_have_a_lower_limit_than_numbers(family, monkeypatch):
+    assert Limits().message_elements_max == 3 * CONTAINERS_MAX
+    monkeypatch.setattr("wampha.messages.element_limits.CONTAINERS_MAX", 500)
+    for elements_max, containers_max in ((1200, 500), (3000, 1000)):
+        wire = Wire(limits=Limits(message_elements_max=elements_max))
+        lists = [[]] * (containers_max - 3)
+        assert type(wire.parse(family, [48, 7, {}, "a", lists])) is Call
+        refusal = wire.parse(family, [48, 7, {}, "a", [*lists, {}]])
+        assert f"more than {containers_max} lists and maps" in str(refusal.error)
+
+
+@given(st.sampled_from([4, 30]), st.integers(-1100, 1100), st.integers().filter(bool))
+def test_decimals_and_fractions_have_the_value_that_cbor2_gives(tag, first, second):
+    data = cbor2.dumps(cbor2.CBORTag(tag, [first, second]))
+    assert repr(load(CBOR, data)) == repr(cbor2.loads(data))
 
 
 @pytest.mark.parametrize("family", [MSGPACK, CBOR])

@@ -1,0 +1,77 @@
+"""Refuse a long message before it is decoded, if its elements would take too much time or memory.
+
+The cost of a message follows its elements, and not its size. A list or map takes about three times as long as a number,
+and a tag about twenty times. So each of these has its own limit. `loading.py` counts the non-string map keys.
+"""
+
+from __future__ import annotations
+
+import sys
+from typing import Final
+
+from wampha.limits import Limits
+from wampha.messages.validation import HEADS, Counts, count_of, exceeds, structure_exceeds
+from wampha.messages.values import Family
+
+CONTAINERS_MAX: Final = 1_000_000  # lists and maps; a third of `message_elements_max`, if that is more
+_FEW_ELEMENTS: Final = 100  # counting so many is faster than one pass over a long binary value
+_SEND_LESS: Final = "split it into several messages, or send the data as one binary value"
+
+
+class ElementLimitExceeded(ValueError):
+    """The message has too many elements of some kind. Nothing else about it has been checked."""
+
+
+class ElementLimits:
+    """The limits on the elements of one message. Each check raises ElementLimitExceeded, which says what to send."""
+
+    def __init__(self, limits: Limits) -> None:
+        elements_max = limits.message_elements_max
+        self._max: Final = Counts(
+            elements=elements_max,
+            containers=max(CONTAINERS_MAX, elements_max // 3),
+            tags=limits.message_special_values_max or sys.maxsize,
+        )
+        # A message up to this size needs no check. An IP address counts as ten tags, and has at least five bytes.
+        self.short_bytes: Final = min(elements_max, self._max.containers, self._max.tags // 2)
+
+    def check_json(self, structure: bytes) -> None:
+        """Check a JSON text whose strings were removed."""
+        if structure_exceeds(structure, self._max.elements):
+            raise self._too_many_elements()
+        may_exceed = len(structure) > self._max.containers
+        if may_exceed and count_of(b"[", structure) + count_of(b"{", structure) > self._max.containers:
+            raise self._too_many_containers()
+
+    def check(self, family: Family, data: bytes) -> None:
+        """Check a message in MessagePack or CBOR."""
+        if self._is_surely_within(family, data):
+            return
+        counts = HEADS[family].count(data, self._max)
+        if counts.elements > self._max.elements:
+            raise self._too_many_elements()
+        if counts.containers > self._max.containers:
+            raise self._too_many_containers()
+        if counts.tags > self._max.tags:
+            raise ElementLimitExceeded(
+                f"the message has more than {self._max.tags} dates, decimals and other tagged values "
+                "(limits.message_special_values_max); send them as strings or numbers"
+            )
+
+    def _is_surely_within(self, family: Family, data: bytes) -> bool:
+        """Return True if a search for bytes can replace counting many elements, which takes as long as decoding."""
+        if len(data) > min(self._max.elements, self._max.containers) or not exceeds(family, data, _FEW_ELEMENTS):
+            return False
+        return HEADS[family].tags_at_most(data) <= self._max.tags
+
+    def _too_many_elements(self) -> ElementLimitExceeded:
+        return ElementLimitExceeded(
+            f"the message has more than {self._max.elements} lists, maps, keys and scalars "
+            f"(limits.message_elements_max); {_SEND_LESS}"
+        )
+
+    def _too_many_containers(self) -> ElementLimitExceeded:
+        return ElementLimitExceeded(
+            f"the message has more than {self._max.containers} lists and maps "
+            f"(a third of limits.message_elements_max); use fewer and longer lists, {_SEND_LESS}"
+        )

@@ -19,9 +19,10 @@ def world_with(*history, **limits):
     return World("a", "b", realm=realm, node={"limits": Limits(**limits)})
 
 
-def granted(world, peer, kind):
-    world.cluster.settle()
+def granted(world, peer, kind, count):
+    world.run(0.1)
     answers = peer.take()
+    assert len(answers) == count
     assert {type(each) for each in answers} <= {kind, Error}
     return sum(isinstance(each, kind) for each in answers)
 
@@ -40,7 +41,7 @@ def test_small_users_get_rows_in_a_realm_that_one_user_has_filled(limit, request
         peer = world.client(node, user)
         for number in range(count):
             getattr(peer, request_name)(f"{prefix}.{number}")
-        return granted(world, peer, answer)
+        return granted(world, peer, answer, count)
 
     assert ask("a", "carl", "leak", 300) == 250
     assert ask("a", "carl", "tab", 1) == 0
@@ -56,7 +57,7 @@ def retain(world, peer, prefix, count, text=""):
         peer.publish(f"{prefix}.{number}", Payload.of([text]), retain=True, acknowledge=True)
         if text:
             world.cluster.settle()  # or else the node pauses this publisher
-    return granted(world, peer, Published)
+    return granted(world, peer, Published, count)
 
 
 def test_small_users_retain_events_after_one_user_has_taken_all_topics():
@@ -97,7 +98,7 @@ def counts_after(history, *bursts):
     for topic, count in bursts:
         for number in range(count):
             peer.publish(topic, Payload.of([number]), acknowledge=True)
-        assert granted(world, peer, Published) == count
+        assert granted(world, peer, Published, count) == count
     world.run(3, step_s=0.5)
     assert not [kind for name in "ab" for kind, _ in world[name].audit if kind == "deleted_by_setting"]
     (kept,) = world["b"].ledger.tables.kept.of("app").histories.values()

@@ -196,8 +196,7 @@ class PrivateFilter:
         `served` lists the requested path and then its parents, up to the served directory. If the served directory is
         itself `data_dir` or `run_dir`, only the names that the node creates there count, such as `journal`.
         """
-        has_state_name = _STATE.fullmatch(comparable_name(served[-2].name))
-        candidates = served if has_state_name else served[:-1]
+        candidates = served if is_state_name(served[-2].name) else served[:-1]
         return bool(self._directories & _identities(candidates))
 
     def _has_private_name(self, path: Path) -> bool:
@@ -215,6 +214,11 @@ class PrivateFilter:
                 if is_copy and (is_beside or is_rotated_log):
                     return True
         return False
+
+
+def is_state_name(name: str) -> bool:
+    """Return True if a node creates a file or directory with this name in its `data_dir` or `run_dir`."""
+    return bool(_STATE.fullmatch(comparable_name(name)))
 
 
 def _identities(paths: Iterable[str | Path]) -> set[_Identity]:

@@ -5,15 +5,20 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 from pathlib import Path
 from typing import Any
+from zipfile import ZIP_DEFLATED, ZipFile
 
 import pytest
 
+from tests.support.releases import LAST, ROOT
 from tests.support.website import Website
 from wampha.config.crossbar.load import examine as examine_crossbar
 from wampha.config.load import ConfigFile
 from wampha.config.private_files import PrivateFiles
+from wampha.ledger.disk.backup_file import NAME as BACKUP_NAME
+from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.node.twistd_files import process_files
 
 JOINS = {"realm": "realm1", "role": "guest"}
@@ -83,6 +88,72 @@ def test_a_data_dir_around_the_pages_does_not_hide_them(tmp_path: Path, served: 
     write(tmp_path, "journal", "journal.new", "journal.damaged", "lock", "a.incarnations", "www/index.html")
     write(tmp_path, "journal.unused-7", "journal.damaged-2", "journal.incomplete", "lineage.json", "restored")
     assert public(tmp_path / served, private) == {os.path.relpath("www/index.html", served)}
+
+
+def write_other_nodes_data(directory: Path) -> None:
+    """Leave the files of a stopped node that the serving node's configuration does not name."""
+    data = DataDirectory(directory)
+    data.lock()
+    data.unlock()
+    write(directory, "journal", "voter.json")
+
+
+def test_another_nodes_data_is_private_although_it_appears_later(tmp_path: Path) -> None:
+    write(tmp_path, *PAGES, "dev.data/notes/a.txt")
+    website = Website({"path": "/", "type": "static", "directory": str(tmp_path), "listing": True})
+    assert website.ask("/dev.data/notes/a.txt").status == 200
+    write_other_nodes_data(tmp_path / "dev.data")
+    (tmp_path / "web/data").symlink_to("../dev.data")
+    (tmp_path / "web/voter.txt").symlink_to("../dev.data/voter.json")
+    for path in ("/dev.data", "/dev.data/", "/dev.data/notes/a.txt", "/web/data/journal"):
+        assert website.ask(path).status == 404
+    assert public(tmp_path, PrivateFiles()) == set(PAGES)
+
+
+def test_pages_beside_another_nodes_data_are_served(tmp_path: Path) -> None:
+    write(tmp_path, *PAGES)
+    write_other_nodes_data(tmp_path)
+    assert public(tmp_path, PrivateFiles()) == set(PAGES)
+
+
+def test_pages_may_have_the_names_of_a_nodes_files(tmp_path: Path) -> None:
+    pages = {"a/journal", "b/lock", "c/lock/index.html", "c/journal/index.html"}
+    write(tmp_path, *pages)
+    assert public(tmp_path, PrivateFiles()) == pages
+
+
+def archived(directory: Path) -> dict[str, Any]:
+    """Return the settings of a path that serves a ZIP archive with the directory's files."""
+    file = directory.with_suffix(".zip")
+    with ZipFile(file, "w", ZIP_DEFLATED) as archive:
+        for each in directory.rglob("*"):
+            archive.write(each, each.relative_to(directory))
+    return {"path": "/", "type": "archive", "archive": str(file), "listing": True}
+
+
+def test_an_archive_hides_a_nodes_data(tmp_path: Path) -> None:
+    write(tmp_path / "www", "app.js", "blog/journal", "dev.data/notes/a.txt")
+    write_other_nodes_data(tmp_path / "www")
+    write_other_nodes_data(tmp_path / "www/dev.data")
+    website = Website(archived(tmp_path / "www"))
+    assert re.findall('href="./([^"]*)"', website.ask("/").body.decode()) == ["app.js", "blog/"]
+    assert website.ask("/blog/journal").status == 200
+    for path in ("/voter.json", "/dev.data/", "/dev.data/journal", "/dev.data/notes/a.txt"):
+        assert website.ask(path).status == 404
+
+
+@pytest.mark.parametrize("is_archive", [False, True])
+def test_stored_data_is_private_under_any_name(tmp_path: Path, is_archive: bool) -> None:
+    www = tmp_path / "www"
+    write(www, "page.txt")
+    (www / "page.txt").write_text("wampha journal entries\n")
+    (www / "monday").write_bytes(BACKUP_NAME + b"1\n")
+    sample = ROOT / f"tests/released/samples/{LAST}-standalone"
+    shutil.copy(sample / "journal", www / "copy.html")
+    shutil.copy(sample / "status-history", www / "history")
+    website = Website(archived(www) if is_archive else {"path": "/", "type": "static", "directory": str(www)})
+    statuses = {each.name: website.ask(f"/{each.name}").status for each in www.iterdir()}
+    assert statuses == {"page.txt": 200, "monday": 404, "copy.html": 404, "history": 404}
 
 
 def test_logs_their_rotated_copies_and_the_pid_file_are_private(tmp_path: Path) -> None:

@@ -23,6 +23,7 @@ from wampha.config.paths import FilesPath, StaticPath
 from wampha.extensions.web.context import WebContext
 from wampha.extensions.web.cross_origin import ReadOnlyResource
 from wampha.extensions.web.files.disk_queue import DiskQueue
+from wampha.extensions.web.files.node_data import is_stored_data
 from wampha.extensions.web.files.public import (
     GZIP_SUFFIXES,
     GZIPPED_ASSETS,
@@ -34,6 +35,7 @@ from wampha.extensions.web.files.public import (
     PublicFiles,
     content_type,
     is_html,
+    read_head,
 )
 from wampha.system.logger import Logger
 
@@ -254,7 +256,10 @@ class FileResource(ReadOnlyResource):
             if isinstance(chosen, Found):
                 return chosen
             entry = chosen.entry
-            is_page = self._guess_types and "." not in os.path.basename(entry.path) and is_html(files, entry)
+            head = read_head(files, entry)
+            if is_stored_data(head):
+                return Found()
+            is_page = self._guess_types and "." not in os.path.basename(entry.path) and is_html(head)
             return Found(files.open(entry, gzip=gzip), is_html=is_page, is_fallback=chosen.is_fallback)
         except OSError:
             return Found()

@@ -124,14 +124,14 @@ def test_the_event_loop_does_not_wait_for_the_disk(section: dict[str, Any], monk
 
 def test_a_file_stays_open_until_its_thread_has_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     opened: list[io.FileIO] = []
-    monkeypatch.setattr(files, "open", lambda *given: opened.append(io.FileIO(*given)) or opened[0], raising=False)
+    monkeypatch.setattr(files, "open", lambda *given: opened.append(io.FileIO(*given)) or opened[-1], raising=False)
     website = SlowWebsite({"path": "/", "type": "static", "directory": str(write_files(tmp_path, a__txt="a"))})
     browser = website.get("/a.txt")
     website.pools[0].step()
     browser.lose()
-    assert not opened[0].closed
+    assert not opened[-1].closed
     website.release()
-    assert opened[0].closed
+    assert all(each.closed for each in opened)
 
 
 def test_a_false_precondition_gets_412(section: dict[str, Any]) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 
+import cbor2
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -15,6 +16,7 @@ from wampha.errors import ProtocolViolation
 from wampha.limits import Limits
 from wampha.messages.bare_requests import bare_request
 from wampha.messages.model import Published
+from wampha.messages.options import RECEIVER_LISTS
 from wampha.messages.payload import Family
 
 WIRE = Wire(limits=Limits(options_bytes_max=4096, message_elements_max=1000, nesting_depth_max=10))
@@ -25,6 +27,8 @@ BAD = {
     "more than 1000 lists": {"_key": [0] * 1500},
 }
 INVALID = "wamp.error.invalid_argument"
+MISSPELT = ("eligible_authids", "eligibleAuthid", "Eligible", "excluded", "excludeMe", "exclude_me_too")
+SLIPS = [*({name: ["ann"]} for name in MISSPELT), *({name: None} for name in sorted(RECEIVER_LISTS))]
 
 
 def serve(node):
@@ -59,6 +63,32 @@ def test_an_unacknowledged_publication_is_dropped_without_an_answer(family, opti
     assert disruption_counts(node.counters) == {"requests_refused": 1}
     peer.publish("a.b", acknowledge=True)
     assert isinstance(peer.one(), Published)
+
+
+@pytest.mark.parametrize("family", FAMILIES)
+@pytest.mark.parametrize("slip", SLIPS, ids=str)
+def test_a_misspelt_or_null_receiver_list_fails_the_publication(family, slip):
+    node = Node()
+    subscriber = node.join()
+    subscriber.subscribed("a.b")
+    publisher = node.join()
+    publisher.receive(WIRE.parse(family, [16, publisher.request(), slip, "a.b", [1]]))
+    assert not subscriber.take() and not publisher.take()
+    assert disruption_counts(node.counters) == {"requests_refused": 1}
+    publisher.receive(WIRE.parse(family, [16, publisher.request(), {**slip, "acknowledge": True}, "a.b", [1]]))
+    error = publisher.one()
+    assert error.error == INVALID and next(iter(slip)) in error.payload.args()[0]
+    assert not subscriber.take()
+
+
+def test_an_undefined_receiver_list_fails_the_publication():
+    refusal = WIRE[Family.CBOR].parse(cbor2.dumps([16, 7, {"eligible_authid": cbor2.undefined}, "a.b"]))
+    assert refusal.error.uri == INVALID
+
+
+def test_other_options_may_be_null_or_unknown():
+    options = {"exclude_me": None, "retain": None, "_eligible": 1, "x_exclude": 2}
+    assert WIRE.parse(Family.JSON, [16, 7, options, "a.b"]).options == {"_eligible": 1, "x_exclude": 2}
 
 
 def test_a_key_that_is_invalid_binary_fails_only_its_request():

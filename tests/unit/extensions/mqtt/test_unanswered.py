@@ -25,6 +25,8 @@ INVALID = {
     "reserved topic": Message("wamp/a"),
     "long topic": Message("x" * 1100),
     "payload type": Message("native", b"no JSON"),
+    "misspelt receiver list": Message("native", b'{"args": [1], "eligible_authids": ["ann"]}'),
+    "null receiver list": Message("native", b'{"args": [1], "eligible_authid": null}'),
     "payload check": Message("checked/no"),
     "own error of a check": Message("checked/own"),
     "standard error of a check": Message("checked/standard"),

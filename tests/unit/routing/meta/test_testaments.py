@@ -233,6 +233,8 @@ def test_the_publisher_is_disclosed_on_request_and_passthru_attributes_go_along(
         (ADD, ("t.a", [], {}), {"scope": 1}, "invalid_argument"),
         (ADD, ("t.a", [], {}), {"publish_options": []}, "invalid_argument"),
         (ADD, ("t.a", [], {}), {"publish_options": {"eligible": "me"}}, "invalid_argument"),
+        (ADD, ("t.a", [], {}), {"publish_options": {"eligible_authid": None}}, "invalid_argument"),
+        (ADD, ("t.a", [], {}), {"publish_options": {"eligible_authids": ["ann"]}}, "invalid_argument"),
         (ADD, ("t.a", [], {}), {"publish_options": {"disclose_me": 1}}, "invalid_argument"),
         (ADD, ("t.a", [], {}), {"publish_options": {"exclude": list(range(10_001))}}, "invalid_argument"),
         (ADD, ("t.a", [], {}), {"publish_options": {"enc_algo": "cryptobox"}}, "feature_not_supported"),

@@ -10,7 +10,7 @@ from wampha.errors import AuthorizationFailed, NotAuthorized, PayloadSizeExceede
 from wampha.extensions.web.bridge.bridge import Bridge, error_document
 from wampha.extensions.web.bridge.json_post import send_json
 from wampha.messages.model import Error, Published
-from wampha.messages.options import RECEIVER_LISTS
+from wampha.messages.options import LIKE_RECEIVER_LIST
 from wampha.routing.replies import PUBLISH
 from wampha.routing.storage.event_keys import KEY_BYTES_MAX
 from wampha.system.logger import Logger
@@ -36,13 +36,15 @@ class Publisher(Bridge):
 
     CODE = PUBLISH
     URI_KEY = "topic"
-    LIST_OPTIONS = RECEIVER_LISTS
-    OPTIONS = RECEIVER_LISTS | {"retain", "disclose_me"}
+    OPTIONS = frozenset(("retain", "disclose_me"))  # besides the receiver lists
     _log = Logger(namespace="wampha.web")
     _has_warned = False
 
     def _options(self, requested: Mapping[str, Any]) -> dict[str, Any]:
         options = {**super()._options(requested), "acknowledge": True}
+        for name in filter(LIKE_RECEIVER_LIST.match, requested):  # the parser refuses a misspelt or null one
+            entries = requested[name]
+            options[name] = entries if isinstance(entries, list | None) else [entries]
         key = requested.get("key")
         if type(key) is str and 0 < len(key.encode()) <= KEY_BYTES_MAX:
             options["_key"] = key

@@ -148,7 +148,7 @@ def test_receivers_can_be_chosen_and_unknown_options_do_not_matter() -> None:
     one, other = web.node.join(), web.node.join()
     for peer in (one, other):
         peer.subscribed("com.topic")
-    options = {"exclude": one.session, "acknowledge": False, "ppt_scheme": "x_own", "whatever": 1}
+    options = {"exclude": one.session, "acknowledge": False, "exclude_me": False, "ppt_scheme": "x_own", "whatever": 1}
     assert "id" in document_of(web.ask("/publish", {"topic": "com.topic", "options": options}))
     assert (one.take(), len(other.take())) == ([], 1)
 
@@ -351,6 +351,8 @@ def test_a_dynamic_authorizer_is_asked() -> None:
         (b'{"topic": "a", "args": "text"}', "`args` must be a list"),
         (b'{"topic": "a", "kwargs": [1]}', "`kwargs` must be an object"),
         (b'{"topic": "a", "options": {"eligible": ["x"]}}', "eligible"),
+        (b'{"topic": "a", "options": {"eligible_authid": null}}', "eligible_authid is null"),
+        (b'{"topic": "a", "options": {"eligible_authids": ["ann"]}}', "eligible_authids"),
         (b'{"topic": "a", "options": ["x"]}', "`options` must be an object"),
         (b'{"topic": "a", "options": {"x": "\xff"}}', "not a valid JSON request"),
         (b'{"topic": "a", "options": {"x": ' + b"[" * 100_000 + b"]" * 100_000 + b"}}", "not a valid JSON request"),

@@ -22,6 +22,7 @@ PRODUCTION: Final = CHART / "values-production-0.15.yaml"  # the values for a ne
 RELEASE, NAMESPACE = "router", "infra"
 WITH_VOLUMES: Final = {"persistence": {"enabled": True}}  # `helm template` needs this for a new release
 WITHOUT_VOLUMES: Final = {"persistence": {"enabled": False}}
+OPEN: Final = {"listeners": {"wamp": {"auth": {"anonymous": {"role": "anonymous"}}}}}  # also to clients from outside
 
 
 class Refused(Exception):

@@ -7,7 +7,7 @@ from typing import Any, Final
 import pytest
 import yaml
 
-from tests.helm.charts import NAMESPACE, Refused, notes, render
+from tests.helm.charts import NAMESPACE, OPEN, Refused, notes, render
 from tests.helm.lookups import cluster
 from tests.helm.pods import Object, configuration, find, of_kind
 from tests.support.releases import ROOT
@@ -20,9 +20,36 @@ def ports(objects: list[Object]) -> dict[str, Any]:
     return {port["name"]: port for port in find(objects, "Service", "router-wampha")["spec"]["ports"]}
 
 
+@pytest.mark.parametrize(
+    "way",
+    [
+        {"service": {"type": "LoadBalancer"}},
+        {"service": {"type": "NodePort"}},
+        {"ingress": {"enabled": True}},
+        {"httpRoute": ROUTE},
+    ],
+    ids=str,
+)
+def test_anonymous_clients_from_outside_need_a_stated_role(way: dict[str, Any]) -> None:
+    with pytest.raises(Refused, match=r"listeners.wamp.auth.anonymous.role=anonymous"):
+        render(way)
+    assert configuration(render({**way, **OPEN})) == configuration(render({}))
+
+
+def test_a_listener_without_the_default_role_needs_no_statement() -> None:
+    ticket = {"principals": {"ann": {"ticket": "a long ticket", "role": "anonymous"}}}
+    outside = {"service": {"type": "LoadBalancer"}}
+    render({**outside, "listeners": {"wamp": {"auth": {"anonymous": {"enabled": False}, "ticket": ticket}}}})
+    render({"listeners": {"web": {"port": 8090, "auth": ANYBODY}}, "ingress": {"enabled": True, "listener": "web"}})
+    dynamic = {"anonymous": {"type": "dynamic", "authenticator": "com.example.admit"}}
+    assert (
+        configuration(render({**outside, "listeners": {"wamp": {"auth": dynamic}}}))["listeners"][0]["auth"] == dynamic
+    )
+
+
 def test_the_service_port_can_differ_from_the_pod_port() -> None:
     """Many firewalls allow only port 443, which a non-root pod cannot open."""
-    values = {"listeners": {"wamp": {"servicePort": 443}}, "httpRoute": ROUTE}
+    values = {"listeners": {"wamp": {"servicePort": 443, "auth": ANYBODY}}, "httpRoute": ROUTE}
     objects = render(values)
     assert (ports(objects)["wamp"]["port"], ports(objects)["wamp"]["targetPort"]) == (443, "wamp")
     assert configuration(objects)["listeners"] == [{"endpoint": "tcp:8080", "auth": ANYBODY}]
@@ -47,6 +74,7 @@ def test_app_protocol_is_set_on_the_service() -> None:
 def test_routes_support_any_path_and_prefix_matching() -> None:
     objects = render(
         {
+            **OPEN,
             "ingress": {"enabled": True, "path": "/app", "pathType": "Prefix"},
             "httpRoute": {**ROUTE, "path": "/app", "pathType": "PathPrefix"},
         }
@@ -60,7 +88,7 @@ def test_routes_support_any_path_and_prefix_matching() -> None:
 
 def test_a_route_can_do_without_the_field_that_gke_refuses() -> None:
     def rule(route: dict[str, Any]) -> Any:
-        return of_kind(render({"httpRoute": {**ROUTE, **route}}), "HTTPRoute")[0]["spec"]["rules"][0]
+        return of_kind(render({**OPEN, "httpRoute": {**ROUTE, **route}}), "HTTPRoute")[0]["spec"]["rules"][0]
 
     assert rule({})["timeouts"] == {"request": "0s", "backendRequest": "0s"}
     assert "timeouts" not in rule({"timeout": ""})

@@ -14,7 +14,7 @@ service:
   externalTrafficPolicy: Local
   loadBalancerClass: example.org/tcp
   loadBalancerSourceRanges: [192.0.2.0/24]
-listeners: {wamp: {port: 8080, nodePort: 30080}}
+listeners: {wamp: {port: 8080, nodePort: 30080, auth: {anonymous: {role: anonymous}}}}
 ingress: {enabled: true, path: /}
 httpRoute: {enabled: true, parentRefs: [{name: gateway, namespace: infra}], hostnames: [wamp.example.org], annotations: {a: b}}
 networkPolicy:

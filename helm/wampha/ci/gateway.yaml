@@ -1,5 +1,6 @@
 # An encrypted listener behind a gateway with a BackendTLSPolicy.
 tls: {enabled: true, existingSecret: router-tls}
+listeners: {wamp: {auth: {anonymous: {role: anonymous}}}}
 httpRoute:
   enabled: true
   parentRefs: [{name: gateway}]

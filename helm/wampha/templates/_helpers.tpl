@@ -87,6 +87,13 @@ These return "true" or nothing for (dict "root" $ "listener" l): the listener is
 {{- with get (.listener.auth | default dict) "anonymous" }}{{ include "wampha.isThere" (dict "listener" .) }}{{ end -}}
 {{- end -}}
 
+{{/* "true" if a listener allows anonymous clients, and the values name neither their role nor an authenticator. */}}
+{{- define "wampha.hasDefaultRole" -}}
+{{- if include "wampha.letsAnybodyIn" . -}}
+{{- if not (or .listener.auth.anonymous.role .listener.auth.anonymous.authenticator) }}true{{ end -}}
+{{- end -}}
+{{- end -}}
+
 {{/* A listener's port on the client Service. */}}
 {{- define "wampha.servicePort" -}}
 {{ int (.servicePort | default .port) }}

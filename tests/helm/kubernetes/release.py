@@ -19,7 +19,7 @@ from typing import Any, Final
 
 import pytest
 
-from tests.helm.charts import CHART, GUIDE, RELEASE
+from tests.helm.charts import CHART, GUIDE, OPEN, RELEASE
 from tests.support.nodes import error_lines, eventually
 from tests.support.wampclient import ConnectionEndedError, Session
 
@@ -61,7 +61,7 @@ class Release:
         # The long election timeout suits a machine that runs the whole cluster on two cores.
         config = {"cluster": {"election_timeout_s": 2}, "node": {"drain": {"spread_s": 2}}}
         base = {**image(), "service": {"type": "NodePort"}, "minReadySeconds": 2, "preStopSeconds": 3, "config": config}
-        (directory / "base.json").write_text(json.dumps(base))
+        (directory / "base.json").write_text(json.dumps({**base, **OPEN}))
 
     def report(self, text: str) -> None:
         print(f"{time.monotonic() - self._began:6.0f} s  {text}", flush=True)

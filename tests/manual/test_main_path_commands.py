@@ -112,6 +112,7 @@ def check_run(words: list[str], page: str) -> None:
         if option == "-p":
             port = value.split(":")[-1].partition("-")[0]
             assert re.search(rf"(?m)^EXPOSE.* {port}\b", stage), f"the image does not listen on port {port}"
+            assert value.startswith("127.0.0.1:"), "the example opens a port to other machines"
         elif option == "-v":
             assert value.split(":")[1] in used, f"the container reads nothing at {value}"
         elif option == "--entrypoint":
@@ -317,6 +318,7 @@ def test_the_pytest_settings_name_the_real_plugin_and_valid_arguments() -> None:
         ("docker run --rm other", "builds no image other"),
         ("docker run --readonly wampha", "unknown option"),
         ("docker run -p 8080:80 wampha", "port 80"),
+        ("docker run -p 8080:8080 wampha", "other machines"),
         ("docker run -v ./my.yaml:/etc/wampha.yaml wampha", "reads nothing"),
         ("docker run --entrypoint wampha wampha dev --none", "No such option"),
         ("docker kill --signal USR1", "only SIGHUP"),

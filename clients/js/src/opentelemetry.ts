@@ -24,10 +24,7 @@ type NameOf = (uri: string) => string;
 
 /** The options of `tracing`. */
 export interface TracingOptions {
-  /**
-   * A span's name has the first of these that matches its URI, such as `lamp.*.on`, or else no URI.
-   * By default it has the whole URI, so the number of names can grow with users and devices.
-   */
+  /** A span's name has the first of these that matches its URI, such as `lamp.*.on`, or else no URI. */
   templates?: readonly string[];
   /** Default: the global one. */
   tracerProvider?: TracerProvider;
@@ -37,7 +34,7 @@ export interface TracingOptions {
 export function tracing(options: TracingOptions | TracerProvider = {}): Hooks {
   if (Array.isArray(options)) throw new TypeError("Pass the templates as `tracing({ templates })`.");
   if ("getTracer" in options) return tracing({ tracerProvider: options });
-  const { templates, tracerProvider = trace.getTracerProvider() } = options;
+  const { templates = [], tracerProvider = trace.getTracerProvider() } = options;
   const nameOf = namesFrom(templates);
   const tracer = tracerProvider.getTracer("@wampha/client");
   const injected = new WeakMap<Outgoing, unknown>(); // the last attempt's `_traceparent`, which is still in `meta` if an outer hook retries
@@ -61,7 +58,7 @@ export function tracing(options: TracingOptions | TracerProvider = {}): Hooks {
     aroundRequest(request, proceed) {
       const own = request.meta._traceparent === injected.get(request) ? undefined : ownSpan(request.meta);
       const operation = { ...sending(request, nameOf), linked: own };
-      if (own && templates) operation.kind = SpanKind.CLIENT; // by the conventions, the span in the message is its only producer
+      if (own) operation.kind = SpanKind.CLIENT; // by the conventions, the span in the message is its only producer
       return inSpan(operation, request, context.active(), (active) => {
         const fields: Record<string, string> = {};
         propagation.inject(own ? trace.setSpanContext(active, own) : active, fields);
@@ -79,8 +76,7 @@ export function tracing(options: TracingOptions | TracerProvider = {}): Hooks {
   };
 }
 
-function namesFrom(templates?: readonly string[]): NameOf {
-  if (templates === undefined) return (uri) => uri;
+function namesFrom(templates: readonly string[]): NameOf {
   if (!Array.isArray(templates)) throw new TypeError('`templates` must be an array, such as ["lamp.*.on"].');
   const known = templates.map((template) => ({ template, pattern: patternOf(template) }));
   return (uri) => known.find(({ pattern }) => pattern.test(uri))?.template ?? "";

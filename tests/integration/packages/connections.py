@@ -128,12 +128,13 @@ async def it_uses_a_proxy() -> None:
     assert "through the proxy" in await problem_of(create(f"wss://other.test:{PLAN['tls_port']}/ws", proxy=PROXY))
     refusal = await problem_of(create(proxy=PROXY.replace("ann", "eve")))
     assert "HTTP 407" in refusal and "hidden" not in refusal
-    os.environ.update(HTTPS_PROXY=PROXY, NO_PROXY="a.test, .exempt.test")
-    exempt, direct = create(at("node.exempt.test")), create(at("far.test"), proxy=False)
-    async with exempt, direct, create(at("far.test")) as client:
+    os.environ["HTTPS_PROXY"] = PROXY
+    far = f"wss://far.test:{PLAN['tls_port']}/ws"
+    plain, direct = create(at("far.test")), create(far, proxy=False)
+    async with plain, direct, create(far) as client:
         await client.publish("news")
         await sleep(0.2)
-        assert not exempt.session and not direct.session
+        assert not plain.session and not direct.session
 
 
 async def token_never_runs_twice_at_once() -> None:

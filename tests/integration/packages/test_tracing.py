@@ -263,29 +263,25 @@ def test_leaving_a_stream_is_no_error_but_a_timeout_is(fleet: dict[str, Any]) ->
     assert errors == {"SpanKind.CLIENT": "wamp.error.timeout", "SpanKind.SERVER": None}
 
 
-@pytest.mark.parametrize(
-    ("templates", "name", "error"),
-    [(None, "lamp.7.on", "JSONDecodeError"), ([], "wamp", "json.decoder.JSONDecodeError")],
-)
-def test_only_templates_change_a_span_of_0_11(templates: list[str] | None, name: str, error: str) -> None:
+def test_without_templates_a_spans_name_has_no_uri() -> None:
     provider = TracerProvider()
     exporter = InMemorySpanExporter()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
-    with suppress(ValueError), tracing(provider, templates=templates).around_handler(Call("lamp.7.on", [], {})):
+    with suppress(ValueError), tracing(provider).around_handler(Call("lamp.7.on", [], {})):
         json.loads("no JSON")
     (span,) = exporter.get_finished_spans()
-    assert (span.name, span.attributes["error.type"]) == (name, error)
+    assert (span.name, span.attributes["error.type"]) == ("wamp", "json.decoder.JSONDecodeError")
 
 
-def test_without_templates_a_publisher_with_its_own_context_stays_a_producer() -> None:
+def test_without_templates_a_publisher_with_its_own_context_is_a_client() -> None:
     with tracing(TracerProvider()).around_request(Outgoing("publish", "news", {"_traceparent": TRACEPARENT})):
-        assert get_current_span().kind is SpanKind.PRODUCER
+        assert get_current_span().kind is SpanKind.CLIENT
 
 
 def test_pythons_spans_follow_the_conventions_for_messaging() -> None:
     provider, exporter = TracerProvider(), InMemorySpanExporter()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
-    hooks, request = tracing(provider), Outgoing("publish", "jobs.mail", {})
+    hooks, request = tracing(provider, templates=["jobs.mail"]), Outgoing("publish", "jobs.mail", {})
     with hooks.around_request(request):
         pass
     with suppress(KeyError), hooks.around_handler(Event("jobs.mail", [], {}, meta=request.meta)):
@@ -318,4 +314,4 @@ def test_a_handler_does_not_join_the_trace_in_which_its_client_started(monkeypat
     with provider.get_tracer("app").start_as_current_span("start"), hooks.around_handler(Event("news", [], {})):
         pass
     handled, _ = exporter.get_finished_spans()
-    assert (handled.name, handled.parent) == ("process news", None)
+    assert (handled.name, handled.parent) == ("process", None)

@@ -78,7 +78,7 @@ for (const asOption of [false, true]) {
   const hooks = tracing(asOption ? { tracerProvider } : tracerProvider);
   await hooks.aroundRequest({ kind: "publish", uri: "lamp.7", meta: { _traceparent: traceparent } }, ignore);
   await tracerProvider.forceFlush();
-  assert.deepEqual(recorded, [["SpanKind.PRODUCER", "publish lamp.7"]]);
+  assert.deepEqual(recorded, [["SpanKind.CLIENT", "publish"]]);
 }
 
 async function checkRetry() {

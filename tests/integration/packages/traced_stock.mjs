@@ -10,7 +10,8 @@ import { recorder } from "./traced_spans.mjs";
 
 new NodeTracerProvider({ spanProcessors: [recorder((span) => console.log(JSON.stringify(span)))] }).register();
 const urls = process.env.WAMPHA_URLS.split(",");
-const create = () => new Client({ urls, realm: "realm1", hooks: [tracing(trace.getTracerProvider())] });
+const templates = ["stock.reserve", "jobs.ship", "device.lift.command"];
+const create = () => new Client({ urls, realm: "realm1", hooks: [tracing({ templates })] });
 const client = trace.getTracer("stock").startActiveSpan("start", create); // no request may join this trace
 
 client.register("stock.reserve", async ({ args: [order] }) => {

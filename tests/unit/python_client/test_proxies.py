@@ -24,6 +24,13 @@ def test_the_environments_proxy_gets_every_second_round_until_a_direct_way_works
     assert not any(route.next(URL) for _ in range(4))
 
 
+def test_a_login_without_tls_passes_only_a_proxy_that_the_program_names(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("urllib.request.getproxies_environment", lambda: {"http": "proxy:3128", "https": "proxy:3128"})
+    route = Route(None, 1)
+    assert not any(route.next("ws://node/ws") for _ in range(4))
+    assert Route("proxy:3128", 1).next("ws://node/ws")
+
+
 def test_a_tunnel_opens_only_with_a_complete_positive_answer() -> None:
     route = Route("http://ann:p%40ss@proxy:3128", 1)
     tunnel = route.next(URL)

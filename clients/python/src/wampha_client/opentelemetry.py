@@ -40,12 +40,9 @@ class _Names:
         if isinstance(templates, str):
             raise TypeError(f"`templates` must be a list, such as [{templates!r}].")
         self._patterns: Final = {each: _pattern_of(each) for each in templates or ()}  # template -> its URIs
-        self._is_limited: Final = templates is not None
 
     def of(self, uri: str) -> str:
-        """Return the first template that matches, or else "". Without a list of templates, return the URI."""
-        if not self._is_limited:
-            return uri
+        """Return the first template that matches, or else ""."""
         return next((template for template, pattern in self._patterns.items() if pattern.fullmatch(uri)), "")
 
 
@@ -60,7 +57,6 @@ def tracing(tracer_provider: TracerProvider | None = None, *, templates: Iterabl
     """Return hooks that give each request and handler a span, and pass its context on as metadata.
 
     A span's name has the first of the `templates` that matches its URI, such as `lamp.*.on`, or else no URI.
-    Without `templates`, it has the whole URI, so the number of names can grow with users and devices.
     """
     names = _Names(templates)
     tracer = trace.get_tracer("wampha_client", tracer_provider=tracer_provider)
@@ -74,7 +70,7 @@ def tracing(tracer_provider: TracerProvider | None = None, *, templates: Iterabl
         try:
             yield
         except Exception as error:
-            _record(error, span, operation, with_module=templates is not None)
+            _record(error, span, operation)
             raise
         finally:
             context.detach(token)
@@ -85,7 +81,7 @@ def tracing(tracer_provider: TracerProvider | None = None, *, templates: Iterabl
         operation = _sending(request, names)
         own = _own_span(request.meta)
         has_own = own.get_span_context().is_valid
-        if has_own and templates is not None:  # by the conventions, the span in the message is its only producer
+        if has_own:  # by the conventions, the span in the message is its only producer
             operation = operation._replace(kind=SpanKind.CLIENT)
         with span_of(operation, context.get_current(), own):
             fields: dict[str, str] = {}
@@ -169,13 +165,12 @@ def _messaging(name: str, topic: str, kind: SpanKind, names: _Names) -> _Operati
     return _Operation(f"{name} {template}", kind, attributes)
 
 
-def _record(error: Exception, span: Span, operation: _Operation, *, with_module: bool) -> None:
+def _record(error: Exception, span: Span, operation: _Operation) -> None:
     if _is_intended(error, operation):
         return
     uri = error.uri if isinstance(error, WampError) else None
-    type_name = _type_name(error) if with_module else type(error).__qualname__
     span.set_status(StatusCode.ERROR, str(error))
-    span.set_attribute("error.type", uri or type_name)
+    span.set_attribute("error.type", uri or _type_name(error))
     if uri and "rpc.method" in operation.attributes:
         span.set_attribute("rpc.status_code", uri)
 

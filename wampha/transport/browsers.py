@@ -28,6 +28,8 @@ _DEFAULT_PORTS: Final = {"http": "80", "https": "443", "ws": "80", "wss": "443"}
 # Development servers use "localhost", while scripts connect to 127.0.0.1. A browser resolves all three to its own
 # machine, whatever DNS says, so no remote page has such an origin.
 _LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "[::1]")
+# The pages of the browser's own machine. With DNS rebinding, `same-host` also admits a foreign page.
+LOCAL_ORIGINS: Final = tuple(f"*://{host}:*" for host in (*_LOOPBACK_HOSTS, "*.localhost"))
 
 
 class Origins:
@@ -142,15 +144,16 @@ class BrowserCookies:
         """Return the request's cookie and no headers, or else a new cookie and the response headers that set it.
 
         If cookies allow logins, a cookie without a stored login is replaced by a new one. Names in `headers` are in
-        lower case. `encrypted` is a proxy's report that the browser uses TLS, or None. With TLS, a new cookie is
-        `Secure`.
+        lower case. `encrypted` is a proxy's report that the browser uses TLS, or None. A new cookie is `Secure` with
+        TLS, and for a page with HTTPS, whose proxy may report nothing.
         """
         # Clients that follow Crossbar's example send the `Set-Cookie` header back unchanged.
         value = self._find(headers.get("cookie", "")) or self._find(headers.get("set-cookie", ""))
         if value is not None and (not self.allows_login or self._knows(value)):
             return BrowserCookie(value, self._lifetime_s), {}
         fresh = base64.urlsafe_b64encode(self._draw(self._length)).decode()[: self._length]
-        secure = self._secure or (self._encrypted if encrypted is None else encrypted)
+        has_tls = self._encrypted if encrypted is None else encrypted
+        secure = self._secure or has_tls or headers.get("origin", "").startswith("https://")
         attributes = f"{self._attributes}; Secure" if secure else self._attributes
         cookie = BrowserCookie(fresh, self._lifetime_s, is_new=True)
         return cookie, {"Set-Cookie": f"{self._name}={fresh}; {attributes}"}

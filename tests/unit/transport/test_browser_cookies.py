@@ -94,3 +94,9 @@ def test_no_cookie_is_issued_without_the_setting_or_over_rawsocket() -> None:
     tracking.connect(tracking.rawsocket).protocol.dataReceived(b"\x7f\xf1\x00\x00")
     for bench in (plain, tracking):
         assert [each.client.cookie() for each in bench.router.conversations] == [None]
+
+
+@pytest.mark.parametrize("reported", [None, False])
+def test_a_page_with_https_gets_a_secure_cookie_whatever_the_proxy_reports(reported: bool | None) -> None:
+    assert cookies().of({"origin": "https://example.com"}, reported)[1]["Set-Cookie"].endswith("; Secure")
+    assert "Secure" not in cookies().of({"origin": "http://example.com"}, reported)[1]["Set-Cookie"]

@@ -539,7 +539,8 @@ def test_a_forwarded_long_poll_and_a_closed_encrypted_link_leave_no_cyclic_garba
     for node in cluster:
         write(tmp_path, node.name, *authority.sign(node.name, [], 30))
         files = {"certificate": f"{node.name}.pem", "key": f"{node.name}.key", "ca": "ca.pem"}
-        node.settings["cluster"]["tls"] = files
+        mode = "allow" if node.name == "c" else "prefer"  # so c dials without a certificate
+        node.settings["cluster"]["tls"] = {**files, "mode": mode}
         node.settings["listeners"][0]["paths"] = [LONGPOLL]
     staying, restarted = cluster["b"], [cluster["a"], cluster["c"]]  # b accepts one link and dials the other
     uncollected = Uncollected(staying)
@@ -553,6 +554,6 @@ def test_a_forwarded_long_poll_and_a_closed_encrypted_link_leave_no_cyclic_garba
             staying.wait_for_log(f"data link to {node.name} is down")
             node.launch().wait_until_serving()
         in_cycles = {name for each in uncollected.garbage() for name in each.split(" -> ")}
-        assert not {"Link", "EncryptedTransport", "PacedWriter", "_RemoteSession"} & in_cycles
+        assert not {"Link", "EncryptedTransport", "SecretTls", "PacedWriter", "_RemoteSession"} & in_cycles
     finally:
         cluster.end()

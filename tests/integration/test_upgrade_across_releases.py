@@ -1,6 +1,7 @@
 """Three nodes upgrade from the last release under load, and roll back. No publication fails, and none is lost.
 
 An upgraded node also stores events of 1.5 MB, which the last release would drop with the same file.
+Only the links to that release are readable.
 Without `defaults`, that release has no data directories, and keeps MQTT sessions in one node's memory.
 """
 
@@ -11,11 +12,13 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from itertools import combinations
 from pathlib import Path
 from typing import Final
 
 import pytest
 
+from tests.chaos.proxy import End, Line, Proxy, Send
 from tests.integration.mqtt.durable_clusters import KEPT, agree, received, sleeper
 from tests.integration.rolling_restart import use_code
 from tests.support.mqtt import connect
@@ -34,6 +37,8 @@ STORES: Final = {
     ],
 }
 REPORT_BYTES: Final = 1_500_000
+TOPIC: Final = "private.topic"
+ARGUMENT: Final = "a private argument"
 PAUSE_S: Final = 0.05  # between two numbers
 LONG_S: Final = 8.0  # for one number: longer than an election, and shorter than a wait for missing disks
 
@@ -95,6 +100,46 @@ class Load:
             session.publish(f"state.{number}", [number], retain=True)
             assert device.publish("cmd", str(number), qos=1) == 0
         assert time.monotonic() - began < LONG_S, f"{node.name} has delayed the number {number}"
+
+
+class Tap(Line):
+    """A line between two nodes that can record what they send."""
+
+    recorded: bytearray | None = None
+
+    async def forward(self, source: End, send: Send) -> None:
+        async def record_and_send(data: bytes) -> None:
+            if (recorded := self.recorded) is not None:
+                recorded.extend(data)
+            await send(data)
+
+        await super().forward(source, record_and_send)
+
+
+def tap_links(cluster: Cluster, proxy: Proxy) -> list[Tap]:
+    """Let the nodes dial each other through taps."""
+    taps = {node.name: proxy.run(Tap(cluster.peer_ports[node.name])) for node in cluster}
+    for node in cluster:
+        node.settings["cluster"]["advertise"] = f"127.0.0.1:{taps[node.name].port}"
+        for voter in node.settings["cluster"]["voters"]:
+            voter["address"] = f"127.0.0.1:{taps[voter['name']].port}"
+    return list(taps.values())
+
+
+def readable_words(cluster: Cluster, taps: list[Tap]) -> list[str]:
+    """Publish between each pair of nodes. Return the names and arguments that the taps could read."""
+    recorded = bytearray()
+    for tap in taps:
+        tap.recorded = recorded
+    for one, other in combinations(cluster, 2):
+        with one.session() as sender, other.session() as receiver:
+            receiver.subscribe(TOPIC)
+            sender.publish(TOPIC, [ARGUMENT])
+            assert receiver.next(EVENT)[4] == [ARGUMENT]
+    for tap in taps:
+        tap.recorded = None
+    assert recorded, "the links bypass the taps"
+    return [word for word in (TOPIC, ARGUMENT) if word.encode() in recorded]
 
 
 def replace_all(cluster: Cluster, load: Load, code: Path | None, version: str) -> None:
@@ -161,7 +206,8 @@ def check_reports(node: NodeProcess, reports: list[str], *, has_device: bool) ->
 @pytest.mark.parametrize("has_key", [True, False], ids=["with defaults", "without defaults"])
 def test_an_upgrade_and_a_rollback_need_no_step_and_lose_nothing(tmp_path: Path, has_key: bool) -> None:
     release = unpacked(LAST, tmp_path / "release")
-    with mqtt_cluster(tmp_path, election_timeout_s=2) as cluster:
+    with Proxy() as proxy, mqtt_cluster(tmp_path, election_timeout_s=2) as cluster:
+        taps = tap_links(cluster, proxy) if has_key else []  # the other case has lifelines, which no proxy permits
         for node in cluster:
             node.settings["realms"][0].update(STORES)
             node.settings.update(LAST_DEFAULTS if has_key else {})
@@ -174,13 +220,17 @@ def test_an_upgrade_and_a_rollback_need_no_step_and_lose_nothing(tmp_path: Path,
 
         replace_all(cluster, load, None, __version__)
         eventually(lambda: not only_in_memory(cluster), START_S, "all data on disk", lambda: only_in_memory(cluster))
-        if not has_key:
+        if has_key:
+            assert readable_words(cluster, taps) == []
+        else:
             for node in cluster:
                 kill(node)
             wait_until_ready(*[node.launch() for node in cluster])
 
         replace_all(cluster, load, release, reported_version(LAST))
         agree(cluster)
+        if has_key:
+            assert readable_words(cluster, taps) == [TOPIC, ARGUMENT]
         check_stored(cluster["b"], load.count)
         check_reports(cluster["b"], load.reports, has_device=has_key)
 

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.simulation import declined
+from tests.simulation.nodes.world import World
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -23,3 +24,9 @@ def declined_defaults(request: pytest.FixtureRequest) -> Iterator[None]:
     marker = request.node.get_closest_marker("declined")
     with declined.using(declined.NONE if marker is None else marker.args[0]):
         yield
+
+
+@pytest.fixture
+def encrypted_links(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Give the nodes' links their TLS, whatever the seed is."""
+    monkeypatch.setattr(World, "encrypts_links", True)

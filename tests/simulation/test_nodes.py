@@ -39,6 +39,7 @@ def serve_and_stop(seed: int, speeches: list[Speech]) -> World:
         return world
 
 
+@pytest.mark.usefixtures("encrypted_links")
 def test_clients_of_every_kind_reach_one_another_on_four_nodes_and_nothing_is_left_at_the_end() -> None:
     speeches = sorted(set(SPEECHES), key=str)
     world = serve_and_stop(1, speeches)
@@ -49,6 +50,7 @@ def test_clients_of_every_kind_reach_one_another_on_four_nodes_and_nothing_is_le
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("encrypted_links")
 @pytest.mark.parametrize("seed", [2, 3])
 def test_the_same_seed_gives_the_same_run(seed: int) -> None:
     speeches = list(SPEECHES[:4])

@@ -12,6 +12,8 @@ from tests.simulation.nodes.world import World
 from wampha.links.handshake import Refusal
 from wampha.observe.status.health import checks
 
+pytestmark = pytest.mark.usefixtures("encrypted_links")
+
 OTHER_SECRET = {"secret": "another secret of the simulation"}
 WAIT_S = 8.0  # longer than G and the first election
 WITHOUT_DISKS = pytest.mark.declined(declined.ALL)  # voters with new disks wait for a missing voter anyway (rule 63a)

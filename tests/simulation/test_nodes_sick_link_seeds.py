@@ -12,6 +12,8 @@ from tests.simulation.nodes.run import Setting, first_found, run
 from wampha.routing.order.early_events import EarlyEventWaits
 from wampha.state.commands import Incarnation
 
+pytestmark = pytest.mark.usefixtures("encrypted_links")
+
 SICK_LINKS = Setting(sick_links=True)
 _has_turn = EarlyEventWaits._has_turn
 

@@ -16,6 +16,8 @@ from wampha.observe.prometheus import Reading
 from wampha.observe.status.disruption_notes import with_disruption_notes
 from wampha.observe.status.health import cluster_notes
 
+pytestmark = pytest.mark.usefixtures("encrypted_links")
+
 NARROW_BYTES_PER_S = 50_000  # half of a feed
 
 

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from itertools import takewhile
 from typing import Final
 
 from cryptography import x509
 
 from wampha.config.schema import Settings
-from wampha.links.authorities import CLIENT_CA, NODE_CA, Admission, any_signed, name_of
+from wampha.links.authorities import NODE_CA, Admission, any_signed, name_of
 from wampha.names.hosts import canonical_host
 from wampha.system.tls import files_of, read_certificates
 
@@ -31,21 +32,21 @@ def admission_of(settings: Settings) -> Admission:
         path for each in settings.listeners if each.tls for path in files_of(each.tls.client_ca)
     )
     voters = frozenset(canonical_host(voter.name) for voter in cluster.voters)
-    return Admission(tuple(ca for ca in trusted if name_of(ca) == CLIENT_CA), voters)
+    return Admission(tuple(trusted), voters)
 
 
 def refusal(settings: Settings) -> str | None:
     """Return why voters with the same listeners would refuse this observer's certificate, or None if they would not."""
     cluster = settings.cluster
-    if cluster is None or cluster.tls is None or cluster.tls.mode == "allow":  # an observer then connects without TLS
+    if cluster is None or cluster.tls is None or cluster.tls.mode == "allow":  # an observer then shows no certificate
         return None
-    admission = admission_of(settings)
-    if not any(
-        admission.is_client(own, [settings.node.name]) for own in read_certificates([cluster.tls.certificate])[:1]
-    ):
+    trusted = read_certificates([cluster.tls.ca])
+    own = read_certificates([cluster.tls.certificate])
+    chain = [*own[:1], *takewhile(lambda ca: ca not in trusted, own[1:])]
+    if not admission_of(settings).is_client(chain, [settings.node.name]):
         return None
     return (
-        f'is from "{CLIENT_CA}", which a listener trusts for clients, so the voters refuse this observer. Set the same '
+        "is from a CA that a listener trusts for clients, so the voters refuse this observer. Set the same "
         f"cluster.secret on all nodes, or use node certificates. {_STEPS}"
     )
 
@@ -60,7 +61,7 @@ def warning(settings: Settings) -> str | None:
     for key, paths in _other_certificates(settings):
         if not any_signed([each for each in read_certificates(paths) if each not in own], trusted):
             continue
-        if all(name_of(ca) == CLIENT_CA and ca in admission_of(settings).client_cas for ca in trusted):
+        if all(ca in admission_of(settings).client_cas for ca in trusted):
             effect = (
                 "this node accepts only voters as peers, but a client could join the cluster through any node that "
                 "does not have that client_ca"

@@ -107,7 +107,9 @@ def _remedies(old: ClusterSettings, new: ClusterSettings) -> dict[str, str]:
     if not _share_secret(old, new):
         remedies["secret"] = "Reload all nodes with `secret: [NEW, OLD]`, and then with `secret: NEW`"
     if abs(_tls_step(old) - _tls_step(new)) > 1:
-        remedies["tls"] = "Change cluster.tls.mode one step at a time on all nodes: no TLS, allow, prefer, require"
+        remedies["tls"] = (
+            "Change cluster.tls.mode one step at a time on all nodes: no cluster.tls, allow, prefer, require"
+        )
     return {f"cluster.{key}": remedy for key, remedy in remedies.items()}
 
 

@@ -22,21 +22,22 @@ CLIENT_CA: Final = "wampha client CA"  # earlier releases made a single "wampha 
 
 @dataclass(frozen=True)
 class Admission:
-    """Keeps clients from joining as nodes if one CA, the client CA from `wampha certs`, signs both kinds.
+    """Keeps clients from joining as nodes if one CA signs both kinds.
 
-    A certificate from that CA is accepted only if it names a voter. So observers need a node CA or `cluster.secret`.
-    Certificates from other CAs are not checked, because only the operator knows whom those CAs sign.
+    A certificate from a CA that a listener trusts for clients is accepted only if it names a voter. So observers need
+    a node CA or `cluster.secret`.
     """
 
     client_cas: tuple[x509.Certificate, ...] = ()
     voters: frozenset[str] = frozenset()
 
-    def is_client(self, certificate: x509.Certificate, names: Collection[str]) -> bool:
-        """Return True if the certificate is a client's, so that its holder must not join the cluster as a node.
+    def is_client(self, chain: Iterable[x509.Certificate], names: Collection[str]) -> bool:
+        """Return True if a certificate may be a client's, so that its holder must not join the cluster as a node.
 
-        That is the case if the client CA from `wampha certs` signed it, and none of its DNS `names` is a voter's name.
+        `chain` has the certificate and its intermediate ones, without those in `cluster.tls.ca`. It may be a client's
+        if a client CA has signed any of these, and none of its DNS `names` is a voter's name.
         """
-        return self.voters.isdisjoint(map(canonical_host, names)) and any_signed([certificate], self.client_cas)
+        return self.voters.isdisjoint(map(canonical_host, names)) and any_signed(chain, self.client_cas)
 
 
 def name_of(certificate: x509.Certificate) -> str:

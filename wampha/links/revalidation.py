@@ -1,8 +1,8 @@
 """Resets open links that a new handshake might refuse. The dialling node then reconnects and repeats the handshake.
 
-A reload may remove the secret that a peer has used, or begin to require TLS. A link may also be older than this node's
-membership, so that its handshake could not detect a peer from a separate cluster. A reset loses no messages, because
-the next data link resends them.
+A reload may remove the secret that a peer has used, or begin to require certificates. A link may also be older than
+this node's membership, so that its handshake could not detect a peer from a separate cluster. A reset loses no
+messages, because the next data link resends them.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class Revalidation:
         if link.handshake.secret not in self._membership.secrets:
             return "the secret that authenticated this link was removed from cluster.secret"
         if self._encryption and self._encryption.is_required and not isinstance(link.transport, EncryptedTransport):
-            return "cluster.tls.mode now requires TLS"
+            return "cluster.tls.mode now requires certificates"
         sent = link.handshake.lease_period
         if (
             lease_period is None

@@ -272,6 +272,12 @@ def channel_of(connector: Connector) -> str:
     return channel.value if channel else ""
 
 
+def accepted_link(socket: Socket) -> Any:
+    """Return the protocol at the accepting end of a connection between nodes, above any TLS, or None if it has none."""
+    protocol = (socket.peer if socket.connector else socket).protocol  # Twisted wraps the dialling end
+    return getattr(protocol, "wrappedProtocol", protocol)
+
+
 def lane_of(socket: Socket) -> Lane:
     return socket.here, socket.there, channel_of(socket.connector or socket.peer.connector)
 

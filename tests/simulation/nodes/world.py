@@ -37,7 +37,8 @@ from tests.simulation.nodes.timeline import Process, Timeline
 from tests.simulation.nodes.transitions import Transitions
 from tests.simulation.nodes.watch import Watch, WatchedMachine
 from tests.simulation.nodes.wire import SPEECHES
-from tests.simulation.silences import Silences
+from tests.simulation.plain_links import without_tls
+from tests.simulation.silences import FIRST_SEED, Silences
 from tests.support.core import StepClock
 from tests.support.settings import settings_from
 from wampha.admin import monitor
@@ -173,6 +174,7 @@ class World:
 
     network_kind = Network
     draws_silences = True
+    encrypts_links = False  # True for all seeds; otherwise only those from FIRST_SEED on have TLS
     step_s = 0.0  # the time that each step of a job seems to take, so that slices end
 
     def __init__(self, seed: int, voters: int = 3, observers: int = 1, **options: Any) -> None:
@@ -212,6 +214,8 @@ class World:
         self._systems.enter_context(patch.object(cluster_layer, "DataDirectory", self._open_directory))
         self._systems.enter_context(patch.object(monitor, "HistoryFile", lambda _: None))  # it needs a real thread
         self._simulate_lifelines()
+        if not self.encrypts_links and not (self.draws_silences and seed >= FIRST_SEED):
+            self._systems.enter_context(without_tls())
         globalLogPublisher.addObserver(self._logged)
         for name in self.names:
             self.network.boot(name)

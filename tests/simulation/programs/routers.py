@@ -8,7 +8,7 @@ from itertools import permutations
 from typing import Any, ClassVar
 
 from tests.simulation.nodes.client import REALM
-from tests.simulation.nodes.network import Path
+from tests.simulation.nodes.network import Path, accepted_link
 from tests.simulation.nodes.world import Host, World
 from tests.simulation.programs.program import HISTORY_TOPIC
 from wampha.auth.steps import CallProcedure, ProcedureResult
@@ -96,7 +96,7 @@ class Cluster(Router):
         delay_s = self.chance.choice(SLOW_S)
         slowed = set()
         for socket in self.network.sockets:
-            link = (socket.peer if socket.connector else socket).protocol  # Twisted wraps the dialling end
+            link = accepted_link(socket)
             pair = (socket.here, socket.there)
             if pair in pairs and link.channel.value == channel:
                 socket.path = Path(delay_s)

@@ -12,7 +12,7 @@ from tests.simulation import declined
 from tests.simulation.nodes import faults
 from tests.simulation.nodes.client import REALM
 from tests.simulation.nodes.editions import PLAIN as EDITION
-from tests.simulation.nodes.network import Path
+from tests.simulation.nodes.network import Path, accepted_link
 from tests.simulation.nodes.run import FoundViolationsError
 from tests.simulation.nodes.sockets import Socket
 from tests.simulation.nodes.world import World
@@ -78,7 +78,7 @@ def links_of(world: World) -> Iterator[tuple[Socket, str]]:
     """Yield each end of the connections between nodes, with the name of its channel."""
     for socket in world.network.sockets:
         if socket.here in world.hosts and socket.there in world.hosts:
-            link = (socket.peer if socket.connector else socket).protocol  # Twisted wraps the dialling end
+            link = accepted_link(socket)
             if link and link.channel.value != "lifeline":
                 yield socket, link.channel.value
 

@@ -77,7 +77,7 @@ def warnings(loaded: Loaded) -> list[str]:
 @pytest.mark.parametrize(
     ("cas", "listener", "words"),
     [
-        ("old", "old-joe old", "listeners[0].tls.client_ca, and there is no cluster.secret: the owners of those"),
+        ("old", "old-joe old", "listeners[0].tls.client_ca, and there is no cluster.secret: this node accepts only"),
         ("client", "client-joe client", "this node accepts only voters"),
         ("node old", "client-joe client old", "shares a CA with listeners[0].tls.client_ca"),
         ("node", "client-joe node", "shares a CA with listeners[0].tls.client_ca"),
@@ -128,17 +128,21 @@ def test_cas_that_sign_only_nodes_get_no_warning(folder: Path, cas: str, listene
         ("client", "client-joe client", True, "client-joe", False),
         ("client", "client-joe", False, "client-joe", False),
         ("client node", "client-joe client", False, "node-joe", False),
-        ("old", "old-joe old", False, "old-joe", False),
+        ("old", "old-joe old", False, "old-joe", True),
+        ("company", "client-joe company", False, "company-joe", True),
+        ("company", "client-joe company", False, "company-a", False),
     ],
 )
-def test_only_voters_join_with_a_certificate_from_the_client_ca(  # noqa: PLR0917
+def test_only_voters_join_with_a_certificate_from_a_client_ca(  # noqa: PLR0917
     folder: Path, cas: str, listener: str, secret: bool, peer: str, rejected: bool
 ) -> None:
     admission = admission_of(configured(folder, cas, listener, secret=secret).settings)
     certificate = x509.load_pem_x509_certificate((folder / f"{peer}.pem").read_bytes())
     name = peer.partition("-")[2]
     assert (
-        admission.is_client(certificate, [name]) == admission.is_client(certificate, [f"{name.upper()}."]) == rejected
+        admission.is_client([certificate], [name])
+        == admission.is_client([certificate], [f"{name.upper()}."])
+        == rejected
     )
 
 
@@ -150,7 +154,7 @@ def test_only_voters_join_with_a_certificate_from_the_client_ca(  # noqa: PLR091
         ("client", "client-joe client", "b", True, 0),
         ("client", "client-joe", "b", False, 0),
         ("node", "client-joe client", "b", False, 0),
-        ("old", "old-joe old", "b", False, 0),
+        ("old", "old-joe old", "b", False, 1),
     ],
 )
 def test_check_fails_for_an_observer_that_the_voters_refuse(  # noqa: PLR0917

@@ -5,6 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding
 
 from tests.unit.links.harness import Network, Peer, Puppet, forward, member, settle
 from wampha.cli.configure.certs import CA, Authority, write
@@ -12,8 +15,10 @@ from wampha.config.tls import ClusterTls
 from wampha.links.authorities import Admission
 from wampha.links.encryption import EncryptedTransport, Encryption
 from wampha.links.handshake import Refusal
+from wampha.links.secret_tls import SecretTls
 
 OLD, NEW = b"a shared secret", b"the next secret"
+LAYERS = {EncryptedTransport: "certificates", SecretTls: "secret"}
 
 
 @pytest.mark.parametrize(
@@ -60,7 +65,7 @@ def test_a_removed_secret_ends_the_links_that_depend_on_it(network):
     assert one.of_kind("down", "up") == [("down", "observer")]
 
 
-# ---- turning TLS on
+# ---- adding certificates
 
 
 def tls(folder: Path, name: str, mode: str) -> ClusterTls:
@@ -86,18 +91,18 @@ def started(network: Network, folder: Path, name: str, mode: str | None) -> tupl
 
 def kinds(peer: Peer) -> set[str]:
     links = peer.links._current.values()
-    return {"tls" if isinstance(link.transport, EncryptedTransport) else "plain" for link in links}
+    return {LAYERS[type(link.transport)] for link in links}
 
 
 @pytest.mark.parametrize(
     ("dialer", "acceptor", "expected"),
     [
-        (None, "allow", {"plain"}),
-        ("allow", None, {"plain"}),
-        ("allow", "prefer", {"plain"}),
-        ("prefer", "allow", {"tls"}),
-        ("prefer", "require", {"tls"}),
-        ("require", "prefer", {"tls"}),
+        (None, "allow", {"secret"}),
+        ("allow", None, {"secret"}),
+        ("allow", "prefer", {"secret"}),
+        ("prefer", "allow", {"certificates"}),
+        ("prefer", "require", {"certificates"}),
+        ("require", "prefer", {"certificates"}),
         ("allow", "require", set()),
         ("prefer", None, set()),
     ],
@@ -108,19 +113,56 @@ def test_nodes_link_if_their_tls_modes_are_one_step_apart(network, folder, diale
     assert kinds(one) == kinds(two) == expected
 
 
-def test_the_mode_require_replaces_unencrypted_links(network, folder):
+def test_the_mode_require_replaces_links_without_certificates(network, folder):
     (one, first), (two, second) = started(network, folder, "n1", "allow"), started(network, folder, "n2", "allow")
     settle(network.clock, 1)
     second.prepare(tls(folder, "n2", "prefer"), Admission())()
     first.prepare(tls(folder, "n1", "require"), Admission())()
-    assert kinds(one) == {"plain"}
+    assert kinds(one) == {"secret"}
     settle(network.clock, 1)
-    assert kinds(one) == kinds(two) == {"tls"}
+    assert kinds(one) == kinds(two) == {"certificates"}
 
 
-def test_an_unencrypted_peer_still_needs_the_secret(network, folder):
+def test_a_peer_without_a_certificate_still_needs_the_secret(network, folder):
     started(network, folder, "n1", "prefer")
     assert Puppet(member(secrets=[b"guessed"])).connect(network).heard == [Refusal.PROOF.value.encode()]
+
+
+def issue_ca(issuer: Authority | None, name: str) -> Authority:
+    """Create a CA that may sign further CAs. Without an `issuer`, it is a root."""
+    made = Authority.new(1, name)
+    signer = issuer or made
+    builder = x509.CertificateBuilder(
+        issuer_name=signer.certificate.subject,
+        subject_name=made.certificate.subject,
+        public_key=made.key.public_key(),
+        serial_number=x509.random_serial_number(),
+        not_valid_before=made.certificate.not_valid_before_utc,
+        not_valid_after=made.expires_at,
+    ).add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
+    return Authority(made.key, builder.sign(signer.key, SHA256()))
+
+
+@pytest.mark.parametrize(
+    ("for_nodes", "for_clients", "joins"),
+    [("root", "root", False), ("root", "issuing", False), ("issuing", "issuing", False), ("issuing", "root", True)],
+)
+def test_an_observer_is_refused_if_its_ca_may_also_sign_clients(network, tmp_path, for_nodes, for_clients, joins):
+    root = issue_ca(None, "Example Root")
+    cas = {"root": root, "issuing": issue_ca(root, "Example Issuing")}
+    write(tmp_path, CA, cas[for_nodes].key, cas[for_nodes].certificate)
+    admission = Admission((cas[for_clients].certificate,), frozenset({"n1", "n2"}))
+    peers = []
+    for name in ("n1", "n2", "joe"):
+        write(tmp_path, name, *cas["issuing"].sign(name, [], 1))
+        with (tmp_path / f"{name}.pem").open("ab") as chain:
+            chain.write(cas["issuing"].certificate.public_bytes(Encoding.PEM))
+        encryption = Encryption(tls(tmp_path, name, "require"), name, network.clock, admission)
+        peers.append(Peer(network, name, encryption=encryption, secrets=[b""]).start())
+    settle(network.clock)
+    assert peers[0].links.connected() == (["joe", "n2"] if joins else ["n2"])
+    if not joins:
+        assert Refusal.CLIENT.value in peers[2].links.refusal()
 
 
 # ---- other clusters

@@ -158,12 +158,6 @@ def test_utf_16_without_a_mark_is_named(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("clean", "typed", "warning"),
     [
-        (
-            "grüße",
-            "$TICKET",
-            "is used literally as the secret, which is easy to guess; to read a variable, write {env: NAME}",
-        ),
-        ("grüße", '"${TICKET}"', "is used literally as the secret"),
         ("realm1 ", "$REALM ", '"$REALM" is used literally; to read the variable, write {env: REALM}'),
         ("grüße", "\u201cgrüße\u201d", "has typographic quotes (\u201c\u201d), which become part of the value"),
         ("com.example.*", "\u2018com.*\u2019", "has typographic quotes"),
@@ -181,7 +175,7 @@ def test_a_suspicious_string_is_used_and_gets_a_warning(tmp_path: Path, clean: s
     (said,) = loaded.warnings
     assert "warning: " in said
     assert warning in said
-    assert "TICKET" not in said, "a secret is not shown"
+    assert "grüße" not in said, "a secret is not shown"
 
 
 def test_an_authenticator_that_cannot_log_in_gets_a_warning(tmp_path: Path) -> None:

@@ -53,7 +53,7 @@ def checked(folder: Path, given: dict[str, Any]) -> str:
         ({"secret": [NEW, 12345678901234567]}, "write a number in quotes"),
         ({"secret": [NEW, None]}, "cluster.secret: must be set, and a list must"),
         ({"secret": None, "tls": TLS | {"mode": "prefer"}}, "cluster.secret: must be set, and a list must"),
-        ({"secret": [NEW, "$WAMPHA_OLD_SECRET"]}, "cluster.secret[1]: warning: looks like a variable"),
+        ({"secret": [NEW, "$WAMPHA_OLD_SECRET"]}, "cluster.secret[1]: looks like a variable"),
     ],
 )
 def test_unsafe_secrets_are_reported_and_never_quoted(tmp_path: Path, cluster: dict[str, Any], message: str) -> None:

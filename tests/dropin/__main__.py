@@ -1,6 +1,6 @@
 """Report which projects in a directory of Crossbar.io configurations Wampha supports completely.
 
-python -m tests.dropin FOLDER [--all]
+python -m tests.dropin FOLDER [--all | --slips]
 
 The directory stays outside this repository. If it has an `index.tsv`, the columns `number` and `repository` map files
 to projects. Otherwise each file is a project.
@@ -8,6 +8,8 @@ to projects. Otherwise each file is a project.
 A project counts if `wampha start` accepts all its files and omits nothing that an application needs. Certificates,
 directories, programs and variables are assumed to exist. Example projects only demonstrate features, so they don't
 count.
+
+With `--slips`, it instead makes each single slip in each file, and fails if one opens something (`slips.py`).
 """
 
 from __future__ import annotations
@@ -16,11 +18,14 @@ import argparse
 import collections
 import csv
 import re
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from tests.dropin import slips
 from wampha.config.crossbar.endpoints import Relocation
+from wampha.config.crossbar.file import read_node
 from wampha.config.crossbar.load import read_and_convert
 from wampha.config.crossbar.variables import Variables
 from wampha.errors import ConfigError
@@ -65,12 +70,33 @@ def projects(folder: Path) -> Iterator[tuple[str, list[Path]]]:
     yield from found.items()
 
 
+def try_slips(folder: Path) -> bool:
+    """Print the refused files, each slip that opens something, and the totals. Return True if there is neither."""
+    totals = collections.Counter({"files": 0, "refused files": 0, slips.OPENED: 0})
+    for file in sorted(file for _, files in projects(folder) for file in files):
+        totals["files"] += 1
+        try:
+            outcomes = slips.trials(read_node(file), EveryVariable())
+        except ConfigError as error:
+            totals["refused files"] += 1
+            print(f"{file.name} is refused without a slip: {error}")
+            continue
+        for description in outcomes[slips.OPENED]:
+            print(f"{file.name}: {description}")
+        totals.update({outcome: len(descriptions) for outcome, descriptions in outcomes.items()})
+    print(", ".join(f"{name}: {count}" for name, count in totals.items()))
+    return not totals["refused files"] and not totals[slips.OPENED]
+
+
 def main() -> None:
     """Print the table and the totals."""
     parser = argparse.ArgumentParser(prog="python -m tests.dropin")
     parser.add_argument("folder", type=Path)
     parser.add_argument("--all", action="store_true", help="also list the fully supported projects")
+    parser.add_argument("--slips", action="store_true", help="check that no single slip in a file opens something")
     options = parser.parse_args()
+    if options.slips:
+        sys.exit(0 if try_slips(options.folder) else 1)
     whole: collections.Counter[bool] = collections.Counter()
     reasons: collections.Counter[str] = collections.Counter()
     for name, files in projects(options.folder):

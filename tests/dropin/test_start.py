@@ -196,3 +196,13 @@ def test_a_node_that_cannot_start_says_why_in_a_line(tmp_path: Path) -> None:
     (tmp_path / "config.json").write_text('{"version": 7, "workers": []}')
     status, words = start("--loglevel", "warn", "--color", "false")
     assert status == 1 and "version: is 7; the supported versions are 1 and 2" in words
+
+
+def test_a_reload_with_a_slip_keeps_the_login(tmp_path: Path) -> None:
+    with running(tmp_path, PROJECTS["passwords, and a way in for servers"]) as node, node.client("/inside"):
+        file = tmp_path / ".crossbar" / "config.json"
+        file.write_text(file.read_text().replace('"sailor"', '"anonymous"').replace('"auth"', '"Auth"', 1))
+        node.process.send_signal(signal.SIGHUP)
+        eventually(lambda: "paths.ws.Auth: is unknown here" in node.log(), START_S, "the refusal", node.log)
+        with pytest.raises(Refused):
+            Client(node.port)

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 from importlib.metadata import entry_points
 from importlib.util import find_spec
 from pathlib import Path
+from types import NoneType
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
@@ -65,7 +66,7 @@ class Components:
             yield section
 
     def _of_worker(self, worker: Part) -> Iterator[tuple[dict[str, Any], Part]]:
-        kind = worker.take("type", str)
+        kind = worker.require("type")
         worker.ignore("id")
         if kind not in _WORKERS:
             message = _UNNEEDED.get(kind or "")
@@ -73,6 +74,7 @@ class Components:
             return
         worker.ignore("connections")  # a proxy's backends; every node accepts connections for the whole cluster
         worker.skip("routes", "are ignored; the proxy's clients can join all realms and roles that its auth allows")
+        worker.unsupported("manhole")
         if kind == "guest":
             result = self._guest(worker, worker.section("options"))
             if result is not None:
@@ -100,10 +102,10 @@ class Components:
         package = part.take("package", str, "") if kind == "wamplet" else None
         code = _callbacks(part) if kind == "function" else _classname(part, kind, package)
         identity = part.take("id", str, package)
-        extra = dict(part.take("extra", Mapping) or {})
+        extra = dict(part.take("extra", (Mapping, NoneType), {}))
         role = part.take("role", str, None if hosted else "anonymous")
         login = {"role": role} if role else self._login(part.section("transport"))
-        part.ignore("auth", "references", "classname", "callbacks")
+        part.ignore("auth", "references", "classname", "callbacks", "transport")
         part.close()
         if code is None:
             return None
@@ -131,19 +133,25 @@ class Components:
         place = transport.part("endpoint")
         if place is None:
             return None
-        raw = transport.take("type", str) == "rawsocket"
+        if (kind := place.take("type", str, "tcp")) not in ("tcp", "unix"):
+            place.note(f'an endpoint of type "{kind}" is not supported')
+            return None
+        raw = transport.require("type") == "rawsocket"
         url = urlsplit(transport.take("url", str, ""))
         for key in ("serializer", "serializers", "options"):
             transport.skip(key, "is ignored; the component connects with Wampha's defaults")
-        by_path = self._access.get(endpoint_key(place), {})
+        transport.ignore("id", "debug")
+        transport.close()
         host = place.take("host", str, "localhost")
+        router = self._router(place, "rs", host, path="") if raw else self._router(place, "ws", host, url.path)
+        place.ignore("version", "timeout")
+        place.close()
+        by_path = self._access.get(endpoint_key(place), {})
         if host.startswith(_THIS_MACHINE):
             access = by_path.get(None) if raw else _access_at(joined("", url.path), by_path)
             if access is not None and access.role is not None and access.only_method:
                 return {"role": access.role}
-        if raw:
-            return {"router": self._router(place, "rs", host, path="")}
-        return {"router": self._router(place, "ws", host, url.path)}
+        return {"router": router}
 
     def _router(self, place: Part, scheme: str, host: str, path: str) -> dict[str, Any]:
         """Return a component's `router`. It has an `address` only if the URL does not lead to the endpoint."""
@@ -156,6 +164,7 @@ class Components:
             scheme += "s"
             server_name = tls.take("hostname", str, host)
             tls_files = self._tls_files(tls)
+            tls.close()
         if socket is None:
             authority = f"{_bracketed(server_name)}:{port}"
             address = f"{_bracketed(host)}:{port}"
@@ -181,7 +190,10 @@ class Components:
         arguments = part.strings("arguments")
         identity = part.take("id", str)
         directory = self._relocation.apply(options.take("workdir", str, "."))
-        watched = [self._relocation.apply(each) for each in options.section("watch").strings("directories")]
+        watch = options.section("watch")
+        watched = [self._relocation.apply(each) for each in watch.strings("directories")]
+        watch.ignore("action")  # a change always restarts the program
+        watch.close()
         if options.take("stdin", (str, Mapping), "close") != "close":
             options.skip(
                 "stdin", "is not supported; pass data to the program in arguments or options.env.vars", missing=True

@@ -41,9 +41,9 @@ class Relocation:
 def endpoint(part: Part, relocation: Relocation, *, is_optional: bool = False) -> dict[str, Any] | None:
     """Return a listener's `endpoint`, and any `tls` and `trusted_proxies`. Return None if the endpoint is unusable.
 
-    With `is_optional`, an error that would stop the node is only noted.
+    With `is_optional`, an unusable port variable gets only a note.
     """
-    kind = part.take("type", str)
+    kind = part.require("type")
     convert = _KINDS.get(kind or "")
     if convert is None:
         part.note(_ONION_ADVICE if kind == "onion" else f'an endpoint of type "{kind}" is not supported')
@@ -83,6 +83,7 @@ def _port(part: Part) -> str | None:
     `${NAME}`.
     """
     if "portrange" in part:
+        part.ignore("port")  # Crossbar prefers the range too
         ports: Sequence[Any] = part.take("portrange", (list, tuple), ())
         first = ports[0] if ports else None
         part.skip("portrange", f"only port {first} is used, because all processes share one port")
@@ -103,12 +104,17 @@ def _port(part: Part) -> str | None:
 def _port_from_environment(part: Part, name: str) -> str | None:
     value = part.notes.variables.value(name)
     if value is None:
-        part.fail("port", f"the environment variable {name} is not set")
-        return None
-    if isinstance(value, str) and not value.strip().isdigit():
-        part.fail("port", f'the environment variable {name} holds "{value}", which is not a port number')
-        return None
-    return embed(value).strip()
+        problem = "is not set"
+    elif isinstance(value, str) and not value.strip().isdigit():
+        problem = f'holds "{value}", which is not a port number'
+    else:
+        return embed(value).strip()
+    message = f"the environment variable {name} {problem}"
+    if part.is_optional:
+        part.skip("port", message, missing=True)
+    else:
+        part.fail("port", message)
+    return None
 
 
 def _unix(part: Part, relocation: Relocation) -> dict[str, Any] | None:

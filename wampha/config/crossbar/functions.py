@@ -9,6 +9,7 @@ import itertools
 import json
 import re
 from collections.abc import Collection, Mapping
+from types import NoneType
 from typing import Any, Final
 
 from wampha.config.components import check_function
@@ -44,15 +45,16 @@ class Functions:
     def method(self, part: Part) -> dict[str, Any]:
         """Convert a function authenticator and add its component. Return {} if the function's name is malformed."""
         create = part.take("create", str)
-        config = part.take("config", Mapping, {})
+        config = part.take("config", (Mapping, NoneType), {})
+        part.skip("expose_controller", "Wampha has no controller; the function gets None instead")
+        part.ignore("authenticator-realm", "authenticator-role")  # the function joins no realm in Crossbar
+        part.close()
         try:
             check_function(create or "")
         except ValueError as error:
             part.note(f"create {error}")
             return {}
         assert create is not None
-        part.skip("expose_controller", "Wampha has no controller; the function gets None instead")
-        part.close()
         settings = {"create": create, **({"extra": dict(config)} if config else {}), **self.program_settings}
         component = self._components.setdefault(json.dumps(settings, sort_keys=True, default=str), {})
         if not component:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
@@ -47,6 +47,7 @@ _LIMITS: Final = {
     "auto_ping_timeout": ("ping_timeout_s", 1000),
     "open_handshake_timeout": ("opening_timeout_s", 1000),
 }
+_HIGHEST_S: Final = {"ping_interval_s": 3600.0, "ping_timeout_s": 3600.0, "opening_timeout_s": 300.0}  # valid in Wampha
 _HSTS_MAX_AGE_S: Final = 31_536_000  # Crossbar's default
 # Crossbar pings WebSocket clients only if configured, never pings other clients, and disconnects none without pings.
 # Wampha monitors all clients. This timeout keeps a client that is busy for hours, while its TCP stack responds.
@@ -108,6 +109,7 @@ class ClientEndpoint:
         return {"path": self.path, "type": "websocket", **different}
 
 
+_NO_SOCKETS: Final[Mapping[str, ClientEndpoint]] = {}
 _Converted = ClientEndpoint | MqttEndpoint | dict[str, Any]  # a dict is an entry of `paths`
 
 
@@ -136,12 +138,14 @@ class Transports:
         self._web_options = {}
         part.ignore("id")
         part.skip("max_connections", "is ignored; limits.connections_max applies to all ports together")
-        kind = part.take("type", str)
+        kind = part.require("type")
         convert = _KINDS.get(kind or "")
         if convert is None:
             unneeded = _UNNEEDED.get(kind or "")
             part.note(unneeded or f'a transport of type "{kind}" is not supported', missing=unneeded is None)
             return None
+        if "endpoint" not in part:
+            part.fail("endpoint", "is missing; add it")
         source = part.part("endpoint")
         found = list(convert(self, part))
         part.close()
@@ -187,6 +191,7 @@ class Transports:
             options.skip("max_frame_size", "is ignored; only max_message_size limits what a client sends")
         frame_bytes_max = _fragment_size(options)
         options.ignore(*_IRRELEVANT)
+        options.unsupported("debug")
         for key, (matching, behavior) in _VISIBLE_OPTIONS.items():
             _note_difference(options, key, matching, behavior)
         named = options.take("require_websocket_subprotocol", bool, True)
@@ -197,7 +202,8 @@ class Transports:
         yield ClientEndpoint(part.path, path, auth, origins, limits, compression, get_status, named, frame_bytes_max)
 
     def _rawsocket(self, part: Part) -> Iterator[ClientEndpoint]:
-        part.ignore("id", "debug")
+        part.ignore("id", "type", "debug")
+        part.unsupported("serializer")
         _check_serializers(part)
         limits = _limits(part, "max_message_size") | _NOT_PINGED
         options = part.section("options")
@@ -214,12 +220,12 @@ class Transports:
             yield converted
 
     def _universal(self, part: Part) -> Iterator[_Converted]:
-        sockets = set()
+        sockets = {}
         for path, websocket in part.named_parts("websocket"):
             websocket.ignore("type")
-            sockets.add(path)
-            yield from self._websocket(websocket, joined("", path))
+            (sockets[path],) = self._websocket(websocket, joined("", path))
             websocket.close()
+        yield from sockets.values()
         rawsocket = part.part("rawsocket")
         if rawsocket is not None:
             yield from self._rawsocket(rawsocket)
@@ -230,10 +236,12 @@ class Transports:
         devices = part.part("mqtt")
         if devices is not None:
             yield from self._mqtt(devices)
+            devices.unsupported("endpoint")  # Crossbar accepts and ignores it
             devices.close()
 
-    def _web(self, part: Part, sockets: Collection[str] = ()) -> Iterator[ClientEndpoint | dict[str, Any]]:
+    def _web(self, part: Part, sockets: Mapping[str, ClientEndpoint] = _NO_SOCKETS) -> Iterator[_Converted]:
         """Convert the web services, except those whose first path segment is in `sockets`: WebSocket serves those."""
+        part.ignore("id", "type")
         options = part.section("options")
         if options.take("access_log", bool):
             self._web_options["access_log"] = True
@@ -243,20 +251,48 @@ class Transports:
         options.skip("client_timeout", "is ignored; Wampha's own timeouts close idle HTTP connections")
         _note_difference(options, "display_tracebacks", False, "error pages show no traceback")
         options.ignore("hixie76_aware")
+        options.unsupported("debug")
         options.close()
+        websockets = list(sockets.values())
+        polls = {}
         for path, service in services(part, self._relocation, self._program_settings):
             if path.split("/")[1] in sockets:
                 continue
-            if isinstance(service, Part) and service.take("type", str) == "longpoll":
-                section = longpoll(service, path, authentication.auth(None, service, self._known))
-                service.close()
-                if section is not None:
-                    yield section
-            elif isinstance(service, Part):
-                yield from self._websocket(service, path)
-                service.close()
-            else:
+            if not isinstance(service, Part):
                 yield service
+            elif service.take("type", str) == "longpoll":
+                polls[path] = service
+            else:
+                (websocket,) = self._websocket(service, path)
+                service.close()
+                websockets.append(websocket)
+                yield websocket
+        for path, service in polls.items():
+            section = longpoll(service, path, *self._longpoll_access(service, websockets))
+            service.close()
+            if section is not None:
+                yield section
+
+    def _longpoll_access(self, part: Part, websockets: list[ClientEndpoint]) -> tuple[dict[str, Any], list[str]]:
+        """Return `auth` and `origins` for a long-poll service: those of the WebSocket paths on its port.
+
+        Crossbar's long-poll has neither setting. It gives everybody the role "anonymous", and so bypasses the logins.
+        If the paths differ, its clients are therefore those of a path that grants this role.
+        """
+        if not websockets:
+            return authentication.auth(None, part, self._known), [ANY]
+        for each in websockets:
+            if _anonymous_access(each.auth).role == "anonymous":
+                return each.auth, each.origins
+        first = websockets[0]
+        if any((each.auth, each.origins) != (first.auth, first.origins) for each in websockets):
+            part.note(
+                "is left out: it takes the logins and origins of its port's WebSocket paths, but those differ; "
+                "move it to a transport with one WebSocket path"
+            )
+            return {}, []
+        part.note(f"has the logins of {first.path}; Crossbar.io admits everybody here as anonymous", missing=False)
+        return first.auth, first.origins
 
 
 def endpoint_key(source: Part) -> str:
@@ -320,13 +356,13 @@ def _check_serializers(part: Part) -> None:
 
 def _origins(options: Part) -> list[str]:
     """Convert the allowed origins. By default, Crossbar allows all hosts and the null origin."""
-    allowed = options.take("allowed_origins", (list, tuple), (ANY,))
+    allowed = options.strings("allowed_origins") if "allowed_origins" in options else [ANY]
     null = options.take("allow_null_origin", bool)
     result = []
     for index, origin in enumerate(allowed):
         try:
             result.append(_EVERY_HOST if origin == ANY and null is False else check_pattern(_with_scheme(origin)))
-        except (ValueError, TypeError, AttributeError) as error:
+        except ValueError as error:
             message = f'"{origin}" is left out: an entry of `origins` {error}'
             options.notes.skip((*options.path, "allowed_origins", index), message)
     if null is not False and ANY not in result:
@@ -334,9 +370,9 @@ def _origins(options: Part) -> list[str]:
     return list(dict.fromkeys(result))
 
 
-def _with_scheme(origin: Any) -> Any:
+def _with_scheme(origin: str) -> str:
     """Add `*://` to a pattern such as `*.example.com:*`, whose first star also matches the scheme in Crossbar."""
-    return f"*://{origin}" if str(origin).startswith("*") and origin != ANY and "://" not in origin else origin
+    return f"*://{origin}" if origin.startswith("*") and origin != ANY and "://" not in origin else origin
 
 
 def _note_difference(options: Part, key: str, matching: Any, behavior: str) -> None:
@@ -382,7 +418,9 @@ def _limits(part: Part, *keys: str) -> dict[str, Any]:
         if key == "max_message_size" and value is not None and not 0 < value <= _DEFAULTS.message_bytes_max + 1:
             part.skip(key, "no message may be larger than 16 MiB", missing=True)
         if value and divisor > 1:
-            result[name] = value / divisor
+            result[name] = min(value / divisor, _HIGHEST_S[name])
+            if result[name] < value / divisor:
+                part.skip(key, f"is lowered to the maximum, {result[name]:g} s")
         elif value:
             result[name] = min(int(value), _DEFAULTS.message_bytes_max)  # RawSocket cannot carry more
     return result

@@ -12,6 +12,12 @@ _NAMES: Final[Mapping[str, PathInFile]] = {
     "command": ("executable",),
     "networks": ("options", "require_ip"),
     "tls": ("endpoint", "tls"),
+    "sha256": ("hashes",),
+    "key": ("options", "key"),
+    "secret": ("options", "secret"),
+    "github_secret": ("options", "github_secret"),
+    "timestamp_tolerance_s": ("options", "timestamp_delta_limit"),
+    "body_bytes_max": ("options", "post_body_limit"),
 }
 _OF_WORKERS: Final[Mapping[str, PathInFile]] = {
     "python_path": ("options", "pythonpath"),

@@ -16,7 +16,7 @@ TRUSTED = {"classname": "app.App", "realm": "realm1", "role": "trusted"}
 
 
 def with_role(options: Any = None, **role: Any) -> dict[str, Any]:
-    return node(WEB, realms=[{"name": "realm1", "roles": [{"name": "anonymous", **role}], "options": options}])
+    return node(WEB, realms=[{"name": "realm1", "roles": [{"name": "anonymous", **role}], "options": options or {}}])
 
 
 @pytest.mark.parametrize(

@@ -83,10 +83,8 @@ def test_the_trusted_role_is_added_only_if_it_is_used() -> None:
 @pytest.mark.parametrize("networks", [["localhost"], ["10.1.0.0/16", "office"], "office", [7.5]])
 def test_a_path_with_an_invalid_ip_allowlist_is_not_opened_to_all(networks: Any) -> None:
     options = {"require_ip": networks}
-    made = converted({"publish": {"type": "publisher", "realm": "realm1", "role": "anonymous", "options": options}})
-    assert [path["path"] for path in made.settings["listeners"][0]["paths"]] == ["/ws"]
-    (line,) = made.missing
-    assert line.endswith(f"what it protects, {AT}.paths.publish, is left out")
+    with pytest.raises(ConfigError, match=r"paths.publish.options.require_ip\[\d\]: should be an address or a network"):
+        converted({"publish": {"type": "publisher", "realm": "realm1", "role": "anonymous", "options": options}})
 
 
 def test_one_network_needs_no_list() -> None:
@@ -98,7 +96,7 @@ def test_one_network_needs_no_list() -> None:
 def test_a_port_with_incomplete_tls_is_not_opened_without_tls() -> None:
     with pytest.raises(ConfigError) as caught:
         converted(endpoint={**TCP, "tls": {"certificate": "server.crt"}})
-    assert f"{AT}.endpoint.tls: key is missing; what it protects, {AT}, is left out" in caught.value.problems
+    assert f"{AT}.endpoint.tls: key is missing" in caught.value.problems
 
 
 def test_client_certificates_stay_required() -> None:

@@ -11,6 +11,7 @@ import pytest
 from tests.unit.config.conversion import REALM, ROLE, TCP, WEB, converted, made, node
 from wampha.config.crossbar.load import examine
 from wampha.config.load import load
+from wampha.errors import ConfigError
 
 REALMS: Final = [{"name": "realm1", "roles": [ROLE, {**ROLE, "name": "device"}]}, {**REALM, "name": "codecs"}]
 TICKET: Final = {"ticket": {"type": "static", "principals": {"buoy": {"ticket": "ebb", "role": "device"}}}}
@@ -20,7 +21,9 @@ OPTIONS: Final = "workers[0].transports[0].options"
 
 
 def mqtt(**options: Any) -> dict[str, Any]:
-    return {"type": "mqtt", "endpoint": {**TCP, "port": 1883}, "options": {"realm": "realm1", **options}}
+    """Return a transport. An option with the value None is omitted."""
+    stated = {key: value for key, value in {"realm": "realm1", **options}.items() if value is not None}
+    return {"type": "mqtt", "endpoint": {**TCP, "port": 1883}, "options": stated}
 
 
 def listener(tmp_path: Path, transport: Any) -> tuple[dict[str, Any], list[str]]:
@@ -143,18 +146,10 @@ def test_a_port_for_mqtt_and_web_pages_admits_no_wamp_client(tmp_path: Path) -> 
 def test_an_invalid_value_is_reported_at_its_place_in_the_crossbar_file() -> None:
     principals = {"a": {"certificate-sha1": "short", "role": "anonymous"}}
     auth = {"anonymous": {"type": "static"}, "tls": {"type": "static", "principals": principals}}
-    missing = made(node(mqtt(auth=auth))).missing
-    assert missing and all(line.startswith(f"{OPTIONS}.auth.tls") for line in missing)
-
-
-@pytest.mark.parametrize("others", [{}, {"auth": {"wampcra": {"users": {"a": {"secret": "b", "role": "device"}}}}}])
-def test_a_universal_port_starts_without_mqtt_if_its_only_login_is_invalid(tmp_path: Path, others: Any) -> None:
-    auth = {"tls": {"type": "static", "principals": {"a": {"certificate-sha1": "short", "role": "device"}}}}
-    transport = {"type": "universal", "endpoint": TCP, "rawsocket": others, "mqtt": mqtt(auth=auth)}
-    (tmp_path / "config.json").write_text(json.dumps(node(transport, realms=REALMS)))
-    loaded = examine(tmp_path / "config.json")
-    assert [each.protocols for each in loaded.settings.listeners] == [("rawsocket",)]
-    assert any("transports[0].mqtt.options: " in line and "MQTT is left out" in line for line in loaded.warnings)
+    with pytest.raises(ConfigError) as caught:
+        made(node(mqtt(auth=auth)))
+    (line,) = caught.value.problems
+    assert line.startswith(f"{OPTIONS}.auth.tls.principals.a.certificate-sha1: ")
 
 
 @pytest.mark.parametrize(

@@ -8,8 +8,9 @@ from typing import Any, Final
 import pytest
 from pydantic import ValidationError
 
-from tests.unit.config.conversion import REALM, TCP, WEB, converted, node, run
+from tests.unit.config.conversion import REALM, TCP, WEB, converted, made, node, run
 from wampha.config.listeners import ListenerSettings
+from wampha.errors import ConfigError
 
 KEY: Final = "sent_frame_bytes_max"
 OPTIONS: Final = "workers[0].transports[0].options"
@@ -91,29 +92,29 @@ def test_only_the_compression_options_that_change_the_handshake_are_named(tmp_pa
     assert note.startswith(f"{OPTIONS}.compression.deflate: is used without no_context_takeover, max_window_bits; ")
 
 
-def test_tracebacks_and_an_unknown_uri_check_are_named(tmp_path: Path) -> None:
-    realm = {**REALM, "options": {"uri_check": "Strict"}}
-    _, left = converted(tmp_path, node({**WEB, "options": {"display_tracebacks": True}}, realms=[realm]))
-    assert left == [
-        "workers[0].realms[0].options.uri_check: is left out; write strict or loose",
-        f"{OPTIONS}.display_tracebacks: is ignored; error pages show no traceback",
-    ]
+def test_tracebacks_are_named(tmp_path: Path) -> None:
+    _, left = converted(tmp_path, node({**WEB, "options": {"display_tracebacks": True}}))
+    assert left == [f"{OPTIONS}.display_tracebacks: is ignored; error pages show no traceback"]
 
 
-def test_each_value_that_is_no_string_is_named(tmp_path: Path) -> None:
+def test_an_unknown_uri_check_is_refused() -> None:
+    with pytest.raises(ConfigError, match=r"options\.uri_check: is invalid; write strict or loose"):
+        made(node(WEB, realms=[{**REALM, "options": {"uri_check": "Strict"}}]))
+
+
+def test_each_value_that_is_no_string_is_refused() -> None:
     environment = {"vars": {"PORT": 8080, "EMPTY": None, "MODE": "on"}, "inherit": ["HOME", 7]}
     arguments = ["app.js", "--port", 8080, True]
     data = node(WEB)
     data["workers"].append(
         {"type": "guest", "executable": "node", "arguments": arguments, "options": {"env": environment}}
     )
-    settings, left = converted(tmp_path, data)
-    (guest,) = settings["components"]
-    assert guest["command"] == ["node", "app.js", "--port"]
-    assert (guest["environment"], guest["inherit"]) == ({"MODE": "on"}, ["HOME"])
+    with pytest.raises(ConfigError) as caught:
+        made(data)
     places = (
         "arguments[2]",
         "arguments[3]",
         *(f"options.env.{each}" for each in ("inherit[1]", "vars.EMPTY", "vars.PORT")),
     )
-    assert left == [f"workers[1].{place}: is not a string, and is left out; write it in quotes" for place in places]
+    refused = sorted(line.partition(": has the wrong type")[0] for line in caught.value.problems)
+    assert refused == [f"workers[1].{place}" for place in places]

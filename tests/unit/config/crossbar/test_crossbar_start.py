@@ -105,12 +105,12 @@ def test_variables_are_read_where_crossbar_reads_them(tmp_path: Path) -> None:
     assert endpoint({"type": "unix", "path": "$RUN/a/${NAME}.sock"}, RUN="/run", NAME="b") == "unix:/run/a/b.sock"
     assert endpoint({"type": "unix", "path": "../$NONE.sock"}) == f"unix:{tmp_path.parent}/$NONE.sock"
 
-    people = {"a": "${SECRET}", "b": "$SECRET", "c": "${NONE}"}
+    people = {"a": "${SECRET}", "b": "$ecret+", "c": "${NONE}"}
     principals = {name: {"ticket": ticket, "role": "anonymous"} for name, ticket in people.items()}
     data = json.dumps(node(auth={"ticket": {"type": "static", "principals": principals}}))
     loaded = started(tmp_path, data, SECRET="geheim")
     tickets = loaded.settings.listeners[0].auth.ticket.principals  # type: ignore[union-attr]
-    assert {name: principal.ticket for name, principal in tickets.items()} == {"a": "geheim", "b": "$SECRET"}
+    assert {name: principal.ticket for name, principal in tickets.items()} == {"a": "geheim", "b": "$ecret+"}
     (line,) = (line for line in loaded.warnings if "principals.c" in line)
     assert "c.ticket: the environment variable NONE is not set; this principal is left out" in line
 

@@ -84,6 +84,14 @@ class SlowStatus(TypedDict):
     largest_bytes: Annotated[list[int], _largest]
 
 
+class ArrivalsStatus(TypedDict):
+    """The large messages that are still arriving, or that their connections keep until they can be routed."""
+
+    bytes: Sum[int]
+    budget_bytes: Sum[int]
+    waiting: Sum[int]  # connections that wait for room in the budget
+
+
 class TurnsStatus(TypedDict):
     """The event loop's iterations. Busy time is the workers' average, so 100 % means that all are saturated."""
 
@@ -224,6 +232,7 @@ class NodeStatus(TypedDict, total=False):
     moves: SumByKey
     move_sessions: First[bool]  # only release 0.15.0 reads it, for its advice on `wampha rebalance`
     slow: Annotated[SlowStatus, partial(merged, SlowStatus)]
+    arrivals: Annotated[ArrivalsStatus, partial(merged, ArrivalsStatus)]
     call_bytes: Sum[int]  # of the large payloads that are kept for pending calls
     counters: SumByKey
     turns: Special[TurnsStatus]

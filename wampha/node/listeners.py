@@ -76,7 +76,7 @@ class ClientListeners:
         self.connection_limit.memory = MemoryReserve(memory_limits, limits=common.limits, counters=common.counters)
 
     def status(self) -> NodeStatus:
-        """Return the status of connections, connection limits and slow clients."""
+        """Return the status of connections, connection limits, slow clients and arriving messages."""
         return {
             "connections": self.descriptors.connections,
             "descriptors_max": self.descriptors.descriptors,
@@ -85,6 +85,7 @@ class ClientListeners:
             "has_remote_clients": self.connection_limit.has_remote_clients,
             "has_seen_local_client": self.connection_limit.has_seen_local_client,
             "slow": self._common.slow.status(),
+            "arrivals": self._common.arrivals.status(),
         }
 
     def room(self, workers: int) -> int:

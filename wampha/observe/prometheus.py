@@ -228,6 +228,21 @@ GAUGES: Final[tuple[Family, ...]] = (
     ),
     Family("wampha_slow_clients_bytes", "bytes queued for slow clients", lambda now: now.status["slow"]["bytes"]),
     Family(
+        "wampha_arriving_bytes",
+        "bytes of large messages that are still arriving, or that wait in their connections to be routed",
+        lambda now: now.status.get("arrivals", {}).get("bytes"),
+    ),
+    Family(
+        "wampha_arriving_budget_bytes",
+        "the budget for those messages, which follows the node's memory",
+        lambda now: now.status.get("arrivals", {}).get("budget_bytes"),
+    ),
+    Family(
+        "wampha_uploads_waiting",
+        "clients that are paused in the middle of a large message, until that budget has room",
+        lambda now: now.status.get("arrivals", {}).get("waiting"),
+    ),
+    Family(
         "wampha_call_bytes",
         "bytes of large payloads that this node keeps for pending calls",
         lambda now: now.status.get("call_bytes"),

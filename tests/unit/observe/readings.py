@@ -56,6 +56,7 @@ def status(**changes: Any) -> dict[str, Any]:
         "started_s": 1.7e9,
         "connections": 7,
         "sessions": 6,
+        "arrivals": {"bytes": 70_000, "budget_bytes": 2**27, "waiting": 1},
         "call_bytes": 5000,
         "moves": {"moved": 1},
         "detached": {"sessions": 1, "bytes": 20},

@@ -36,6 +36,7 @@ from wampha.limits import KIB
 from wampha.routing.sessions.end_reasons import Ending
 from wampha.system.sockets import client_address
 from wampha.system.twisted_internals import LeanTlsTransport, read_paused
+from wampha.transport.arrivals import SMALL_BYTES
 from wampha.transport.connection import OPEN, ClientConnection
 from wampha.transport.listener_context import Service
 from wampha.transport.output.frames import (
@@ -153,6 +154,8 @@ class MqttConnection(ClientConnection):
             unread += data
             self._lacking -= len(data)
             if self._lacking > 0:
+                if len(unread) > SMALL_BYTES:
+                    self._count_arrival()
                 return
             data = bytes(unread)
             self._unread = None
@@ -166,8 +169,18 @@ class MqttConnection(ClientConnection):
                 self._unread = unread
             elif at < len(data):
                 self._unread = bytearray(data[at:])
-            if unread is not None and self._look_ahead is not None:
-                self._look_ahead.on_handled(at)
+            if unread is not None:
+                if self._look_ahead is not None:
+                    self._look_ahead.on_handled(at)
+                if len(data) > SMALL_BYTES:
+                    self._count_arrival()
+
+    def _incomplete_message(self) -> tuple[int, int]:
+        """Add an incomplete packet to the incomplete WebSocket message, if any, that continues it."""
+        received, missing = super()._incomplete_message()
+        if self._unread is None or self._lacking <= 0:
+            return received, missing
+        return received + len(self._unread), max(missing, self._lacking - received)
 
     def _read_packets(self, data: bytes) -> int:
         """Return the offset of the first unhandled packet, and set `_lacking` for it."""
@@ -344,7 +357,7 @@ class MqttConnection(ClientConnection):
         """Time out a missing CONNECT, or a client that is silent for 1.5 times its keep-alive."""
         if self.phase is not OPEN or (self.session is not None and not self.keep_alive_s):
             super().tick(frozen)
-        elif frozen or self._buffered:
+        elif frozen or self._buffered or self.awaits_room:
             self._heard_at = self.service.clock.now()
         elif self.session is None:
             self._opening_age += 1

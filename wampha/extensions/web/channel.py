@@ -11,6 +11,8 @@ from twisted.internet.error import ConnectionAborted, ConnectionLost
 from twisted.internet.protocol import connectionDone
 from twisted.python.failure import Failure
 
+from wampha.base.disruptions import UNKNOWN_USER
+from wampha.transport.arrivals import UPLOADS_STALLED
 from wampha.transport.http.channel import HttpChannel
 from wampha.transport.listener import hand_over
 from wampha.transport.listener_context import Service
@@ -38,6 +40,8 @@ class Channel(HttpChannel):
     tick_group = 0
     requests_answered = 0
     was_reset = False  # True if the connection was lost without a clean close
+    user = UNKNOWN_USER
+    _awaits_room = False  # True while a large body waits for room in `Arrivals`
     _upgraded: Any = None  # the protocol that took over the transport
     _closing = False  # True if the connection closes after the current request
 
@@ -62,6 +66,7 @@ class Channel(HttpChannel):
 
     def connectionLost(self, reason: Failure = connectionDone) -> None:  # noqa: N802 - Twisted's name
         self._service.deadlines.discard(self)
+        self._service.arrivals.remove(self)
         self.site.unsent_bodies.discard(self)
         self.was_reset = isinstance(reason.value, ConnectionLost) and not isinstance(reason.value, ConnectionAborted)
         super().connectionLost(reason)
@@ -95,6 +100,7 @@ class Channel(HttpChannel):
 
     def allContentReceived(self) -> None:  # noqa: N802 - Twisted's name
         self._enter(Stage.ANSWER)
+        self._service.arrivals.keep(self)
         super().allContentReceived()
 
     def checkPersistence(self, request: Any, version: bytes) -> bool:  # noqa: N802 - Twisted's name
@@ -117,6 +123,7 @@ class Channel(HttpChannel):
     def requestDone(self, request: Any) -> None:  # noqa: N802 - Twisted's name
         """Mark the connection as idle before Twisted starts on a pipelined request."""
         self.requests_answered += 1
+        self._service.arrivals.remove(self)
         self._enter(Stage.IDLE)
         super().requestDone(request)
 
@@ -147,6 +154,30 @@ class Channel(HttpChannel):
         self._service.deadlines.discard(self)
         return super().detach()
 
+    # ---- the budget for arriving messages (`arrivals.Sender`)
+
+    def set_awaits_room(self, awaits_room: bool) -> None:
+        self._awaits_room = awaits_room
+        self._since = self._service.reactor.seconds()
+        if awaits_room:
+            self._networkProducer.pauseProducing()
+        elif not self._write_paused:
+            self._networkProducer.resumeProducing()
+
+    def is_input_paused(self) -> bool:
+        return self._awaits_room or self._write_paused
+
+    def has_invocations(self) -> bool:
+        return False
+
+    def show_life(self) -> None:
+        """Do nothing: HTTP has no pings."""
+
+    def close_stalled(self, why: str) -> None:
+        self._service.counters.problems.count(UPLOADS_STALLED, self.user, cause=why)
+        self.ignore_input()
+        self.force_close()
+
     # ---- deadlines
 
     def _enter(self, stage: Stage) -> None:
@@ -162,6 +193,8 @@ class Channel(HttpChannel):
         self._write_paused = False
         self._since = self._service.reactor.seconds()
         super().resumeProducing()
+        if self._awaits_room:  # Twisted has resumed reading too
+            self._networkProducer.pauseProducing()
         if not self._unwritten:
             self.site.unsent_bodies.discard(self)
         if not self._write_paused:
@@ -184,7 +217,7 @@ class Channel(HttpChannel):
         limit_s = {
             Stage.IDLE: STALLED_S if self._write_paused else IDLE_S,
             Stage.HEAD: self._service.limits.opening_timeout_s,
-            Stage.BODY: STALLED_S,
+            Stage.BODY: None if self._awaits_room else STALLED_S,
             Stage.ANSWER: STALLED_S if self._write_paused else None,
         }[self._stage]
         if self._closing and (self._stage is Stage.IDLE or self._write_paused):

@@ -10,7 +10,8 @@ from twisted.web.error import UnsupportedMethod
 
 from wampha.extensions.web.bodies import IncomingBody
 from wampha.extensions.web.refusal import Refused
-from wampha.limits import KIB, MIB
+from wampha.limits import KIB
+from wampha.transport.arrivals import SMALL_BYTES
 from wampha.transport.http.channel import BaseRequest
 from wampha.transport.proxies.forwarded_client import ForwardedClient, ForwardingError
 from wampha.transport.websocket.factory import WebSocketFactory
@@ -18,7 +19,6 @@ from wampha.transport.websocket.factory import WebSocketFactory
 if TYPE_CHECKING:
     from wampha.transport.proxies.trusted_proxies import TrustedProxies
 
-_BUFFERED_BYTES: Final = 64 * MIB  # total for the bodies of one listener's unanswered requests
 _STEPS_MAX: Final = 200  # path segments; each costs time, and a request line can hold thousands
 # The body limit for a resource that has no `body_bytes_max`, and therefore reads no body.
 _UNREAD_BYTES_MAX: Final = 64 * KIB
@@ -38,6 +38,7 @@ class Request(BaseRequest, server.Request):
     forwarded_client: ForwardedClient | None = None  # the client, if a trusted proxy reported it
     _bytes_max = _UNREAD_BYTES_MAX
     _buffered: int | None = None  # body bytes in memory; None if the resource reads no body
+    _length: int | None = None  # None for a chunked body
     _streaming = False  # True once processing of a streamed body has started
 
     # ---- the body
@@ -49,6 +50,7 @@ class Request(BaseRequest, server.Request):
         self.started_at = channel.site.service.reactor.seconds()
         command, uri, version = channel.request_line
         super().gotLength(length)
+        self._length = length
         path = uri.partition(b"?")[0]
         if path.count(b"/") > _STEPS_MAX:
             self.refuse(HTTPStatus.REQUEST_URI_TOO_LONG, f"The path must not have more than {_STEPS_MAX} segments.")
@@ -141,21 +143,12 @@ class Request(BaseRequest, server.Request):
             self._buffer(data[: self._bytes_max - self._buffered], self._buffered)
 
     def _buffer(self, data: bytes, buffered: int) -> None:
-        site = self.channel.site
-        if site.buffered_bytes + len(data) > _BUFFERED_BYTES:
-            self.refuse(
-                HTTPStatus.SERVICE_UNAVAILABLE, "The server is buffering too many request bodies. Try again later."
-            )
-            return
-        if not buffered:
-            self.notifyFinish().addBoth(self._forget_body, site)
-        self._buffered = buffered + len(data)
-        site.buffered_bytes += len(data)
         self.content.write(data)
-
-    def _forget_body(self, _: object, site: Any) -> None:
-        site.buffered_bytes -= self._buffered or 0
-        self._buffered = 0
+        received = buffered + len(data)
+        self._buffered = received
+        if received > SMALL_BYTES:
+            size = min(self._length or self._bytes_max, self._bytes_max)
+            self.channel.site.service.arrivals.grow(self.channel, received, size - received)
 
     @property
     def _too_long(self) -> str:

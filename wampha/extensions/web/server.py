@@ -106,7 +106,6 @@ class WebServer(server.Site):
         self.listener: Final = listener
         self.service: Final = service
         self.counters: Final = service.counters
-        self.buffered_bytes = 0  # total for the bodies of unanswered requests
         self.unsent_bodies: Final = UnsentBodies(service)
         self.protocol: Any = partial(Channel, self, service)
 

@@ -13,7 +13,6 @@ from twisted.web.resource import Resource
 
 from tests.support.transports import Bench, websocket_request
 from tests.support.website import Connection, Website
-from wampha.extensions.web import request as request_module
 
 
 class Echo(Resource):
@@ -62,20 +61,19 @@ def test_a_resource_gets_the_body_up_to_its_limit(website: Website) -> None:
     assert website.bench.counted["web_requests_refused"] == 4
 
 
-def test_the_total_size_of_buffered_bodies_is_limited(
-    website: Website, echo: Echo, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(request_module, "_BUFFERED_BYTES", 15)
+def test_a_large_body_counts_toward_the_budget_until_its_response_ends(website: Website, echo: Echo) -> None:
+    arrivals = website.bench.service.arrivals
+    echo.body_bytes_max = 100_000
     echo.holds = True
     first, second = website.connect(), website.connect()
     for browser in (first, second):
-        browser.send(b"POST /echo HTTP/1.1\r\nHost: a\r\nContent-Length: 10\r\n\r\n0123456789")
-    assert first.taken() == b""
-    assert second.answer().status == 503
+        browser.send(b"POST /echo HTTP/1.1\r\nHost: a\r\nContent-Length: 100000\r\n\r\n" + bytes(100_000))
+    assert arrivals.status()["bytes"] == 200_000
     first.lose()
-    echo.holds = False
-    assert website.ask("/echo", "POST", b"0123456789").status == 200
-    assert website.server.buffered_bytes == 0
+    assert arrivals.status()["bytes"] == 100_000
+    echo.waiting[1].send(b"")
+    assert second.answer().status == 200
+    assert arrivals.status()["bytes"] == 0
 
 
 @pytest.mark.parametrize(

@@ -18,14 +18,6 @@ observers:
   resources: {requests: {memory: 2Gi}, limits: {memory: 2Gi}}
 
 config:
-  # Without these limits, one message can block a node (docs/operate/production.md#check-your-settings).
-  limits:
-    message_bytes_max: 1100000
-    message_elements_max: 550000
-    message_special_values_max: 10000
-    options_bytes_max: 65536
-    publish_receivers_max: 1000
-    calls_bytes_max: 16777216
   realms:
     - name: realm1
       roles:

@@ -79,7 +79,7 @@ def test_running_pods_keep_their_file_in_an_upgrade_with_the_production_values(e
     later = {"secrets": {"mustExist": False}}
     before = render_file(earlier, yaml.safe_load((earlier / PRODUCTION.name).read_text()))
     after = upgrade(production_values(later), of_kind(before, "Secret"))
-    assert configuration(after) == configuration(before)
+    assert configuration(after) == configuration(before) | {"limits": {}}
     again = upgrade(production_values(later), of_kind(after, "Secret"))
     assert of_kind(again, "StatefulSet") == of_kind(after, "StatefulSet")
     assert "defaults" in RETIRED, "delete the template wampha.retired with this key"

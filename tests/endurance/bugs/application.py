@@ -26,6 +26,7 @@ def configure(cluster: FeatureCluster) -> None:
     """Apply the checklist. Add a compressing listener, MQTT over WebSocket, and a small queue."""
     checklist.apply(cluster)
     for node in cluster:
+        node.settings["limits"]["message_bytes_max"] = 1_100_000  # so that an oversized message is quick to send
         public, mqtt, *_ = listeners = node.settings["listeners"]
         listeners.append(copy.deepcopy(public) | {"endpoint": f"tcp:{_COMPRESSING_PORT}", "compression": True})
         mqtt["protocols"].append("websocket")

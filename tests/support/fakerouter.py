@@ -10,6 +10,7 @@ from wampha.auth.anonymous import Anonymous
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.errors import ProtocolViolation, WamphaError
 from wampha.messages.model import Abort, Event
+from wampha.messages.values import Family
 from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.routing.sessions.end_reasons import Ending
 
@@ -24,6 +25,7 @@ class JsonStandIn:
     SERIALIZER_ID = "json"
     RAWSOCKET_SERIALIZER_ID = 1
     BINARY = False
+    family = Family.JSON
 
     def __init__(self) -> None:
         self.encoded = 0

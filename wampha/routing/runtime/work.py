@@ -88,6 +88,11 @@ class Work(Part):
         """Return True if the lane has a task that has not ended."""
         return lane in self._lanes
 
+    @property
+    def has_time(self) -> bool:
+        """True if the current slice is not used up."""
+        return self._spent_s < SLICE_S
+
     def run(self, lane: Hashable, task: Task) -> None:
         """Add a task to a lane. A short task ends before this returns, unless the lane is busy or the slice is used up.
 

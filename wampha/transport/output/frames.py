@@ -9,6 +9,7 @@ from typing import Any, Final, Protocol
 import attrs
 
 from wampha.errors import WamphaError
+from wampha.messages.values import Family
 
 LARGE: Final = 64 * 1024  # a longer frame is written in pieces; writing this much costs as much as one more client
 
@@ -42,6 +43,9 @@ RAWSOCKET_PREFIX: Final = Struct(">L")  # the frame type in the first byte, then
 
 class Serializer(Protocol):
     """The part of `messages.serializers` that a connection uses."""
+
+    @property
+    def family(self) -> Family: ...
 
     @property
     def SERIALIZER_ID(self) -> str: ...  # noqa: N802 - Autobahn's names

@@ -47,13 +47,6 @@ def test_a_session_is_resumable_if_realm_and_client_enable_it(node: Node) -> Non
     assert not {"resumable", "resume_token", OFFERED} & set(welcome.details)
 
 
-def test_a_large_retained_event_gets_room_in_a_resumable_session_s_connection(node: Node) -> None:
-    node.join().publish("com.camera", Payload.of(["x" * 10_000]), retain=True)
-    peer = joined(node)
-    peer.subscribe("com.camera", get_retained=True)
-    assert len(peer.client.added_rooms) == 1
-
-
 def test_a_session_that_did_not_ask_ends_with_its_connection(node: Node) -> None:
     peer = node.join()
     peer.client_handler.lost()

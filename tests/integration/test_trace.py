@@ -19,7 +19,7 @@ from tests.support.web import ask
 from wampha.testing import Cluster
 
 CONFIG: Final = """
-limits: {client_queue_bytes_max: 1048576, message_bytes_max: 524288}
+limits: {client_queue_bytes_max: 524288, message_bytes_max: 524288}
 plugins: [{name: rules, module: rules.wasm}]
 realms:
   - name: realm1
@@ -93,7 +93,7 @@ def test_one_command_explains_why_events_do_not_arrive(dev: Cluster, config: Pat
         ann.close()
         slow = stack.enter_context(Session(there, "rawsocket", "msgpack", connected=small_socket(there)))
         slow.subscribe(TOPIC)
-        for _ in range(120):  # more than the system's buffers and the queue hold
+        for _ in range(160):  # more than the system's buffers and the queue hold
             backend.publish(TOPIC, ["x" * 60_000])
         trace.wait_for(f"Session {slow.id} was disconnected, because it reads too slowly")
         assert trace.end().code == 0

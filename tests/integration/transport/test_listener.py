@@ -529,7 +529,7 @@ def test_an_oversized_rawsocket_message_causes_abort_and_close(serve: Serve) -> 
 
 @pytest.mark.parametrize("make", [WebSocketClient, RawSocketClient])
 def test_a_client_that_never_reads_is_disconnected_and_the_others_get_everything(serve: Serve, make: Any) -> None:
-    server = serve(client_queue_bytes_max=MIB)
+    server = serve(client_queue_bytes_max=MIB // 4)
     data = b'"' + b"x" * 65_000 + b'"'
     with make(server.port) as slow, RawSocketClient(server.port) as quick:
         slow.shake_hands()

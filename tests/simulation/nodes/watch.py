@@ -12,6 +12,7 @@ from tests.support.transports import waiting_bytes
 from wampha.base.metrics import Counters
 from wampha.messages.payload import Payload
 from wampha.messages.values import Family
+from wampha.routing.rules.slow_policy import EVENT_RESERVE_QUEUES
 from wampha.routing.storage.retention import payload_of
 from wampha.state.changes import EventsStored, NodeGone
 from wampha.state.commands import EventToStore, Incarnation, Outcome, StoreBatch, decode
@@ -174,7 +175,7 @@ class Watch:
             outbox = getattr(socket.protocol, "outbox", None)
             if outbox is not None:
                 limits = host.node.settings.limits
-                bound = limits.client_queue_bytes_max + TRANSPORT_BYTES_MAX
+                bound = (1 + EVENT_RESERVE_QUEUES) * limits.client_queue_bytes_max + TRANSPORT_BYTES_MAX
                 self._sample(host, "bytes that wait for a client", waiting_bytes(outbox), bound)
 
     def _sample(self, host: Host, what: str, value: float, bound: float) -> None:

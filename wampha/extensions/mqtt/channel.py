@@ -14,6 +14,7 @@ from wampha.extensions.mqtt.wire.properties import write_property
 from wampha.extensions.mqtt.wire.strings import binary, integer
 from wampha.extensions.mqtt.wire.writing import PONG, packet
 from wampha.routing.runtime.empty import NO_ITEMS
+from wampha.transport.output.frames import LARGE, LongFrame, long_binary_header
 from wampha.transport.output.outbox import ClientOutbox
 
 _PACKET_BYTES_MAX: Final = 2**28  # the most that a packet's length field can state
@@ -65,14 +66,14 @@ class Channel:
     def write_plain(self, message: Message) -> bool:
         """Queue a message with QoS 0 and no flags as a shared frame. Return False if this client needs its own.
 
-        Also return False if the client is slow.
+        Also return False if the client is slow, or the message is long.
         """
         queue = self.outbox.queue
         if self._aliases_max or type(queue) is not list:
             return False
         frame = message.frames.get(self.format)
         if frame is None:
-            if message.expires_at is not None or message.payload is None:
+            if message.expires_at is not None or message.payload is None or len(message.payload) > LARGE:
                 return False
             if self.version != V5:
                 properties = b""
@@ -100,6 +101,8 @@ class Channel:
         topic = message.topic
         packet_id = copy.id.to_bytes(2) if copy.qos else b""
         if self.version != V5:
+            if len(message.payload) > LARGE:
+                return self._write_long(head, topic + packet_id, message)
             return self.write(packet(head, topic + packet_id + message.payload))
         properties = message.properties
         if copy.identifiers:
@@ -113,14 +116,30 @@ class Channel:
             alias = len(self._aliases) + 1
         if alias:
             properties += write_property("topic_alias", alias)
-        body = b"".join((topic, packet_id, _with_length(properties), message.payload))
-        if not self.write(packet(head, body)):
+        if len(message.payload) > LARGE:
+            fits = self._write_long(head, topic + packet_id + _with_length(properties), message)
+        else:
+            fits = self.write(packet(head, b"".join((topic, packet_id, _with_length(properties), message.payload))))
+        if not fits:
             if not message.context_bytes:
                 return False
             return self.write_copy(_without_context(copy), now, is_repeat=is_repeat)
         if alias:
             self._aliases = self._aliases or {}
             self._aliases[message.topic] = alias
+        return True
+
+    def _write_long(self, head: int, variable_header: bytes, message: Message) -> bool:
+        """Queue a PUBLISH like `write`, but in two parts, so that all subscribers share the payload's memory."""
+        assert message.payload is not None, "the message is encoded"
+        start = bytes((head,)) + integer(len(variable_header) + len(message.payload)) + variable_header
+        size = len(start) + len(message.payload)
+        if size > self._bytes_max:
+            return False
+        if message.long_payload is None:
+            message.long_payload = LongFrame(message.payload)
+        self.outbox.write(start if self._framing is None else long_binary_header(size) + start)
+        self.outbox.write(message.long_payload)
         return True
 
 

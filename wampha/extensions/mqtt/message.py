@@ -12,6 +12,7 @@ from wampha.extensions.mqtt.wire.properties import USER_PROPERTIES_MAX, write_pr
 from wampha.extensions.mqtt.wire.strings import check_topic, is_allowed
 from wampha.messages.options import MQTT
 from wampha.state.tables import Route
+from wampha.transport.output.frames import LongFrame
 
 DETAIL: Final = MQTT  # the name of `Extras` in PUBLISH.Options and EVENT.Details
 FORWARDED: Final = frozenset(
@@ -78,7 +79,9 @@ class Message(msgspec.Struct, eq=False, gc=False):
     waiting: list[Callable[[], None]] | None = None  # set while an encoder works on it; called afterwards
     lacks_encoder: bool = False  # its encoder was unavailable, so a later attempt may succeed
     holders: int = 0  # the queues that hold it, so that its size counts once
+    shared_payload: bytes | None = None  # a long payload, while `QueueBudget` counts it apart from the message
     frames: dict[int, bytes] = {}  # `Channel.format` -> the packet for QoS 0 without any options
+    long_payload: LongFrame | None = None  # a payload above 64 KiB, once it was sent
 
 
 class Copy(msgspec.Struct, gc=False):

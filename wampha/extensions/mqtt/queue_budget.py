@@ -7,7 +7,8 @@ from collections.abc import Collection
 from operator import attrgetter
 from typing import Final, Protocol
 
-from wampha.extensions.mqtt.message import Copy
+from wampha.base.shared_bytes import SHARED_BYTES_MIN, SharedBytes
+from wampha.extensions.mqtt.message import Copy, Message
 from wampha.extensions.mqtt.retained import RetainedBatch
 from wampha.limits import MIB
 
@@ -40,6 +41,7 @@ class QueueBudget:
 
     def __init__(self, bytes_max: int) -> None:
         self._queues: Final[dict[Queue, None]] = {}  # those that are not empty
+        self._payloads: Final = SharedBytes()
         self.bytes_max: Final = bytes_max
         self.size = 0
         self.reserved = 0  # bytes outside `size` and the queues' sizes
@@ -61,6 +63,8 @@ class QueueBudget:
             entry.size = size_of(entry)
             if message.holders:
                 self.size -= _MESSAGE_BYTES + message.size
+            elif message.size >= SHARED_BYTES_MIN:
+                self._share_payload(message)
             message.holders += 1
         queue.size += entry.size
         self.size += entry.size
@@ -74,10 +78,27 @@ class QueueBudget:
             message.holders -= 1
             if message.holders:
                 self.size += _MESSAGE_BYTES + message.size
+            elif message.shared_payload is not None:
+                self._release_payload(message, message.shared_payload)
         queue.size -= entry.size
         self.size -= entry.size
         if not queue.size:
             del self._queues[queue]
+
+    def _share_payload(self, message: Message) -> None:
+        """Keep and count equal payloads once. Each subscriber has its own message for a retained or stored event."""
+        if message.payload is None:
+            return
+        before = self._payloads.used_bytes
+        message.payload = message.shared_payload = self._payloads.equal_copy(message.payload)
+        self._payloads.hold(message.payload)
+        self.size += self._payloads.used_bytes - before - message.size
+
+    def _release_payload(self, message: Message, payload: bytes) -> None:
+        before = self._payloads.used_bytes
+        message.shared_payload = None
+        self._payloads.release(payload)
+        self.size += self._payloads.used_bytes - before + message.size
 
     def enforce(self) -> None:
         """If the total exceeds the limit, halve the longest queues until there is room again."""

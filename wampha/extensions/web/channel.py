@@ -12,6 +12,7 @@ from twisted.internet.protocol import connectionDone
 from twisted.python.failure import Failure
 
 from wampha.base.disruptions import UNKNOWN_USER
+from wampha.base.shared_bytes import SHARED_BYTES_MIN
 from wampha.transport.arrivals import UPLOADS_STALLED
 from wampha.transport.http.channel import HttpChannel
 from wampha.transport.listener import hand_over
@@ -116,6 +117,8 @@ class Channel(HttpChannel):
         return persistent
 
     def write(self, data: bytes) -> None:
+        if len(data) >= SHARED_BYTES_MIN:
+            data = self.site.unsent_bodies.equal_copy(data)
         super().write(data)
         if self._unwritten:
             self.site.unsent_bodies.add(self, data)

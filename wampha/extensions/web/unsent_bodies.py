@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from typing import Any, Final
 
+from wampha.base.shared_bytes import SharedBytes
 from wampha.transport.listener_context import Service
 
 
@@ -17,16 +17,17 @@ class UnsentBodies:
     def __init__(self, service: Service) -> None:
         self._service: Final = service
         self._bodies: Final[dict[Any, bytes]] = {}  # connection -> its body, oldest first
-        self._users: Final = Counter[int]()  # id of a body -> its connections; a shared body counts once
-        self._bytes = 0
+        self._shared: Final = SharedBytes()
+
+    def equal_copy(self, body: bytes) -> bytes:
+        """Return an equal body that another connection is sending, or else `body`. A shared body counts once."""
+        return self._shared.equal_copy(body)
 
     def add(self, channel: Any, body: bytes) -> None:
         self.discard(channel)
         self._bodies[channel] = body
-        self._users[id(body)] += 1
-        if self._users[id(body)] == 1:
-            self._bytes += len(body)
-        while self._bytes > self._service.limits.clients_queue_bytes_max and len(self._users) > 1:
+        self._shared.hold(body)
+        while self._shared.used_bytes > self._service.limits.clients_queue_bytes_max and len(self._shared) > 1:
             oldest = next(iter(self._bodies))
             self.discard(oldest)
             self._service.counters.add("clients_cut_crowded")
@@ -35,7 +36,4 @@ class UnsentBodies:
     def discard(self, channel: Any) -> None:
         body = self._bodies.pop(channel, None)
         if body is not None:
-            self._users[id(body)] -= 1
-            if not self._users[id(body)]:
-                del self._users[id(body)]
-                self._bytes -= len(body)
+            self._shared.release(body)

@@ -167,6 +167,11 @@ def whole_binary(body: bytes) -> bytes:
     return websocket_frame(WEBSOCKET_BINARY, body, len(body))
 
 
+def long_binary_header(length: int) -> bytes:
+    """Return the start of one binary frame whose payload has `length` bytes, at least 65,536."""
+    return pack(">BBQ", WEBSOCKET_BINARY, 127, length)
+
+
 def header_length(frame: bytes | memoryview) -> int:
     """Return the header size of the unmasked WebSocket frame at the start of `frame`."""
     return 2 if frame[1] < _SHORT else 4 if frame[1] == _SHORT else 10

@@ -227,7 +227,7 @@ def test_replaced_retained_messages_count_towards_the_queue_that_keeps_them():
     node = MqttNode(Limits(client_queue_bytes_max=64 * KIB))
     with node.connect() as client, node.connect() as publisher:
         client.socket.transport.full()
-        for _ in range(10):
+        for _ in range(30):
             publisher.publish("a", bytes(20 * KIB), 1, retain=True)
             client.send(subscribe(["a"]), unsubscribe(["a"]))
             node.pass_time(0.1)

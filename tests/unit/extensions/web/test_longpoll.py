@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import tracemalloc
 from collections.abc import Iterator
 from itertools import count, repeat
 from typing import Any, Final
@@ -242,6 +243,29 @@ def test_a_slow_client_does_not_delay_shutdown() -> None:
         fetched += 1
     assert 4 <= fetched <= 8
     assert website.bench.counted["close_timeouts"] == 1
+
+
+@pytest.mark.parametrize(("protocol", "separator"), [("wamp.2.json", b""), ("wamp.2.json.batched", b"\x1e")])
+def test_clients_share_a_long_event_until_they_have_read_it(protocol: str, separator: bytes) -> None:
+    website = longpoll(clients_queue_bytes_max=2**20, client_queue_bytes_max=2**20)
+    clients = [Client(website, protocol) for _ in range(10)]
+    message = ["x" * 400_000]
+    frame = clients[0].conversation.client.group.frame(message)
+    tracemalloc.start()
+    try:
+        for client in clients:
+            client.conversation.client.send_frames([frame])
+        website.bench.turn()
+        connections = [client.begin("receive") for client in clients]
+        for connection in connections:
+            connection.full()
+        website.bench.turn()
+        assert tracemalloc.get_traced_memory()[0] < 800_000
+    finally:
+        tracemalloc.stop()
+    for connection in connections:
+        connection.drained()
+        assert connection.answer().body == json.dumps(message).encode() + separator
 
 
 def test_the_slow_client_policy_applies_to_a_client_that_does_not_poll() -> None:

@@ -501,6 +501,26 @@ def test_at_the_node_limit_the_largest_queues_end_or_lose_events() -> None:
         assert (node.counters["resumable_events_dropped"] > 0) == (not ended)
 
 
+@pytest.mark.parametrize("policy", SlowPolicy)
+def test_a_long_event_counts_once_for_all_detached_sessions(policy: SlowPolicy) -> None:
+    rules = ResumptionRules(GRACE_S, 4 * MIB, 10)
+    node = Node(resumption=rules, slow_clients=policy, limits=Limits(detached_bytes_max=MIB))
+    peers, publisher = [joined(node) for _ in range(5)], node.join()
+    for peer in peers:
+        peer.subscribed("a")
+        peer.client_handler.lost()
+    payloads = [Payload.of([letter * 300_000]) for letter in "abcd"]
+    for payload in payloads[:3]:
+        publisher.publish("a", payload)
+    status = node.router.session_manager.resumes.status
+    assert 900_000 < status()["bytes"] < 910_000
+    assert [event.payload for event in back(node, peers[0]).opening[1:]] == payloads[:3]
+    publisher.publish("a", payloads[3])
+    assert status()["bytes"] < MIB
+    node.run(GRACE_S + 1)
+    assert status()["bytes"] == 0
+
+
 def test_a_resumed_session_ends_if_its_queue_overflows() -> None:
     node = Node(resumption=ResumptionRules(GRACE_S, 10_000, 3))
     peer, publisher = joined(node), node.join()

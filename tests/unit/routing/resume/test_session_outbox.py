@@ -10,6 +10,7 @@ from tests.support.core import FakeClock
 from tests.support.fakerouter import JsonStandIn
 from tests.support.transports import Bench
 from tests.unit.transport.subscribers import event, messages
+from wampha.base.shared_bytes import SharedBytes
 from wampha.routing.resume.session_outbox import SessionOutbox
 from wampha.routing.rules.slow_policy import SlowPolicy
 from wampha.routing.runtime.work import Work
@@ -58,6 +59,7 @@ class Fixture:
             owner=self.owner,
             clock=self.clock,
             work=Work(self.clock, None),  # type: ignore[arg-type]  # a replay needs no lease
+            shared=SharedBytes(),
         )
         self._session: Any = Session(self.session_outbox)
 

@@ -91,7 +91,7 @@ def test_pipelined_requests_end_with_their_connection() -> None:
 
 
 def test_unsent_bodies_have_a_total_limit_in_which_a_shared_body_counts_once() -> None:
-    paths = [{"path": f"/{name}", "type": "json", "value": "x" * 400 * KIB} for name in "abc"]
+    paths = [{"path": f"/{name}", "type": "json", "value": name * 400 * KIB} for name in "abc"]
     site = Website(*paths, bench=Bench(clients_queue_bytes_max=MIB, client_queue_bytes_max=MIB))
     clients = [SlowConnection(site) for _ in range(5)]
     for client, name in zip(clients, "abbbc", strict=True):

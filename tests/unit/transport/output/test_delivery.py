@@ -14,6 +14,7 @@ from tests.support.fakerouter import JsonStandIn, MsgpackStandIn, UnwritableErro
 from tests.support.kept_errors import keeping_no_frames
 from tests.support.transports import Bench
 from tests.unit.transport.subscribers import event, messages, subscribers
+from wampha.base.shared_bytes import SharedBytes
 from wampha.routing.resume.session_outbox import SessionOutbox
 from wampha.routing.rules.slow_policy import SlowPolicy
 
@@ -83,7 +84,9 @@ def test_events_that_are_delivered_together_reach_a_resumable_session_and_are_co
     bench = Bench()
     transports = [bench.open_rawsocket() for _ in range(2)]
     plain, other = subscribers(bench)
-    outbox = SessionOutbox(client=other.client, policy=SlowPolicy.DISCONNECT, owner=None, clock=None, work=None)
+    outbox = SessionOutbox(
+        client=other.client, policy=SlowPolicy.DISCONNECT, owner=None, clock=None, work=None, shared=SharedBytes()
+    )
     bench.delivery.deliver_all([plain, SimpleNamespace(client=outbox)], [event(), event(publication=8)])
     bench.delivery.flush()
     assert [[message[2] for message in messages(each)] for each in transports] == [[7, 8]] * 2

@@ -78,6 +78,9 @@ class FakeConversation:
         self.told: list[tuple[str, Any]] = []
         self._router = router
 
+    def on_behind(self) -> None:
+        pass
+
     def on_connection_full(self) -> None:
         self.times_full += 1
 

@@ -13,6 +13,7 @@ from typing import Final, Protocol, TypeVar
 from wampha.base.disruptions import Identity, Reason
 from wampha.base.metrics import Counters
 from wampha.routing.order.pipeline import Pipeline
+from wampha.routing.pubsub.publisher_pacing import PublisherPacing
 from wampha.routing.rules.rate_limit import RateLimiter
 from wampha.routing.sessions.pending_decision import PendingDecision
 from wampha.routing.sessions.session import Session
@@ -75,7 +76,7 @@ class PauseCounts:
         for client, awaited in islice(paused.items(), SAMPLED_CLIENTS_MAX):
             if isinstance(awaited, RateLimiter):
                 self._count_throttled(client, awaited)
-            elif id(client) in self._paused_before:
+            elif id(client) in self._paused_before and not isinstance(awaited, PublisherPacing):  # it has its own note
                 problems.count(_PAUSED, client.user, uri_of(client.pending_message), _cause_of(awaited))
         self._paused_before = set(map(id, paused))
         self._sampled_at = self._counters.seconds()

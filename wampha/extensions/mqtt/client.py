@@ -150,6 +150,11 @@ class RouterClient(ProtocolClient):
     def has_input(self) -> bool:
         return self.connection is not None and self.connection.has_input()
 
+    def ping(self) -> None:
+        """Show a sign of life to a client whose input is paused. Only clients can ping, so there is no round trip."""
+        if self.connection is not None:
+            self.connection.show_life()
+
     def certificate(self) -> Certificate | None:  # type: ignore[override]  # the base has none
         return None if self.connection is None else self.connection.certificate()
 

@@ -121,6 +121,7 @@ class MqttConnection(ClientConnection):
     _heard_at = 0.0  # of the last byte, because a client cannot ping inside a long packet
     _opening_age = 0
     _look_ahead: LookAhead | None = None  # while the client is throttled
+    _life_sign_at: float | None = None  # when `show_life` was first called, or last sent something
 
     @property
     def user(self) -> Identity:
@@ -305,6 +306,15 @@ class MqttConnection(ClientConnection):
         if self._look_ahead is None and isinstance(later, TooFast):
             self._look_ahead = LookAhead(self._acceptor.throttled_input)
             self.service.reactor.callLater(_LOOK_AHEAD_S, self._on_look_due, self._look_ahead)
+
+    def show_life(self) -> None:
+        """Send PINGRESP twice per keep-alive, as long as this is called. The client's PINGREQ may be unread."""
+        now = self.service.clock.now()
+        if self._life_sign_at is None:
+            self._life_sign_at = now
+        elif self.keep_alive_s and now >= self._life_sign_at + self.keep_alive_s / 2:
+            self._life_sign_at = now
+            self.channel.write(writing.PONG)
 
     def has_throttled_input(self) -> bool:
         """Return True if a message that the client will never repeat waits for the rate limit."""

@@ -11,6 +11,7 @@ RESULT_QUEUES: Final = 3
 # With the policy `disconnect`, a client's unread events have a reserve of this many times `client_queue_bytes_max`. It
 # takes a burst, and the events that are on their way when their publisher is paused (protocol rule 607).
 EVENT_RESERVE_QUEUES: Final = 5
+QUEUE_STEPS: Final = 16  # the router measures a subscriber whenever its queue has grown by this part of its limit
 
 
 class SlowPolicy(enum.Enum):

@@ -2,8 +2,9 @@
 
 Such a callee stays registered, but gets a call only if no other callee can. The replicated tables do not show this, so
 each node sends its list to the others. An outdated list is harmless: it only changes which callee is tried first.
-The list also has the unresponsive callees and the long calls that `callee_health.py` finds, and the
-callees whose connection is full (`full_connections.py`).
+The list also has the unresponsive callees and the long calls that `callee_health.py` finds, the
+callees whose connection is full (`full_connections.py`), and the backends whose queue of events is full
+(`pubsub/backends.py`).
 """
 
 from __future__ import annotations
@@ -42,6 +43,7 @@ class CalleesAway(Question, frozen=True, tag="CalleesAway"):
         default_factory=dict
     )  # session id -> registration id -> calls
     full_levels: dict[int, int] = msgspec.field(default_factory=dict)  # session id -> level of its connection
+    full_backends: dict[int, tuple[int, ...]] = msgspec.field(default_factory=dict)  # session id -> subscription ids
 
 
 class CallReturner(Protocol):
@@ -62,6 +64,9 @@ class AwayCallees(Part):
         self._long_calls: Final[dict[int, dict[int, int]]] = {}  # local session id -> registration id -> calls
         self._local_levels: Final[dict[int, int]] = {}  # local session id -> level of its full connection
         self.full_levels: Final[dict[int, int]] = {}  # the same for the callees of all nodes
+        self._full_backends: Final[dict[int, tuple[int, ...]]] = {}  # local session id -> its subscription ids
+        self.full_subscriptions: Final[dict[int, int]] = {}  # subscription id -> such a session id, on any node
+        self.subscription_watchers: Final[list[Callable[[], None]]] = []  # called when `full_subscriptions` changes
         self._ledger: Final = ports.ledger
         self._clock: Final = ports.clock
         self._cluster_queries: Final = cluster_queries
@@ -151,6 +156,27 @@ class AwayCallees(Part):
             self.full_levels.update(report.full_levels)
         self.full_levels.update(self._local_levels)
 
+    def set_full_subscriptions(self, session: Session, subscriptions: tuple[int, ...]) -> None:
+        """Make the publishers on all nodes wait for exactly these subscriptions of a local backend."""
+        if subscriptions:
+            self._full_backends[session.id] = subscriptions
+        else:
+            self._full_backends.pop(session.id, None)
+        self._report_soon()  # first, or a local publisher could fill the queue again before other nodes learn of room
+        self._merge_subscriptions()
+
+    def _merge_subscriptions(self) -> None:
+        merged: dict[int, int] = {}
+        for backends in (self._full_backends, *(report.full_backends for report in self._reports.values())):
+            for session_id, subscriptions in backends.items():
+                merged.update(dict.fromkeys(subscriptions, session_id))
+        if merged == self.full_subscriptions:
+            return
+        self.full_subscriptions.clear()
+        self.full_subscriptions.update(merged)
+        for watcher in self.subscription_watchers:
+            watcher()
+
     def add(self, session: Session, returner: CallReturner) -> None:
         """Mark a local callee as disconnected or being drained, so that all nodes prefer other callees.
 
@@ -166,7 +192,7 @@ class AwayCallees(Part):
     def ticked(self) -> None:
         """Resend the list of disconnected or drained callees every `_REPEAT_S`, and drop other nodes' expired lists."""
         now = self._clock.now()
-        has_entries = self._local or self._unresponsive or self._long_calls or self._local_levels
+        has_entries = self._local or self._unresponsive or self._long_calls or self._local_levels or self._full_backends
         if has_entries and now >= self._repeat_at:
             self._report_soon()
         for peer in [peer for peer, (_, valid_until) in self._remote.items() if now >= valid_until]:
@@ -177,6 +203,7 @@ class AwayCallees(Part):
         self._reports.pop(peer, None)
         self._remote_unresponsive.pop(peer, None)
         self._merge_levels()
+        self._merge_subscriptions()
 
     def _report_soon(self) -> None:
         if not self._scheduled:
@@ -189,7 +216,9 @@ class AwayCallees(Part):
         own = self._ledger.incarnation
         sessions = tuple(self._local)
         others = [each for each in self._ledger.tables.up if each != own]
-        report = CalleesAway(own, sessions, frozenset(self._unresponsive), self._long_calls, self._local_levels)
+        report = CalleesAway(
+            own, sessions, frozenset(self._unresponsive), self._long_calls, self._local_levels, self._full_backends
+        )
         with suppress(Unavailable):  # the list is repeated
             self._cluster_queries.ask(report, partial(self._known, sessions), nodes=others)
 
@@ -200,13 +229,14 @@ class AwayCallees(Part):
                 returner.return_shared_calls(session)
 
     def _reported(self, report: CalleesAway, answer: Callable[[bool], None]) -> None:
-        if report.sessions or report.unresponsive or report.long_calls or report.full_levels:
+        if report.sessions or report.unresponsive or report.long_calls or report.full_levels or report.full_backends:
             now = self._clock.now()
             known = self._remote_unresponsive.get(report.owner, {})
             self._reports[report.owner] = report
             self._remote[report.owner] = (frozenset(report.sessions), now + _VALID_S)
             self._remote_unresponsive[report.owner] = {each: known.get(each, now) for each in report.unresponsive}
             self._merge_levels()
+            self._merge_subscriptions()
         else:
             self._forget(report.owner)
         answer(True)

@@ -20,7 +20,7 @@ from hypothesis import strategies as st
 from tests.support.wire import ENCODE, FAMILIES, Wire
 from wampha.errors import PayloadSizeExceeded
 from wampha.limits import Limits
-from wampha.messages.element_limits import CONTAINERS_MAX
+from wampha.messages.element_limits import CONTAINERS_MAX, KEYS_MAX
 from wampha.messages.loading import load, replace_lone_surrogates
 from wampha.messages.model import Call, Result
 from wampha.messages.payload import Payload
@@ -160,6 +160,20 @@ def test_lists_and_maps_have_a_lower_limit_than_numbers(family, monkeypatch):
         assert type(wire.parse(family, [48, 7, {}, "a", lists])) is Call
         refusal = wire.parse(family, [48, 7, {}, "a", [*lists, {}]])
         assert f"more than {containers_max} lists and maps" in str(refusal.error)
+
+
+@pytest.mark.limit("KEYS_MAX")
+@pytest.mark.parametrize("family", FAMILIES)
+@pytest.mark.parametrize("length", [5, 20, 100, 300])
+def test_keys_have_a_lower_limit_than_numbers(family, length, monkeypatch):
+    assert Limits().message_elements_max == 6 * KEYS_MAX
+    monkeypatch.setattr("wampha.messages.element_limits.KEYS_MAX", 300)
+    for elements_max, keys_max in ((1000, 300), (3600, 600)):
+        wire = Wire(limits=Limits(message_elements_max=elements_max))
+        maps = [dict.fromkeys(map(str, range(length)))] * (keys_max // length)
+        assert type(wire.parse(family, [48, 7, {}, "a", maps])) is Call
+        refusal = wire.parse(family, [48, 7, {}, "a", [*maps, {"one": "more"}]])
+        assert f"more than {keys_max} map keys" in str(refusal.error)
 
 
 @given(st.sampled_from([4, 30]), st.integers(-1100, 1100), st.integers().filter(bool))

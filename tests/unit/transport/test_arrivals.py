@@ -34,6 +34,7 @@ TEXT: Final = 0x01
 BINARY: Final = 0x02
 FIN: Final = 0x80
 COMPRESSED: Final = 0x40
+PINGRESP: Final = b"\xd0\x00"
 
 
 def frame(first_byte: int, body: bytes) -> bytes:
@@ -181,7 +182,7 @@ class MqttScene(Scene):
         return client.socket.transport, data
 
     def routed(self) -> int:
-        return sum(bool(each.transport.writes) for each in self.uploads)  # PUBACK
+        return sum(b"".join(each.transport.writes).replace(PINGRESP, b"") != b"" for each in self.uploads)  # PUBACK
 
 
 class Sink(Resource):
@@ -322,11 +323,18 @@ def test_neither_a_slow_nor_a_waiting_sender_times_out(make: Callable[[], Scene]
     scene.run(63)
     assert any(each.sent == sent for each, sent in waiting)
     assert "budget of 2 MiB" in largest_share(scene.counters, "uploads_waiting").cause
-    assert not any(each.transport.aborted or each.transport.writes for each in uploads)
+    assert not any(each.transport.aborted or each.transport.taken().replace(PINGRESP, b"") for each in uploads)
     for upload in uploads:
         upload.step_bytes = READ
     scene.run(10, until_done=uploads)
     assert scene.routed() == len(uploads)
+
+
+def test_a_waiting_device_gets_signs_of_life() -> None:
+    scene = MqttScene(keep_alive_s=5)
+    waiting = next(each for each in scene.fill() if not each.transport.reading)
+    scene.run(5)
+    assert waiting.transport.taken() == PINGRESP
 
 
 def test_no_sender_is_stalled_while_the_node_has_no_lease() -> None:

@@ -14,18 +14,20 @@ from wampha.routing.rpc.call_states import BaseCall
 LEGAL = {
     "PendingCall": {
         None: {"Routing"},
-        "Routing": {"Waiting", "Forwarded", "Queued", "Running", "InRouter", "Ended"},
+        "Routing": {"Waiting", "Forwarded", "Queued", "Running", "Lost", "InRouter", "Ended"},
         "Waiting": {"Routing"},
         "Forwarded": {"Routing"},
         "Queued": {"Routing"},
         "Running": {"Routing"},
+        "Lost": {"Routing"},
         "InRouter": {"Ended"},
     },
     "IncomingCall": {
         None: {"Routing"},
-        "Routing": {"Queued", "Running", "Ended"},
+        "Routing": {"Queued", "Running", "Lost", "Ended"},
         "Queued": {"Routing"},
         "Running": {"Routing"},
+        "Lost": {"Routing"},
     },
     "Job": {
         None: {"DUE"},

@@ -8,6 +8,7 @@ A call from this node returns through the `Dealer`, and another node's call in a
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Iterable
 from typing import Final, Protocol
 
@@ -21,11 +22,14 @@ from wampha.messages.payload import NOTHING
 from wampha.messages.relayed import ABRUPT, CallEnd, Reply
 from wampha.routing.ports import Ports
 from wampha.routing.rpc.call_history import NotTaken
-from wampha.routing.rpc.call_states import AnyCall, IncomingCall, PendingCall, Running
+from wampha.routing.rpc.call_states import PIN, AnyCall, IncomingCall, PendingCall, Running
 from wampha.routing.rpc.parts import CallParts
 from wampha.routing.rpc.registrations import LocalRegistration
 from wampha.routing.rpc.waiting.for_lease import not_delivered
+from wampha.routing.runtime.work import Steps, Task
 from wampha.routing.sessions.session import Session
+
+LOST_AT_ONCE: Final = 1000  # calls of one callee; reporting them takes about 20 ms
 
 # The URI with which a node reports each reason for returning a call.
 _REASONS: Final = {
@@ -44,11 +48,30 @@ class LocalDealer(Protocol):
     def callee_left(self, pending: PendingCall, *, is_abrupt: bool) -> None: ...
 
 
+class _LostCalls:
+    """The calls of one callee that are `Lost`, oldest first."""
+
+    def __init__(self) -> None:
+        self._calls: Final = OrderedDict[AnyCall, None]()  # a dict finds its first key slowly after many removals
+
+    def add(self, work: AnyCall) -> None:
+        self._calls[work] = None
+        work.lose_in(self)
+
+    def dequeue(self, work: AnyCall) -> None:
+        del self._calls[work]
+        work.take_back()
+
+    def first(self) -> AnyCall | None:
+        return next(iter(self._calls), None)
+
+
 class ReturnedCalls:
     """The way back from this node's callees in one realm, for calls without an answer."""
 
     def __init__(self, ports: Ports, rpc: CallParts, dealer: LocalDealer) -> None:
         self._outbox: Final = ports.outbox
+        self._work: Final = ports.work
         self._calls: Final = rpc.calls
         self._dealer = dealer
 
@@ -113,13 +136,33 @@ class ReturnedCalls:
     # ---- calls that may have run
 
     def lose_calls(self, session: Session, *, is_abrupt: bool) -> None:
-        """Report all calls that the session is serving as lost, without interrupting them."""
-        cause = ABRUPT if is_abrupt else ""
+        """Report all calls that the session is serving as lost, without interrupting them.
+
+        The session has none afterwards, but very many are reported in steps (rule 624).
+        """
         calls: list[Running] = list(session.invocations.values())
-        works = [running.stop() for running in calls]
-        for work in works:
-            if isinstance(work, IncomingCall):
-                self._calls.end_incoming(work)
-                self._outbox.forward(work.source, Reply(work.number, CallEnd.LOST, cause, NO_OPTIONS, NOTHING))
+        at_once = [running.stop() for running in calls[:LOST_AT_ONCE]]
+        later = _LostCalls()
+        for running in calls[LOST_AT_ONCE:]:
+            if PIN in running.details or "progress" in running.details:  # further messages expect these to run
+                at_once.append(running.stop())
             else:
-                self._dealer.callee_left(work, is_abrupt=is_abrupt)
+                later.add(running.stop())
+        for work in at_once:
+            self._report_lost(work, is_abrupt=is_abrupt)
+        if later.first():
+            self._work.run_later(ReturnedCalls, Task(self._reporting(later, is_abrupt=is_abrupt), needs_lease=False))
+
+    def _reporting(self, lost: _LostCalls, *, is_abrupt: bool) -> Steps:
+        while work := lost.first():
+            lost.dequeue(work)
+            self._report_lost(work, is_abrupt=is_abrupt)
+            yield None
+
+    def _report_lost(self, work: AnyCall, *, is_abrupt: bool) -> None:
+        if isinstance(work, IncomingCall):
+            cause = ABRUPT if is_abrupt else ""
+            self._calls.end_incoming(work)
+            self._outbox.forward(work.source, Reply(work.number, CallEnd.LOST, cause, NO_OPTIONS, NOTHING))
+        else:
+            self._dealer.callee_left(work, is_abrupt=is_abrupt)

@@ -423,3 +423,32 @@ def test_a_cbor_caller_gets_the_values_that_a_cbor_subscriber_gets(place: Place)
     first, second, third = cbor2.loads(place.asker.one().payload.data_in(Family.CBOR))
     assert (first["args"], first["kwargs"], second["args"]) == (args, kwargs, [b"\x00\x01"])
     assert "args" not in third
+
+
+@pytest.mark.parametrize("family", [Family.JSON, Family.MSGPACK])
+def test_each_event_is_converted_once_and_in_a_step_of_its_own(monkeypatch, family) -> None:
+    place = Place("a")
+    for number in range(3):
+        place.publisher.publish("com.log.auth", Payload.of_cbor([{number: 1}], {"k": 2}))
+    place.cluster.settle()
+    subscription = place.subscribed()
+    decoded = []
+    elements = Payload.elements
+    monkeypatch.setattr(Payload, "elements", lambda self: decoded.append(self.family) or elements(self))
+    place.home.use_up_slices()
+    place.asker.call(GET_EVENTS, Payload(family, 1, Payload.of([subscription]).data_in(family)))
+    counts = set()
+    while not place.asker.client.sent:
+        place.home.clock.run_iteration(0.02)
+        counts.add(decoded.count(Family.CBOR))
+    assert counts - {0} == {1, 2, 3}
+    events = place.asker.one().payload.args()
+    assert [(each["args"], each["kwargs"]) for each in events] == [([{f"{n}": 1}], {"k": 2}) for n in range(3)]
+
+
+def test_a_json_caller_gets_a_json_payload_unchanged() -> None:
+    place = Place("a")
+    place.publisher.publish("com.log.auth", Payload(Family.JSON, 2, b'[1.10,%d],{"k":1}' % 2**70))
+    place.cluster.settle()
+    place.asker.call(GET_EVENTS, Payload(Family.JSON, 1, b"[%d]" % place.subscribed()))
+    assert b'"args":[1.10,%d],"kwargs":{"k":1}}' % 2**70 in place.asker.one().payload.data

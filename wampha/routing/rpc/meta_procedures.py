@@ -12,7 +12,8 @@ from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
 
 from wampha.base.metrics import Counters
-from wampha.errors import AwaitingAuthorization, FeatureNotSupported, InvalidArgument, WampError
+from wampha.errors import AwaitingAuthorization, FeatureNotSupported, InvalidArgument, PayloadSizeExceeded, WampError
+from wampha.limits import KIB
 from wampha.messages.model import NO_OPTIONS
 from wampha.messages.payload import Payload, Untranscodable
 from wampha.names.uri import HISTORY_POSITION, is_reserved
@@ -29,6 +30,8 @@ from wampha.routing.sessions.readindex import ReadIndex
 from wampha.routing.sessions.realm_scope import RealmScope
 from wampha.routing.sessions.session import Session, audit_fields
 
+ARGUMENT_BYTES_MAX: Final = 512 * KIB  # four times the largest testament; decoding and checking them takes one step
+
 _Kind = TypeVar("_Kind")
 Handler = Callable[["MetaCall"], None]
 Audited = Callable[["MetaCall"], Mapping[str, Any]]
@@ -43,7 +46,7 @@ class MetaCall:
     def __init__(
         self, calls: Calls, counters: Counters, read_index: ReadIndex, pending: PendingCall, state: InRouter
     ) -> None:
-        """Decode the call's arguments. Raises WampError if the payload is passthru, encrypted or undecodable."""
+        """Decode the call's arguments. Raises WampError if they are passthru, encrypted, too large or undecodable."""
         self._state: Final = state
         self._calls: Final = calls
         self._counters: Final = counters
@@ -55,6 +58,11 @@ class MetaCall:
         payload = pending.call.payload
         if options.get("ppt_scheme") or "enc_algo" in options:
             raise FeatureNotSupported("Router procedures do not accept passthru or encrypted payloads.")
+        if len(payload.data) > ARGUMENT_BYTES_MAX:
+            raise PayloadSizeExceeded(
+                f"The arguments of {self.procedure} have {len(payload.data)} bytes, but the router's procedures take "
+                f"at most {ARGUMENT_BYTES_MAX}. Send less, such as a link to the data."
+            )
         try:
             elements = payload.elements()
         except Untranscodable as error:

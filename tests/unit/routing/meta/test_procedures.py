@@ -10,7 +10,7 @@ from tests.support.core import ALL, PASSTHRU, Node, Peer
 from wampha.errors import NoSuchSubscription
 from wampha.messages.model import Error, Result
 from wampha.messages.payload import NOTHING, Family, Payload
-from wampha.routing.rpc.meta_procedures import MetaCall
+from wampha.routing.rpc.meta_procedures import ARGUMENT_BYTES_MAX, MetaCall
 from wampha.routing.rpc.signature import Signature
 from wampha.routing.rules.permissions import Permission
 
@@ -227,3 +227,16 @@ def test_a_changing_procedure_needs_an_explicit_permission(permissions: tuple[Pe
     answer = asked(node.join(), offer(node, handler, changes=True))
     assert bool(done) is allowed
     assert allowed or (isinstance(answer, Error) and answer.error == "wamp.error.not_authorized")
+
+
+@pytest.mark.limit("ARGUMENT_BYTES_MAX")
+def test_oversized_arguments_are_refused_before_they_are_decoded(node: Node) -> None:
+    name = offer(node, lambda call: call.answer(len(call.args[0])))
+    peer = node.join()
+    longest = ARGUMENT_BYTES_MAX - len('[""]')
+    peer.call(name, Payload(Family.JSON, 1, b'["%b"]' % (b"x" * longest)))
+    assert peer.one().payload.args() == [longest]
+    peer.call(name, Payload(Family.JSON, 1, b"?" * (ARGUMENT_BYTES_MAX + 1)))
+    refused = peer.one()
+    assert refused.error == "wamp.error.payload_size_exceeded"
+    assert f"take at most {ARGUMENT_BYTES_MAX}" in sentence(refused)

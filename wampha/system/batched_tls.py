@@ -14,10 +14,11 @@ _RECORD_START: Final = b"\x17\x03\x03"  # two bytes with the remaining length fo
 _HEADER_BYTES: Final = 5
 _CONTENT_BYTES: Final = 16 * 1024
 _OVERHEAD_BYTES: Final = _HEADER_BYTES + 256  # at most
+_BATCH_BYTES: Final = 128 * 1024  # OpenSSL's buffer never shrinks, and a larger one is no faster
 
 
 class BatchedTlsTransport(TlsTransport):
-    """A layer for TLS 1.3 that sends each write at once and in one piece, and delivers each read in one piece.
+    """A layer for TLS 1.3 that sends each write at once and in large pieces, and delivers each read in one piece.
 
     Twisted's own waits for a poll of the socket, and handles each record alone. That doubles the price of encryption.
     """
@@ -29,9 +30,13 @@ class BatchedTlsTransport(TlsTransport):
         self._is_direct = is_direct(transport)
         super().makeConnection(transport)  # type: ignore[no-untyped-call]  # of Twisted
 
-    def write_batch(self, data: bytes) -> None:
+    def write_batch(self, data: bytes | memoryview) -> None:
         """Encrypt and send `data`, which must not be empty. The TLS handshake must be complete."""
         if self._lostTLSConnection:
+            return
+        if len(data) > _BATCH_BYTES:
+            for start in range(0, len(data), _BATCH_BYTES):
+                self.write_batch(memoryview(data)[start : start + _BATCH_BYTES])
             return
         connection = self._tlsConnection
         try:

@@ -218,8 +218,8 @@ def resume_after_large_events(site: FileSite) -> None:
     away.close()
     site.run(0.1)
     publisher = site.join()
-    for _ in range(4):
-        publisher.publish("a", ["x" * 300_000])
+    for letter in "abcd":  # equal payloads would share one copy
+        publisher.publish("a", [letter * 300_000])
     site.run(0.1)
     details = {"resumable": True, "resume-session": away.id, "resume-token": away.welcome["resume_token"]}
     if site.join(details=details).id != away.id:

@@ -15,6 +15,7 @@ from tests.endurance.feature import Feature
 from tests.endurance.trial import Phase, Trial, Watching, sleep_until
 from tests.support.nodes import NodeProcess
 from tests.support.wampclient import EVENT, PUBLISH, SUBSCRIBE
+from wampha.routing.rules.slow_policy import EVENT_RESERVE_QUEUES
 
 MIB: Final = 1 << 20
 HOT: Final = "test.hot"
@@ -57,7 +58,8 @@ class SlowClients(Feature):
         self._policy, self._count, self._slices, self._slice_s = policy, count, slices, slice_s
 
     def prepare(self, cluster: FeatureCluster) -> None:
-        configure(cluster["a"], self._policy)
+        bytes_max = MIB // (1 + EVENT_RESERVE_QUEUES) if self._policy == "disconnect" else MIB  # each queue holds 1 MiB
+        configure(cluster["a"], self._policy, client_queue_bytes_max=bytes_max, message_bytes_max=bytes_max)
 
     def watch(self, trial: Trial) -> Watching:
         yield Phase.REMOVED

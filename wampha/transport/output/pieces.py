@@ -11,8 +11,8 @@ from wampha.limits import MIB
 from wampha.system.twisted_internals import LeanTlsTransport, is_direct, send_direct
 from wampha.transport.output.frames import Frame, LongFrame
 
-_TLS_COST: Final = 4  # a write through TLS costs this many times as much
-_PIECE_BYTES: Final = 1 * MIB  # per client and event-loop iteration, divided by `_TLS_COST` with TLS: about 0.5 ms
+TLS_COST: Final = 4  # a write through TLS costs this many times as much
+PIECE_BYTES: Final = 1 * MIB  # from a backlog per event-loop iteration, divided by `TLS_COST` with TLS: about 0.5 ms
 
 
 def socket_transport(transport: Any) -> Any:
@@ -23,19 +23,10 @@ def socket_transport(transport: Any) -> Any:
 
 
 def write_piece(transport: Any, data: memoryview) -> int:
-    """Write the start of `data`, and return its size, which may be 0. The transport needs a `socket_transport`."""
+    """Write `data` until the socket is full, and return the written size. The transport needs a `socket_transport`."""
     if type(transport) is LeanTlsTransport:
-        return transport.write_records(data[: _PIECE_BYTES // _TLS_COST])
-    return send_direct(transport, data[:_PIECE_BYTES])
-
-
-def cost_of_write(transport: Any, size: int) -> int:
-    """Return the number of plain bytes that take as long as starting to write `size` bytes to this transport."""
-    if is_direct(transport):
-        return min(size, _PIECE_BYTES)
-    if socket_transport(transport) is None:
-        return size * _TLS_COST
-    return min(size * _TLS_COST, _PIECE_BYTES)
+        return transport.write_records(data)
+    return send_direct(transport, data)
 
 
 def join_short(frames: Sequence[Frame], join: Callable[[Any], bytes]) -> list[Frame]:

@@ -28,7 +28,7 @@ from wampha.transport.tls import TlsFactory
 
 MIB = 1024 * KIB
 LONG = b"".join(b"%08d" % number for number in range(2 * MIB // 8))
-RECORD_BYTES = 17 * KIB  # one TLS record, encrypted
+BUFFERED_BYTES = 49 * KIB  # three TLS records, encrypted
 
 
 class Line:
@@ -148,8 +148,8 @@ def test_subscribers_share_one_copy_of_each_long_event_also_further_back(connect
     lines = [connect(bench) for _ in range(5)]
     publish(bench, event(LONG, 1), event(publication=2), event(LONG, 3))  # in one write
     publish(bench, event(LONG, 4), event(publication=5))  # into the backlog
-    assert 6 * MIB < bench.slow.total_bytes < 6 * MIB + 5 * RECORD_BYTES + 4 * KIB
-    assert all(buffered_bytes(line.transport) < RECORD_BYTES for line in lines)
+    assert 6 * MIB < bench.slow.total_bytes < 6 * MIB + 5 * BUFFERED_BYTES + 4 * KIB
+    assert all(buffered_bytes(line.transport) < BUFFERED_BYTES for line in lines)
     for line in lines:
         found = rawsocket_messages(line.read_all())
         assert [message[2] for message in found] == [1, 2, 3, 4, 5]

@@ -231,6 +231,8 @@ def test_the_publisher_is_disclosed_on_request_and_passthru_attributes_go_along(
         (ADD, ("t.a", [], []), {}, "invalid_argument"),
         (ADD, ("t.a", [], {}), {"scope": "later"}, "invalid_argument"),
         (ADD, ("t.a", [], {}), {"scope": 1}, "invalid_argument"),
+        (ADD, ("t.a", [], {}), {"options": {"eligible_authid": ["ann"]}}, "invalid_argument"),
+        (ADD, ("t.a", [], {}), {"eligible_authid": ["ann"]}, "invalid_argument"),
         (ADD, ("t.a", [], {}), {"publish_options": []}, "invalid_argument"),
         (ADD, ("t.a", [], {}), {"publish_options": {"eligible": "me"}}, "invalid_argument"),
         (ADD, ("t.a", [], {}), {"publish_options": {"eligible_authid": None}}, "invalid_argument"),

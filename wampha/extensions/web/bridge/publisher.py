@@ -6,11 +6,14 @@ from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Any, Final
 
+import msgspec
+
 from wampha.errors import AuthorizationFailed, NotAuthorized, PayloadSizeExceeded, Unavailable
 from wampha.extensions.web.bridge.bridge import Bridge, error_document
 from wampha.extensions.web.bridge.json_post import send_json
-from wampha.messages.model import Error, Published
-from wampha.messages.options import LIKE_RECEIVER_LIST
+from wampha.extensions.web.refusal import Refused
+from wampha.messages.model import Call, Error, InvalidPayload, Publish, Published
+from wampha.messages.options import LIKE_RECEIVER_LIST, RECEIVER_LISTS
 from wampha.routing.replies import PUBLISH
 from wampha.routing.storage.event_keys import KEY_BYTES_MAX
 from wampha.system.logger import Logger
@@ -26,6 +29,8 @@ _STATUS: Final[Mapping[str, HTTPStatus]] = {
 }
 # How long an event may wait: for an authorizer, the session's rate limit, a slow node, or being stored.
 PUBLISH_S: Final = 30.0
+# The receiver lists at the top level of a body, where they don't belong.
+_MISPLACED: Final = msgspec.defstruct("Misplaced", [(name, msgspec.Raw, msgspec.Raw()) for name in RECEIVER_LISTS])
 
 
 class Publisher(Bridge):
@@ -39,6 +44,14 @@ class Publisher(Bridge):
     OPTIONS = frozenset(("retain", "disclose_me"))  # besides the receiver lists
     _log = Logger(namespace="wampha.web")
     _has_warned = False
+
+    def build_message(self, request_id: int, body: bytes, request: Any) -> Publish | Call | InvalidPayload:
+        message = super().build_message(request_id, body, request)
+        misplaced = msgspec.json.decode(body, type=_MISPLACED)
+        for name in RECEIVER_LISTS:
+            if getattr(misplaced, name):  # every subscriber would get the event
+                raise Refused(HTTPStatus.BAD_REQUEST, f"`{name}` has no effect there. Move it into `options`.")
+        return message
 
     def _options(self, requested: Mapping[str, Any]) -> dict[str, Any]:
         options = {**super()._options(requested), "acknowledge": True}

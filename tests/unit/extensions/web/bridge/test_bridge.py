@@ -353,6 +353,7 @@ def test_a_dynamic_authorizer_is_asked() -> None:
         (b'{"topic": "a", "options": {"eligible": ["x"]}}', "eligible"),
         (b'{"topic": "a", "options": {"eligible_authid": null}}', "eligible_authid is null"),
         (b'{"topic": "a", "options": {"eligible_authids": ["ann"]}}', "eligible_authids"),
+        (b'{"topic": "a", "eligible_authid": ["ann"]}', "`eligible_authid` has no effect there. Move it into"),
         (b'{"topic": "a", "options": ["x"]}', "`options` must be an object"),
         (b'{"topic": "a", "options": {"x": "\xff"}}', "not a valid JSON request"),
         (b'{"topic": "a", "options": {"x": ' + b"[" * 100_000 + b"]" * 100_000 + b"}}", "not a valid JSON request"),

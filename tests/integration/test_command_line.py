@@ -488,6 +488,16 @@ def test_commands_use_the_proxy_from_the_environment(door: Door, wampha: Command
         ]
 
 
+def test_a_login_without_tls_takes_only_the_proxy_for_websocket(door: Door, wampha: Commands) -> None:
+    call = ("call", "--url", f"ws://{UNKNOWN}/ws", "--authid", "joe", "--ticket", "a ticket", "wamp.session.count")
+    with running(CompanyProxy(door.port)) as proxy:
+        told = wampha(*call, HTTP_PROXY=proxy.address)
+        assert (told.code, proxy.asked) == (Exit.UNREACHABLE, [])
+        assert "could read the login; use TLS, or a ws:// URL and the variable WS_PROXY" in told.err
+        wampha(*call, WS_PROXY=proxy.address)
+    assert len(proxy.asked) == 1
+
+
 @pytest.mark.parametrize("scheme", ["http", "socks5"])
 def test_commands_connect_directly_if_the_proxy_fails(door: Door, wampha: Commands, scheme: str) -> None:
     with running(CompanyProxy(door.port, b"HTTP/1.1 403 Forbidden\r\n\r\n")) as proxy:

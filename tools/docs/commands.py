@@ -112,6 +112,7 @@ def _common(rows: list[tuple[str, str]]) -> list[str]:
 def _proxies() -> list[str]:
     rows = [
         ("`HTTPS_PROXY`", "`wss://`"),
+        ("`WS_PROXY`", "`ws://`, also with a login"),
         ("`HTTP_PROXY`", "`ws://`, and the `http://` of `status`"),
         ("`ALL_PROXY`", "RawSocket, and any URL whose own variable is not set"),
         ("`NO_PROXY`", "comma-separated hosts, domains and networks to reach directly; `*` for all"),
@@ -120,6 +121,7 @@ def _proxies() -> list[str]:
         "## Behind a company's proxy\n",
         "Like curl, these commands and `status` read the proxy from these variables, in upper or lower case:\n",
         *_table(("variable", "for"), rows),
+        "A proxy can read a login without TLS. So such a login uses no other variable than `WS_PROXY`.\n",
         "Write a proxy as `http://HOST:PORT` or `http://USER:PASSWORD@HOST:PORT`, with `%40` for `@`. Use `https://`\n"
         "if the proxy itself uses TLS. Many proxies allow only port 443.\n",
         "The commands connect directly to loopback addresses, and also if the proxy fails. Nodes never use these\n"

@@ -191,3 +191,22 @@ def test_keys_that_crossbar_accepts_and_that_protect_nothing_are_left_out() -> N
     data = node(universal, realms=[{**REALM, "trace": {}, "store": None}], manhole={}, connections=[])
     data["controller"] = {"keyring": {}, "options": {"enable_parallel_worker_start": True}}
     assert made(data).missing == ()
+
+
+@pytest.mark.parametrize("key", ["comment", "_comment", "description", "#", "//"])
+def test_a_comment_is_no_slip(key: str) -> None:
+    realm = {**REALM, key: "the shop", "roles": [{**ROLE, key: "visitors"}]}
+    assert made(node(WEB, realms=[realm])).settings == made(node(WEB)).settings
+    with pytest.raises(ConfigError, match="is unknown here"):
+        made(node(WEB, realms=[{**REALM, key: {"enable_meta_api": False}}]))
+
+
+def test_two_routers_may_list_a_realms_roles_in_any_order() -> None:
+    roles = [ROLE, {"name": "user", "permissions": []}]
+    realms = [{**REALM, "roles": roles}, {**REALM, "roles": roles[::-1]}]
+    assert len(made(node(WEB, realms=realms)).settings["realms"]) == 1
+
+
+def test_too_many_threads_are_lowered() -> None:
+    data = with_path({"type": "wsgi", "module": "shop", "object": "app", "maxthreads": 5000})
+    assert made(data).settings["listeners"][0]["paths"][0]["threads"] == 1000

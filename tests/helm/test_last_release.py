@@ -2,13 +2,24 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 from typing import Any, Final
 
 import pytest
 import yaml
 
-from tests.helm.charts import PRODUCTION, WITHOUT_VOLUMES, earlier_chart, merged, production_values, render, render_file
+from tests.helm.charts import (
+    CHART,
+    PRODUCTION,
+    WITHOUT_VOLUMES,
+    Refused,
+    earlier_chart,
+    merged,
+    production_values,
+    render,
+    render_file,
+)
 from tests.helm.check_job import check
 from tests.helm.lookups import upgrade
 from tests.helm.pods import configuration, of_kind
@@ -72,6 +83,16 @@ def test_reused_values_keep_the_volumes_and_pass_the_check(name: str, earlier: P
     )
     status, output = check(objects, tmp_path, {"tickets": {"backend": b"a long ticket"}})
     assert status == 0, output
+
+
+def test_reused_values_state_no_anonymous_role(earlier: Path, tmp_path: Path) -> None:
+    chart = shutil.copytree(CHART, tmp_path / "chart")
+    shutil.copy(earlier / "values.yaml", chart)  # as `--reuse-values` does
+    outside = {"service": {"type": "LoadBalancer"}}
+    with pytest.raises(Refused, match=r"set listeners.wamp.auth.anonymous.enabled=true and"):
+        render_file(chart, outside)
+    render_file(chart, {})
+    render_file(chart, {**outside, "listeners": {"wamp": {"auth": {"anonymous": {"enabled": True}}}}})
 
 
 def test_running_pods_keep_their_file_in_an_upgrade_with_the_production_values(earlier: Path) -> None:

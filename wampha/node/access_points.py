@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.signed_tickets import CheckerSlot
 from wampha.config.authentication import Auth
+from wampha.config.endpoints import bind_address
 from wampha.config.listeners import ListenerSettings
 from wampha.config.logins import listener_auth
 from wampha.config.mqtt import MQTT
@@ -34,6 +35,7 @@ class AccessSettings(NamedTuple):
     sent_frame_bytes_max: int | None
     get_status: int
     has_mqtt: bool
+    loopback_port: int | None
 
     def limits_over(self, node: Limits) -> Limits:
         """Return the node's limits with these overrides. With MQTT, the opening timeout has another default."""
@@ -55,10 +57,17 @@ def access_settings(listener: ListenerSettings) -> dict[str | None, AccessSettin
         listener.sent_frame_bytes_max,
         listener.get_status,
         MQTT in listener.protocols,
+        _loopback_port(listener.endpoint),
     )
     paths = [section for section in listener.paths if isinstance(section, WebSocketPath | LongPollPath)]
     mqtt: dict[str | None, AccessSettings] = {MQTT: own._replace(auth=listener.mqtt.auth)} if listener.mqtt.auth else {}
     return {None: own, **{section.path: _path_settings(own, section) for section in paths}, **mqtt}
+
+
+def _loopback_port(endpoint: str) -> int | None:
+    """Return the port of a `tcp:` or `tcp6:` endpoint that only this machine reaches, or else None."""
+    address = bind_address(endpoint) if endpoint.startswith("tcp") else None
+    return address.port if address is not None and address.is_local else None
 
 
 def _path_settings(own: AccessSettings, section: WebSocketPath | LongPollPath) -> AccessSettings:
@@ -79,6 +88,7 @@ def _path_settings(own: AccessSettings, section: WebSocketPath | LongPollPath) -
         sent_frame_bytes_max,
         get_status,
         own.has_mqtt,
+        own.loopback_port,
     )
 
 
@@ -91,7 +101,7 @@ class AccessPoint:
     def __init__(self, access: AccessSettings, limits: Limits, key: bytes, slot: CheckerSlot | None = None) -> None:
         self.auth = access.auth
         self.listener_auth: Final = listener_auth(access.auth, key, slot)
-        self.origins: Final = Origins(access.origins)
+        self.origins: Final = Origins(access.origins, access.loopback_port)
         self.compression: Final = access.compression
         self.sent_frame_bytes_max: Final = access.sent_frame_bytes_max
         self.get_status: Final = access.get_status

@@ -7,9 +7,9 @@ import socket
 from typing import Final
 from urllib.parse import urlsplit
 
-from wampha.admin.http.hosts import ANY_HOST
 from wampha.config.endpoints import bind_address, host_of, is_loopback
 from wampha.config.schema import Settings
+from wampha.transport.hosts import ANY_HOST
 
 _CHART_POD: Final = re.compile(r"[^.]+\.([^.]+)-peers\.([^.]+)\.svc\.(.+)")  # release, namespace, cluster domain
 _CHART_NAMES: Final = ("*.{0}-peers", "*.{0}-peers.{1}", "{0}-peers.{1}", "{0}-monitoring.{1}", "*.svc.{2}")

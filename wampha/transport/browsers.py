@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Final, Protocol
 
 from wampha.auth.steps import BrowserCookie
+from wampha.transport.hosts import is_allowed
 
 SAME_HOST: Final = "same-host"
 NULL: Final = "null"  # origin of local files and sandboxed pages; any site can create such a page
@@ -33,10 +34,14 @@ LOCAL_ORIGINS: Final = tuple(f"*://{host}:*" for host in (*_LOOPBACK_HOSTS, "*.l
 
 
 class Origins:
-    __slots__ = ("_any", "_null", "_patterns", "_same_host")
+    __slots__ = ("_any", "_loopback_port", "_null", "_patterns", "_same_host")
 
-    def __init__(self, allowed: Iterable[str] = (SAME_HOST,)) -> None:
-        """Each entry of `allowed` is `same-host`, `null`, `*` for all, or an origin with `*` as a wildcard."""
+    def __init__(self, allowed: Iterable[str] = (SAME_HOST,), loopback_port: int | None = None) -> None:
+        """Each entry of `allowed` is `same-host`, `null`, `*` for all, or an origin with `*` as a wildcard.
+
+        `loopback_port` is the listener's port, if it listens only on loopback.
+        """
+        self._loopback_port: Final = loopback_port
         self.replace(allowed)
 
     def replace(self, allowed: Iterable[str]) -> None:
@@ -62,13 +67,21 @@ class Origins:
         if parts is None:
             return False
         scheme, named, port = parts.groups()
-        if self._same_host and _same_host_name(named, _host_of(host)):
+        if self._same_host and _same_host_name(named, _host_of(host)) and not self._is_rebinding(scheme, host):
             return True
         default = _DEFAULT_PORTS.get(scheme)
         spellings = {f"{scheme}://{named}:{port or default}"}
         if port in (None, default):
             spellings.add(f"{scheme}://{named}")
         return any(pattern.fullmatch(spelling) for pattern in self._patterns for spelling in spellings)
+
+    def _is_rebinding(self, scheme: str, host: str) -> bool:
+        """Return True if a page reaches the loopback port itself under a public name, as with DNS rebinding.
+
+        A request through a reverse proxy names the proxy's port. A page with HTTPS needs a server with its certificate.
+        """
+        is_direct = self._loopback_port is not None and host.endswith(f":{self._loopback_port}")
+        return is_direct and scheme == "http" and not is_allowed(host)
 
 
 def may_name_page(origin: str) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
 from twisted.internet.address import IPv4Address
 
 from tests.support.transports import Bench
@@ -62,6 +63,32 @@ def test_a_reload_changes_allowed_origins() -> None:
     apply()
     assert not origins.allow("http://router.example.org", "router.example.org")
     assert origins.allow("https://app.example.com", "router.example.org")
+
+
+@pytest.mark.parametrize(
+    ("endpoint", "page", "host", "is_allowed"),
+    [
+        ("tcp:8080:interface=127.0.0.1", "http://site.example", "site.example:8080", False),
+        (r"tcp6:8080:interface=\:\:1", "http://site.example:8080", "site.example:8080", False),
+        ("tcp:8080:interface=127.0.0.1", "http://site.example", "site.example", True),  # through a reverse proxy
+        ("tcp:8080:interface=127.0.0.1", "http://site.example:18080", "site.example:18080", True),
+        ("tcp:8080:interface=127.0.0.1", "https://site.example", "site.example:8080", True),
+        ("tcp:8080:interface=127.0.0.1", "http://shop.test:5173", "shop.test:8080", True),
+        ("tcp:8080:interface=127.0.0.1", "http://localhost:5173", "127.0.0.1:8080", True),
+        ("tcp:8080:interface=127.0.0.1", "http://listed.example:8080", "listed.example:8080", True),
+        ("tcp:8080", "http://site.example", "site.example:8080", True),
+    ],
+)
+def test_a_listener_on_loopback_refuses_dns_rebinding(endpoint: str, page: str, host: str, is_allowed: bool) -> None:
+    listener = {
+        "endpoint": endpoint,
+        "auth": {"anonymous": {"role": "guest"}},
+        "origins": ["same-host", "http://listed.example:8080"],
+        "paths": [{"path": "/poll", "type": "longpoll"}],
+    }
+    settings = Settings.model_validate({"realms": [{"name": "a"}], "listeners": [listener]})
+    points = AccessPoints(bytes(32)).add(settings.listeners[0], Limits()).points
+    assert [points[path].origins.allow(page, host) for path in (None, "/poll")] == [is_allowed] * 2
 
 
 def with_tickets(*tickets: str) -> Settings:

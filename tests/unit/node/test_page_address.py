@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from wampha.admin.http.hosts import is_allowed
 from wampha.config.schema import Settings
 from wampha.node.page_address import page_address, page_hosts
+from wampha.transport.hosts import is_allowed
 
 ROLE = {"name": "anonymous", "permissions": []}
 LISTENER = {"endpoint": "tcp:8080:interface=127.0.0.1", "auth": {"anonymous": {"role": "anonymous"}}}

@@ -15,12 +15,12 @@ from urllib.parse import urlsplit
 import click
 import msgspec
 
-from wampha.admin.http.hosts import PROGRAM_HEADER
 from wampha.base.status import ClusterReport
 from wampha.cli.client.forward_proxy import ForwardProxy, ProxyFailed, host_and_port, proxy_for
 from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.operate.operator_login import OperatorLogin
 from wampha.names.urls import shown_url
+from wampha.transport.hosts import PROGRAM_HEADER
 
 TIMEOUT_S: Final = 10.0  # a node itself waits up to 1 s for the other nodes
 ANSWER_BYTES_MAX: Final = 32 * 1024 * 1024

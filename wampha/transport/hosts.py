@@ -1,4 +1,4 @@
-"""Checks the `Host` of requests to the monitoring port, against DNS rebinding.
+"""Check the `Host` of requests to the monitoring port and to listeners on loopback, against DNS rebinding.
 
 A web page can point its own domain at the node and then read the port's answers. Its requests still name that domain.
 """
@@ -13,11 +13,12 @@ from typing import Final
 
 ANY_HOST: Final = ("*",)
 PROGRAM_HEADER: Final = "Sec-Wampha-Client"  # browsers let no script set a header that starts with Sec-
-_PRIVATE: Final = ("localhost", "*.localhost", "*.local", "*.internal", "*.home.arpa", "*.svc")  # not in public DNS
+# These names are not in public DNS.
+_PRIVATE: Final = ("localhost", "*.localhost", "*.local", "*.internal", "*.home.arpa", "*.test", "*.svc")
 _PORT: Final = re.compile(r":\d*\Z")
 
 
-def is_allowed(host: str, patterns: Iterable[str]) -> bool:
+def is_allowed(host: str, patterns: Iterable[str] = ()) -> bool:
     """Return True if a request's `Host` header is safe from DNS rebinding.
 
     It is safe if it is an IP address, has no dot, is in a domain outside public DNS such as `.local`, or matches one of

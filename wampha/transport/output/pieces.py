@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from wampha.base.shared_bytes import SharedBytes
 from wampha.limits import MIB
-from wampha.system.twisted_internals import LeanTlsTransport, is_direct, send_direct
+from wampha.system.twisted_internals import LeanTlsTransport, is_direct
 from wampha.transport.output.frames import Frame, LongFrame
 
 TLS_COST: Final = 4  # a write through TLS costs this many times as much
@@ -20,13 +20,6 @@ def socket_transport(transport: Any) -> Any:
     if type(transport) is LeanTlsTransport:
         transport = transport.transport
     return transport if is_direct(transport) else None
-
-
-def write_piece(transport: Any, data: memoryview) -> int:
-    """Write `data` until the socket is full, and return the written size. The transport needs a `socket_transport`."""
-    if type(transport) is LeanTlsTransport:
-        return transport.write_records(data)
-    return send_direct(transport, data)
 
 
 def join_short(frames: Sequence[Frame], join: Callable[[Any], bytes]) -> list[Frame]:
@@ -67,6 +60,12 @@ class Unwritten:
     def first(self) -> memoryview:
         """Return the unwritten bytes of the first part."""
         return memoryview(self._parts[0])[self._offset :]
+
+    def take(self) -> bytes:
+        """Remove and return the first part, of which nothing may be written yet."""
+        data = self._parts[0]
+        self.advance(len(data))
+        return data
 
     def advance(self, written_bytes: int) -> None:
         """Record that the transport has taken this much of `first`."""

@@ -25,6 +25,12 @@ def realm_with(*queues: Mapping[str, Any], **more: Any) -> dict[str, Any]:
     return {"name": "app", "roles": [presence.ROLE], "queues": list(queues), **more}
 
 
+def realm_with_direct_calls(**queue: Any) -> dict[str, Any]:
+    """Return a realm whose clients may call the queue's procedure themselves."""
+    direct = {"uri": QUEUE["call"], "allow": {"call": True, "register": True}}
+    return realm_with(QUEUE | queue, roles=[presence.ROLE | {"permissions": [*presence.ROLE["permissions"], direct]}])
+
+
 class World(presence.World):
     """A cluster in which the first node gets the lock."""
 

@@ -9,8 +9,8 @@ import pytest
 from twisted.internet.task import Clock
 
 from tests.support.default_rules import rules_with
-from wampha.config.realms import RealmTemplate
-from wampha.config.rules import realm_template
+from tests.support.settings import settings_from
+from wampha.config.rules import rules_of
 from wampha.names.peer import ClientAddress
 from wampha.observe.prometheus import SessionCounts
 from wampha.system.clock import ReactorClock
@@ -23,7 +23,8 @@ def sessions(count: int, realm: str = "realm1", kind: tuple[str, str] = ("websoc
 
 
 def router(open_sessions: Any) -> Any:
-    template = realm_template(RealmTemplate.model_validate({"name": "tenants.*"}))
+    sections = {"realms": [{"name": "realm1"}], "realm_templates": [{"name": "tenants.*"}], "listeners": []}
+    _, (template,) = rules_of(settings_from(sections), ())
     rules = [rules_with("realm1", {}), rules_with("realm2", {}), *map(template.named, ("tenants.a", "tenants.b"))]
     realms = {each.name: SimpleNamespace(rules=each) for each in rules}
     manager = SimpleNamespace(realm_of=lambda session: realms[session.realm])

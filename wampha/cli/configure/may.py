@@ -17,7 +17,7 @@ from wampha.config.error_messages import did_you_mean
 from wampha.config.load import examine
 from wampha.config.mqtt import MQTT
 from wampha.config.realms import Realm, Role
-from wampha.config.rules import permission_of, role_rules, rules_of
+from wampha.config.rules import permission_of, rules_of
 from wampha.config.schema import Settings
 from wampha.config.section import parse_stars, with_stars
 from wampha.config.yaml_document import Document, PathInFile, read
@@ -32,6 +32,7 @@ from wampha.names.uri import EXACT, MATCHES, OPEN_PROCEDURES, PRESENCE_LIST, Uri
 from wampha.routing.rules.auth_procedures import AuthProcedure
 from wampha.routing.rules.feeds import SUBSCRIBE, is_feed, permission_for
 from wampha.routing.rules.permissions import ACTIONS, REST, VERBS, Permission, Permissions, verdict_of
+from wampha.routing.rules.realm_rules import RealmRules
 
 # Meta API procedures that change state. They need an explicit permission: see `Permissions.require_explicit`.
 CHANGING: Final = frozenset(
@@ -63,6 +64,7 @@ class _RoleEntry:
     path: PathInFile
     realm: Realm
     role: Role
+    rules: RealmRules
 
     @property
     def name(self) -> str:
@@ -124,7 +126,7 @@ def may(
     if action == SUBSCRIBE and match == EXACT and is_feed(pattern):
         action, pattern = permission_for(match, pattern)
         uri = pattern
-    reserved = _reserved(settings, entry, realm, match, pattern) if action == "register" else None
+    reserved = _reserved(entry, realm, match, pattern) if action == "register" else None
     allowed, reasons = _decide(
         entry, document, action, match, pattern, names=(name, client_id and name_in_uris(client_id))
     )
@@ -172,8 +174,10 @@ def _describe_name(role: Role, name: str) -> Sequence[str]:
 
 def _find_role(settings: Settings, role: str, realm: str | None) -> _RoleEntry:
     """Find the role in `realm`, or in all realms if that is None. Raises CommandFailed unless exactly one matches."""
+    of_realms, templates = rules_of(settings, settings.components)
+    rules = {"realms": of_realms, "realm_templates": [each.rules for each in templates]}
     entries = [
-        _RoleEntry((section, index, "roles", number), each, one)
+        _RoleEntry((section, index, "roles", number), each, one, rules[section][index])
         for section, realms in (("realms", settings.realms), ("realm_templates", settings.realm_templates))
         for index, each in enumerate(realms)
         for number, one in enumerate(each.roles)
@@ -210,13 +214,9 @@ def _find_realm(settings: Settings, name: str) -> PathInFile:
     raise CommandFailed(Exit.USAGE, f'there is no realm "{name}"' + did_you_mean(name, names, otherwise=known))
 
 
-def _reserved(
-    settings: Settings, entry: _RoleEntry, realm: str | None, match: str, pattern: str
-) -> AuthProcedure | None:
+def _reserved(entry: _RoleEntry, realm: str | None, match: str, pattern: str) -> AuthProcedure | None:
     """Return a procedure that the pattern matches and that is reserved for other roles, or None."""
-    realms, templates = rules_of(settings, settings.components)
-    index = int(entry.path[1])
-    rules = realms[index] if entry.path[0] == "realms" else templates[index].rules
+    rules = entry.rules
     for each in rules.auth_procedures:
         if each.realm in (None, realm or rules.name) and each.refuses(entry.role.name) and each.matches(match, pattern):
             return each
@@ -246,7 +246,7 @@ def _decide(
         if pattern == PRESENCE_LIST:
             return True, ["this procedure needs only the permission `presence` for the topic in its argument"]
         return True, ["this procedure needs no permission, because it serves only the caller's own session"]
-    fixed = role_rules(entry.role, filtered=False).fixed
+    fixed = entry.rules.roles[entry.role.name].fixed
     if fixed is None:
         return None, ()
     permissions = fixed.for_name(names[0], str, names[1])
@@ -266,6 +266,8 @@ def _judge(
         if mostly or (entry.realm.pattern_subscriptions == "any" and match != EXACT and not entry.role.authorizer):
             granted = [*_describe_permissions(entry, document, action, granting if mostly else ())]
             return True, [*granted, *reasons, "so the router filters out events on the denied topics"]
+    if not allowed and permissions.withholds(action, pattern):
+        return False, [*reasons, "that is the router's task, so the role needs a permission for exactly this URI"]
     if not allowed:
         return False, reasons if match == EXACT else [
             *reasons,

@@ -28,22 +28,15 @@ COMPONENT: Final = "component"  # the authmethod of a component's session
 
 
 class ProcedureWording(NamedTuple):
-    """The words with which messages describe a kind of procedure, and what its callee and its callers can do."""
+    """The words with which messages describe a kind of procedure, and what its callee can do."""
 
     title: str
     power: str
-    callers_power: str
 
 
-ACCESS: Final = ProcedureWording(
-    "an authenticator or authorizer", "decide about other clients' access", "ask about other clients' access"
-)
-CODEC: Final = ProcedureWording(
-    "a codec for MQTT payloads", "read and replace messages", "pose as another client's message"
-)
-WORKER: Final = ProcedureWording(
-    "the procedure of a job queue", "read and discard jobs", "pose as a job of any publisher"
-)
+ACCESS: Final = ProcedureWording("an authenticator or authorizer", "decide about other clients' access")
+CODEC: Final = ProcedureWording("a codec for MQTT payloads", "read and replace messages")
+WORKER: Final = ProcedureWording("the procedure of a job queue", "read and discard jobs")
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,7 +21,16 @@ from wampha.names.authids import PLACEHOLDER, PLACEHOLDERS, has_placeholder, uri
 from wampha.names.patterns import covers
 from wampha.names.uri import EXACT, PREFIX, WILDCARD, is_reserved
 from wampha.names.uri_cache import UriCache
-from wampha.routing.rules.permissions import ACTIONS, REFUSED, Authorizer, Permission, Permissions, Verdict, verdict_of
+from wampha.routing.rules.permissions import (
+    ACTIONS,
+    REFUSED,
+    Authorizer,
+    Permission,
+    Permissions,
+    RouterOnly,
+    Verdict,
+    verdict_of,
+)
 
 # These cannot be a user's name or a part of a valid URI, because they contain `#`.
 _SOMEBODY: Final = ("#somebody", "#some-client")  # names that no permission spells out
@@ -135,11 +144,17 @@ class AuthidPermissions(Permissions):
     __slots__ = ("_by_name", "_literal", "_name_caches", "_names", "_rules")
 
     def __init__(
-        self, permissions: Iterable[Permission], *, role: str = "", filtered: bool = False, any_pattern: bool = False
+        self,
+        permissions: Iterable[Permission],
+        *,
+        role: str = "",
+        filtered: bool = False,
+        any_pattern: bool = False,
+        router_only: RouterOnly = (),
     ) -> None:
         distinct = {(each.match, each.uri): each for each in permissions}.values()
         literal = [each for each in distinct if not has_placeholder(each.uri)]
-        super().__init__(literal, role=role, filtered=filtered, any_pattern=any_pattern)
+        super().__init__(literal, role=role, filtered=filtered, any_pattern=any_pattern, router_only=router_only)
         self._literal: Final = Permissions(literal)
         self._rules: Final = tuple(rule for each in distinct if has_placeholder(each.uri) for rule in _rules(each))
         # action -> URI -> names -> verdict. `_verdicts` has only the URIs for which the names make no difference.
@@ -250,7 +265,8 @@ class AuthidPermissions(Permissions):
         clients = _names_to_judge(client for _, client in matching.values())
         verdicts: dict[_Names, Verdict] = {}
         for names in product(users, clients):
-            verdicts[names] = verdict_of(_combine(literal, matching, names), action)
+            verdict = verdict_of(_combine(literal, matching, names), action)
+            verdicts[names] = self._unless_withheld(verdict, action, uri)
         if len(users) > 1:
             for client in clients:
                 verdicts[_UNVERIFIED, client] = _for_anybody([verdicts[user, client] for user in users])
@@ -263,8 +279,13 @@ class AuthidPermissions(Permissions):
 
 
 def static_permissions(
-    permissions: Sequence[Permission], *, role: str = "", filtered: bool = False, any_pattern: bool = False
+    permissions: Sequence[Permission],
+    *,
+    role: str = "",
+    filtered: bool = False,
+    any_pattern: bool = False,
+    router_only: RouterOnly = (),
 ) -> Permissions:
     """Index a role's permissions, like `Permissions`, but with placeholders."""
     kind = AuthidPermissions if any(has_placeholder(each.uri) for each in permissions) else Permissions
-    return kind(permissions, role=role, filtered=filtered, any_pattern=any_pattern)
+    return kind(permissions, role=role, filtered=filtered, any_pattern=any_pattern, router_only=router_only)

@@ -5,11 +5,13 @@ Everything is denied unless a permission allows it. The narrowest matching permi
 must allow the action and the disclosure, and the lower trustlevel applies. A role may subscribe to or register a
 pattern if it may do so for every URI that the pattern matches; `filtered` relaxes this for subscriptions.
 `named_permissions.py` adds the placeholders `{authid}` and `{client_id}`.
+
+A pattern never allows a message that only the router should send, such as a call of an authenticator.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, Protocol
 
@@ -24,6 +26,8 @@ ACTIONS: Final = ("call", "register", "publish", "subscribe", "presence")
 VERBS: Final = {"publish": "publish to", "subscribe": "subscribe to", "presence": "see the presence of"}
 _ROUTER_PREFIXES: Final = ("wamp.", "wampha.")
 _ROUTER_ONLY_ACTIONS: Final = ("register", "publish")  # clients can never do these with the router's URIs
+
+RouterOnly = Collection[tuple[str, str]]  # the action and URI of each message that only the router should send
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,6 +122,7 @@ class Permissions:
         "_index",
         "_role",
         "_verdicts",
+        "_withheld",
     )
 
     is_parallel = False
@@ -125,7 +130,13 @@ class Permissions:
     version = None
 
     def __init__(
-        self, permissions: Iterable[Permission], *, role: str = "", filtered: bool = False, any_pattern: bool = False
+        self,
+        permissions: Iterable[Permission],
+        *,
+        role: str = "",
+        filtered: bool = False,
+        any_pattern: bool = False,
+        router_only: RouterOnly = (),
     ) -> None:
         """Index a role's permissions. `role` is its name for error messages.
 
@@ -133,6 +144,8 @@ class Permissions:
 
         With `filtered`, the role may subscribe to a pattern that matches some denied topics. The broker must then call
         `may_receive` for each event. With `any_pattern` too, the role may subscribe to every pattern.
+
+        An entry of `router_only` is denied, unless a permission has exactly its URI, or the role's authorizer decides.
         """
         self._index: Final[PatternIndex[Permission]] = PatternIndex()
         self._by_pattern: Final = {(each.match, each.uri): each for each in permissions}
@@ -145,6 +158,8 @@ class Permissions:
             else {}
         )
         self._depth = max((uri.count(".") + 1 for match, uri in self._by_pattern if match == WILDCARD), default=0)
+        named = {uri for _, uri in self._by_pattern}
+        self._withheld: Final = frozenset((action, uri) for action, uri in router_only if uri not in named)
         self._filtered: Final = filtered
         self._any_pattern: Final = filtered and any_pattern
         self._role: Final = role
@@ -171,6 +186,7 @@ class Permissions:
         return (
             type(other) is type(self)
             and self._by_pattern == other._by_pattern
+            and self._withheld == other._withheld
             and (self._filtered, self._any_pattern) == (other._filtered, other._any_pattern)
         )
 
@@ -183,8 +199,12 @@ class Permissions:
         if verdict is None:
             verdict = self._decide(action, uri)
         if verdict is REFUSED:
-            raise NotAuthorized(f"{self._subject()} may not {VERBS.get(action, action)} {uri!r}.")
+            raise self._denial(action, uri)
         return verdict
+
+    def withholds(self, action: str, uri: str) -> bool:
+        """Return True if only the router should send this message, and no permission of the role has its URI."""
+        return (action, uri) in self._withheld
 
     def ask_ahead(self, action: str, match: str, uri: str, options: Options, *, is_settled: bool) -> bool:
         return False
@@ -222,6 +242,8 @@ class Permissions:
         deciding = self._narrowest(whole)
         if not _allow(deciding, action):
             return False, deciding
+        if match == EXACT and self.withholds(action, pattern) and REST not in deciding:
+            return False, deciding
         if match != EXACT and not mostly:
             for denial in self._denials(action):
                 part = common(*denial, match, pattern, self._depth)
@@ -245,6 +267,12 @@ class Permissions:
                 f"To {action} {uri!r}, a role needs an explicit permission, such as one for '{suggested}'."
             )
 
+    def _denial(self, action: str, uri: str) -> NotAuthorized:
+        message = f"{self._subject()} may not {VERBS.get(action, action)} {uri!r}."
+        if self.withholds(action, uri):
+            message += " That is the router's task, so a role needs a permission for exactly this URI."
+        return NotAuthorized(message)
+
     def _subject(self) -> str:
         return f"Role {self._role!r}" if self._role else "This session's role"
 
@@ -256,10 +284,17 @@ class Permissions:
         return self._index.narrowest(uri)
 
     def _decide(self, action: str, uri: str) -> Verdict:
-        verdict = self._everywhere.get(action) or verdict_of(self._index.narrowest(uri), action)
+        verdict = self._unless_withheld(
+            self._everywhere.get(action) or verdict_of(self._index.narrowest(uri), action), action, uri
+        )
         if uri in OPEN_PROCEDURES and action == "call":
             verdict = PLAIN
         self._caches[action].put(uri, verdict)
+        return verdict
+
+    def _unless_withheld(self, verdict: Verdict, action: str, uri: str) -> Verdict:
+        if (action, uri) in self._withheld and verdict is not UNDECIDED:
+            return REFUSED
         return verdict
 
 

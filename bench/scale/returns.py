@@ -24,7 +24,7 @@ from bench.rig import fleet, load
 from bench.rig.command import SHORT, Report, new_parser, run_benchmark
 from bench.rig.process import Server, running
 from bench.rig.routers import Wampha, leader_last, tls_port
-from tests.support.nodes import ALL_RIGHTS, REALM
+from tests.support.nodes import ALL_RIGHTS, REALM, providing
 from wampha.auth.ticket import hashed
 
 NODES = 3
@@ -68,7 +68,7 @@ def prepare_storm(nodes: Sequence[Server], kind: str, users: int) -> list[int]:
             auth["ticket"] = {"principals": {f"user{number}": principal for number in range(users)}}
         else:
             auth["ticket"] = {"type": "dynamic", "authenticator": "auth.login"}
-            settings["realms"][0]["roles"].append({**ALL_RIGHTS, "name": "login"})
+            settings["realms"][0]["roles"].append(providing({**ALL_RIGHTS, "name": "login"}, "auth.login"))
             settings["components"] = [{**component, "realm": REALM, "role": "login"}] if node is nodes[0] else []
     tls = fleet.certificate() if kind == "hash" else None
     return [tls_port(node, tls) for node in nodes]

@@ -20,6 +20,7 @@ from tests.simulation.mqtt_site import KEPT
 from tests.simulation.nodes.wire import ClientProtocol, Speech
 from tests.support import mqtt
 from tests.support.manual import blocks
+from tests.support.nodes import providing
 from tests.support.wampclient import (
     AUTHENTICATE,
     CALL,
@@ -90,6 +91,7 @@ def _sections(logins: dict[str, str]) -> dict[str, Any]:
     (checked_realm,) = checklist["realms"]
     limits = {role["name"]: role.get("limits", {}) for role in checked_realm["roles"]}
     roles = [{**USER, "name": name, "limits": limits[name]} for name in ("backend", "user", "device")]
+    roles[0] = providing(roles[0], "auth.check")
     roles.append({"name": "asking", "authorizer": "auth.check"})
     principals = {name: {"ticket": PASSWORD, "role": role} for name, role in logins.items()}
     listener = {

@@ -26,7 +26,10 @@ from wampha.cli.operate.status import lines, problems
 
 ROLES = [
     USER,
-    {"name": "guard", "permissions": [{"uri": "auth.*", "allow": {"register": True}}]},
+    {
+        "name": "guard",
+        "permissions": [{"uri": uri, "allow": {"register": True}} for uri in ("auth.check", "auth.login")],
+    },
     {"name": "asking", "authorizer": "auth.check"},
     {
         "name": "limited",

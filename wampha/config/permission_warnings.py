@@ -1,19 +1,49 @@
-"""Warn about permissions that cannot work as their author meant, above all those with `{authid}`."""
+"""Warn about permissions that cannot work as their author meant. Refuse those whose failure would allow more."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from typing import Final
 
-from wampha.config.checks.selection import of_auths
+from wampha.config.checks.selection import of_auths, string
 from wampha.config.mqtt import MQTT
 from wampha.config.realms import Permission, Realm, Role
+from wampha.config.rules import permission_of
 from wampha.config.schema import Settings
+from wampha.config.section import parse_stars, wamp_pattern, with_stars
 from wampha.config.yaml_document import Document, PathInFile
 from wampha.names.authids import CLIENT_ID, PLACEHOLDER, has_placeholder
 from wampha.names.uri import PREFIX, is_reserved
+from wampha.routing.rules.named_permissions import static_permissions
+from wampha.routing.rules.permissions import ACTIONS, REST
 
 _LINES_LISTED: Final = 10
+_FAILED_DENIAL: Final = (
+    "The role could otherwise do what this permission denies. If you mean this text literally, add `match`"
+)
+
+
+def refuse_doubtful_denials(document: Document, settings: Settings) -> None:
+    """Refuse each permission whose URI has a warning so far, if it is an exception to a wider permission.
+
+    Such a URI, like `admin.>`, probably matches nothing, so the wider permission would apply.
+    """
+    doubtful = {path for _, path in document.warnings}
+    for path, _, role, permission in _permissions(settings):
+        is_literal = string(document.data, *path[:-1], "match") is not None
+        if path in doubtful and not is_literal and _is_exception(role, permission):
+            document.refuse_if_warned(path, _FAILED_DENIAL)
+
+
+def _is_exception(role: Role, permission: Permission) -> bool:
+    """Return True if the role's other permissions, or its authorizer, could allow an action that this one denies."""
+    others = [permission_of(each) for each in role.permissions if each is not permission]
+    if role.authorizer:
+        others.insert(0, REST)
+    wider = static_permissions(others).for_name(PLACEHOLDER, str, CLIENT_ID)
+    match, uri = parse_stars(wamp_pattern(with_stars(permission.match, permission.uri)))
+    denied = [action for action in ACTIONS if not getattr(permission.allow, action)]
+    return any(wider.judge(action, match, uri, mostly=True)[0] for action in denied)
 
 
 def report(document: Document, settings: Settings) -> None:
@@ -21,7 +51,8 @@ def report(document: Document, settings: Settings) -> None:
     has_mqtt = any(MQTT in each.protocols for each in settings.listeners)
     for path, realm, role, permission in _permissions(settings):
         if role.authorizer and (permission.match, permission.uri) == (PREFIX, ""):
-            document.warn(path, f"matches every URI, so the role's authorizer {role.authorizer} is never asked")
+            effect = f"the role's authorizer {role.authorizer} would never be asked"
+            document.report(path, f"matches every URI, so {effect}; remove one of the two")
         elif has_placeholder(permission.uri, (PLACEHOLDER,)) and (
             problem := _problem(realm, permission, shared=role.name in shared)
         ):

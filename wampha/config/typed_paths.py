@@ -1,4 +1,7 @@
-"""Warn about paths that a shell would expand, such as `~/data` or `${DATA}`. A node uses them literally."""
+"""Warn about paths that a shell would expand, such as `~/data` or `${DATA}`. A node uses them literally.
+
+In `node.data_dir`, that is an error, because the next deployment could delete a misplaced directory.
+"""
 
 from __future__ import annotations
 
@@ -15,19 +18,20 @@ _OTHER_VARIABLE: Final = re.compile(r"\$[{(]|^\$[a-z]")  # such as ${DATA:-/srv}
 _DATA_DIR: Final = ("node", "data_dir")
 _RUN_DIR: Final = ("node", "run_dir")
 _UNRESOLVED: Final = (_RUN_DIR, ("listeners", EACH, "endpoint"), ("monitoring", "endpoint"), ("cluster", "listen"))
-_MOVE_DATA: Final = ". If the node has already run, stop it and move its data there"
-_EFFECTS_OF_NULL: Final = {_DATA_DIR: "stored data is only in memory", _RUN_DIR: "the node has no admin socket"}
+_MOVE_DATA: Final = "If the node has already run, stop it and move its data there"
+_IMPLIED_NULL: Final = "YAML reads ~ or an empty value as null, so {}; write a directory, or null to confirm that"
 
 
 def report(document: Document) -> None:
     """Add a warning for each such path, or explain its error. Call this after the checks that open files."""
     for path, message in _messages(document):
-        caution = _MOVE_DATA if path == _DATA_DIR else ""
-        document.explain(path, message + caution)
-    for path, effect in _EFFECTS_OF_NULL.items():
-        if path in document.implied_nulls:
-            message = f"YAML reads ~ or an empty value as null, so {effect}; write a directory, or null to confirm that"
-            document.warn(path, message)
+        document.explain(path, message)
+        if path == _DATA_DIR:
+            document.refuse_if_warned(path, _MOVE_DATA)
+    if _DATA_DIR in document.implied_nulls:
+        document.report(_DATA_DIR, _IMPLIED_NULL.format("stored data would be only in memory"))
+    if _RUN_DIR in document.implied_nulls:
+        document.warn(_RUN_DIR, _IMPLIED_NULL.format("the node has no admin socket"))
 
 
 def _messages(document: Document) -> Iterator[tuple[PathInFile, str]]:

@@ -102,6 +102,12 @@ class Document:
         found = self.problems if place in self.problems else self.warnings
         found[place] = f"{found[place]}; {message}" if place in found else message
 
+    def refuse_if_warned(self, path: PathInFile, reason: str) -> None:
+        """Turn a value's warning into an error, if it has one, and append the sentence `reason`."""
+        place = (self._position(path, at_key=False), path)
+        if place in self.warnings:
+            self.report(path, f"{self.warnings.pop(place)}. {reason}")
+
     def report_at(self, position: Position, path: PathInFile, message: str) -> None:
         self.problems.setdefault((position, path), message)
 

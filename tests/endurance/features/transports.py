@@ -33,8 +33,9 @@ class Transports(Feature):
 
     def configure(self, config: Config) -> None:
         role, listener = config.realm["roles"][0], config.listener
+        permissions = [{"uri": "*", "allow": {"call": True, "publish": True, "subscribe": True}}]
         limits = {"session_messages_per_s": _RATE_PER_S, "session_messages_burst": 3}
-        config.realm["roles"].append({**role, "name": "throttled", "limits": limits})
+        config.realm["roles"].append({"name": "throttled", "permissions": permissions, "limits": limits})
         config.realm.setdefault("history", []).append({"uri": _KEPT, "limit": 100})
         listener["compression"] = True
         listener["auth"]["cookie"] = {}

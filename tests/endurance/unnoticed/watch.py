@@ -46,7 +46,7 @@ class PackageUsers(Feature):
     def prepare(self, cluster: FeatureCluster) -> None:
         self._balancer = cluster.network.add("HAProxy")
         allowed = dict.fromkeys(("call", "register", "publish", "subscribe", "presence"), True)
-        role = {"name": "member", "permissions": [{"uri": uri, "allow": allowed} for uri in ("*", "wamp.*")]}
+        role = {"name": "member", "permissions": [{"uri": uri, "allow": allowed} for uri in ("*", "wamp.*", "work")]}
         listener = {
             "endpoint": f"tcp:{_PROXIED_PORT}",
             "trusted_proxies": {"addresses": [self._balancer.address], "header": "proxy-protocol"},

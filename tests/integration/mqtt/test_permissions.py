@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives import hashes
 
 from tests.support import mqtt
 from tests.support.mqtt import PUBACK, Message, connect, publish_packet
-from tests.support.nodes import ALL_RIGHTS, NodeProcess, free_ports
+from tests.support.nodes import ALL_RIGHTS, NodeProcess, free_ports, providing
 from tests.support.plugins import rules
 from tests.support.signing import signing_key
 from tests.support.wampclient import ERROR, EVENT, INVOCATION, Session
@@ -22,7 +22,7 @@ BOTH = {"publish": True, "subscribe": True}
 SECRET = "a secret that is long enough for HS256"
 DEVICES = ("aa:bb", "aa%3Abb", "Zoë 1.5", "#", "guessed")
 ROLES = [
-    ALL_RIGHTS,
+    providing(ALL_RIGHTS, "auth.authorize"),
     {"name": "device", "permissions": [{"uri": "devices.{authid}.*", "allow": BOTH}]},
     {"name": "reader", "permissions": [{"uri": "*", "allow": {"subscribe": True}}, {"uri": "house.secret.*"}]},
     {"name": "asked", "authorizer": "auth.authorize"},

@@ -11,7 +11,7 @@ import pytest
 from tests.integration.mqtt.libraries import PASSWORD, USER, JavaScript, JavaScriptDevice, Options, PahoDevice, Received
 from tests.support import mqtt
 from tests.support.mqtt import PUBACK, Message, connect, publish_packet
-from tests.support.nodes import ALL_RIGHTS, START_S, eventually, free_ports
+from tests.support.nodes import ALL_RIGHTS, START_S, eventually, free_ports, providing
 from tests.support.plugins import rules
 from tests.support.wampclient import ERROR, INVOCATION
 from wampha.limits import KIB
@@ -31,6 +31,8 @@ ROLES = [
     {**ALL_RIGHTS, "name": "limited", "limits": {"session_messages_per_s": PER_S, "session_messages_burst": 1}},
     {"name": "watcher", "permissions": [{"uri": "*", "allow": {"subscribe": True, "presence": True}}]},
 ]
+AUTHORIZERS = ("nobody.authorize", "backend.authorize")
+CODECS = ("nobody.decode", "nobody.encode", "codec.decode", "codec.encode")
 PAYLOADS = [
     {"uri": "native.*", "type": "native"},
     {"uri": "absent.*", "type": "dynamic", "decoder": "nobody.decode", "encoder": "nobody.encode"},
@@ -46,7 +48,7 @@ def site(deploy, tmp_path_factory):
 
     def configure(node):
         (realm,), (listener,) = node.settings["realms"], node.settings["listeners"]
-        realm["roles"] = [ALL_RIGHTS, *ROLES]
+        realm["roles"] = [providing(ALL_RIGHTS, *AUTHORIZERS, *CODECS), *ROLES]
         realm["presence"] = [{"uri": "hall", "leave_s": 0.1}, {"uri": "room.*", "leave_s": 0.1}]
         realm["history"] = [{"uri": "ordered.*", "ordered": True}]
         users = {role["name"]: {"ticket": PASSWORD, "role": role["name"]} for role in ROLES}

@@ -17,7 +17,7 @@ from tests.support.manual import blocks
 from tests.support.mqtt import DISCONNECT, PUBACK, PUBREC, SUBACK, Message, connect, packet, publish_packet
 from tests.support.mqtt_cluster import accept_many
 from tests.support.mqtt_packets import publish, subscribe
-from tests.support.nodes import ALL_RIGHTS, eventually, free_ports
+from tests.support.nodes import ALL_RIGHTS, eventually, free_ports, providing
 from tests.support.wampclient import ERROR, INVOCATION, YIELD
 from wampha.cli.configure.certs import Authority, write
 
@@ -33,7 +33,7 @@ ROLES = [
 def add_users(node):
     """Give each role a user of its name."""
     realm, listener = node.settings["realms"][0], node.settings["listeners"][0]
-    realm["roles"] = [ALL_RIGHTS, *ROLES]
+    realm["roles"] = [providing(ALL_RIGHTS, "backend.authorize", "work.up1", "work.up2"), *ROLES]
     users = {role["name"]: {"ticket": PASSWORD, "role": role["name"]} for role in ROLES}
     listener["auth"]["ticket"] = {"principals": users}
 

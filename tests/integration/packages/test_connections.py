@@ -18,7 +18,7 @@ import pytest
 from tests.chaos.proxy import End, Line, connect, running
 from tests.integration.packages.web import site
 from tests.support import browser, warm
-from tests.support.nodes import ALL_RIGHTS, REALM, START_S, NodeProcess
+from tests.support.nodes import ALL_RIGHTS, REALM, START_S, NodeProcess, providing
 from tests.support.ports import free_ports
 from tests.support.releases import ROOT
 
@@ -68,7 +68,7 @@ def plan(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Any]]:
             {"endpoint": f"tcp:{port}:interface=127.0.0.1", "auth": auth},
             {"endpoint": f"tcp:{tls_port}:interface=127.0.0.1", "auth": auth, "tls": tls},
         ],
-        "realms": [{"name": REALM, "roles": [ALL_RIGHTS, MEMBER, OWNER], "history": HISTORIES}],
+        "realms": [{"name": REALM, "roles": [ALL_RIGHTS, MEMBER, providing(OWNER, "authorize")], "history": HISTORIES}],
         "limits": {"message_bytes_max": 1 << 16, "history_events_answered_max": 7},
     }
     with (

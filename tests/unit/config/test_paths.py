@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+from contextlib import nullcontext
 from pathlib import Path
 from zipfile import ZIP_LZMA, ZIP_STORED, ZipFile
 
@@ -156,11 +157,14 @@ def test_the_examples_of_the_manual_can_be_used(tmp_path: Path, example: str) ->
     assert load(file, {}).listeners[0].websocket_paths in (("/ws",), ("/ws", "/public"))
 
 
-@pytest.mark.parametrize(("role", "secret", "count"), [("admin", "s", 1), ("admin", "other", 0), ("guest", "s", 0)])
-def test_check_warns_of_one_bridge_secret_for_two_roles(tmp_path: Path, role: str, secret: str, count: int) -> None:
+@pytest.mark.parametrize(
+    ("role", "secret", "is_refused"), [("admin", "s", True), ("admin", "other", False), ("guest", "s", False)]
+)
+def test_one_bridge_secret_for_two_roles_is_refused(tmp_path: Path, role: str, secret: str, is_refused: bool) -> None:
     paths = "{path: /a, type: caller, realm: realm1, role: guest, key: k, secret: s}, "
     paths += f"{{path: /b, type: caller, realm: realm1, role: {role}, key: k, secret: {secret}}}"
     file = tmp_path / "config.yaml"
     file.write_text(FILE.format(paths).replace("roles: [", "roles: [{name: admin, authorizer: com.authorize}, "))
-    warnings = [each for each in examine(file, {}).warnings if "com.authorize" not in each]
-    assert [("paths[1].secret: warning: is also the secret of /a" in each) for each in warnings] == [True] * count
+    refusal = pytest.raises(ConfigError, match=r"paths\[1\].secret: is also the secret of /a")
+    with refusal if is_refused else nullcontext():
+        examine(file, {})

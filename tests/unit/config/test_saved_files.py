@@ -185,8 +185,7 @@ def test_an_authenticator_that_cannot_log_in_gets_a_warning(tmp_path: Path) -> N
     )
     (warning,) = saved(tmp_path, dynamic).warnings
     assert ".auth.ticket.authenticator: warning: no client can register com.example.judge" in warning
-    (warning,) = saved(tmp_path, dynamic.replace("auth:\n", "auth:\n      anonymous: {role: guest}\n")).warnings
-    assert "can register" not in warning and 'role "guest" in realm' in warning
+    assert saved(tmp_path, dynamic.replace("auth:\n", "auth:\n      anonymous: {role: guest}\n")).warnings == ()
 
 
 def test_environment_variables_may_have_several_lines(tmp_path: Path) -> None:

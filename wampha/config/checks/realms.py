@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from wampha.config.checks.selection import EACH, Problem, of_realms, select, string, strings
 from wampha.config.section import parse_stars
-from wampha.config.yaml_document import Document, PathInFile
+from wampha.config.yaml_document import Document
 from wampha.limits import MIB
 
 HISTORIES_BYTES_MAX: Final = 1024 * MIB  # per realm; every node keeps them in memory
@@ -23,13 +23,14 @@ def warn_of_stars(document: Document) -> Iterator[Problem]:
 
 
 def check_permissions(data: Any) -> Iterator[Problem]:
-    """Reject two permissions of one role with the same `uri` and `match` as written."""
+    """Reject two permissions of one role with the same pattern, however spelled. Only one of them could apply."""
     for role, _ in of_realms(data, "roles", EACH, "permissions"):
         seen = set()
         for path, uri in strings(data, *role, EACH, "uri"):
-            pattern = (string(data, *path[:-1], "match"), uri)
+            match = string(data, *path[:-1], "match")
+            pattern = parse_stars(uri) if match is None else (match, uri)
             if pattern in seen:
-                yield path, f'the role has a permission for "{uri}" already'
+                yield path, f'the role has a permission for "{uri}" already; merge the two'
             seen.add(pattern)
 
 
@@ -42,19 +43,6 @@ def warn_of_empty_roles(document: Document) -> Iterator[Problem]:
         if not any(value is not False for allowed in granted for value in allowed.values()):
             name = role.get("name")
             yield path, f'role "{name}" grants nothing, so all its requests are denied; give it {_GRANT}'
-
-
-def warn_of_shadowed_permissions(document: Document) -> Iterator[Problem]:
-    """Warn if two permissions of one role have the same pattern, however spelled. Only the later one applies."""
-    for role, _ in of_realms(document.data, "roles", EACH, "permissions"):
-        seen: dict[tuple[str, str], PathInFile] = {}
-        for path, uri in strings(document.data, *role, EACH, "uri"):
-            match = string(document.data, *path[:-1], "match")
-            pattern = parse_stars(uri) if match is None else (match, uri)
-            if pattern in seen:
-                line = document.line(path)
-                yield seen[pattern], f"has no effect: the permission in line {line} is for the same URIs"
-            seen[pattern] = path
 
 
 def check_procedures(data: Any) -> Iterator[Problem]:

@@ -73,7 +73,6 @@ class Components:
             worker.note(message or f'a worker of type "{kind}" is not supported', missing=message is None)
             return
         worker.ignore("connections")  # a proxy's backends; every node accepts connections for the whole cluster
-        worker.skip("routes", "are ignored; the proxy's clients can join all realms and roles that its auth allows")
         worker.unsupported("manhole")
         if kind == "guest":
             result = self._guest(worker, worker.section("options"))

@@ -26,14 +26,12 @@ _ANY_TENANT: Final = ("common", "organizations", "consumers", "{tenantid}")
 def report(document: Document, settings: Settings) -> None:
     used = {name for _, name in token_uses(document.data)}
     for name, section in settings.tokens.items():
-        for keys, message in (*_key_problems(section), *_prefix_problems(name, settings)):
+        for keys, message in (*_key_problems(section), *_name_problems(section), *_prefix_problems(name, settings)):
             document.report(("tokens", name, *keys), message)
         for keys, message in _entry_warnings(name, section, is_used=name in used):
             document.warn(("tokens", name, *keys), message)
-    for path, message in (*_fixed_tickets(settings), *_dashboard_problems(settings)):
+    for path, message in (*_fixed_tickets(settings), *_dashboard_problems(settings), *_hidden_entries(settings)):
         document.report(path, message)
-    for path, message in _hidden_entries(settings):
-        document.warn(path, message)
 
 
 def _entry_warnings(name: str, section: TokenIssuer, *, is_used: bool) -> Iterator[Problem]:
@@ -42,6 +40,9 @@ def _entry_warnings(name: str, section: TokenIssuer, *, is_used: bool) -> Iterat
     admits_every_user = not section.require and section.role is not None
     if admits_every_user and _GOOGLE in listed(section.issuer):
         yield (), "admits every Google account; to limit it, add require: {hd: your.domain}"
+
+
+def _name_problems(section: TokenIssuer) -> Iterator[Problem]:
     if _has_unverified_email(section):
         message = "is email, which Entra ID does not verify, so a user could get another's name; use oid"
         yield ("authid_claim",), f"{message}, or add require: {{xms_edov: true}}"

@@ -5,7 +5,8 @@ not enough to register them:
 
 1. If a role's permission names the URI, or a `create` component provides it, only such roles may register it.
 2. Otherwise every role with the `register` permission for it may register it, as in Crossbar.io, and `wampha check`
-   warns. A pattern does not identify the provider: either the users or the backend may have the narrower one.
+   warns. A pattern does not identify the provider: either the users or the backend may have the narrower one. So
+   only a Crossbar.io file may have several such roles.
 
 In case 2, only components may register it once a component has done so, and that component displaces
 earlier clients. Components are the operator's own programs: they need only their role's permission.

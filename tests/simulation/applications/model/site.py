@@ -20,6 +20,7 @@ from tests.simulation.applications.model.disk import SteadyDirectory
 from tests.simulation.applications.model.record import Record
 from tests.simulation.nodes import wire, world
 from tests.simulation.nodes.sockets import BUFFER_BYTES, Socket
+from tests.support.nodes import providing
 from wampha.config.load import load
 from wampha.config.schema import Settings
 from wampha.node import cluster
@@ -117,7 +118,7 @@ class Site(world.World):
         return {}
 
     def _realm(self) -> dict[str, Any]:
-        roles = [{"name": "backend", **_ALLOW_ALL}, self._user_role()]
+        roles = [providing({"name": "backend", **_ALLOW_ALL}, "app.job", "app.authenticate"), self._user_role()]
         realm = {"name": REALM, "roles": roles}
         if self.application.queue:
             realm["call_queue_max"] = self.application.queue

@@ -447,7 +447,6 @@ IGNORED: Final[dict[str, tuple[Any, ...]]] = {
     "tunnel.options": ({"tunnel": {"type": "websocket-reverseproxy", "backend": CONNECTED, "options": {"a": 1}}},),
     "tls.hostname": ({"tunnel": {"type": "websocket-reverseproxy", "backend": BACKEND}},),
     "transport.serializer": (None, container(serializer="cbor")),
-    "routes": (None, {"type": "proxy", "routes": {"realm1": {"anonymous": "backend"}}}),
     "restart": (None, {**container(), "options": {"restart": "restart-never"}}),
     "cpu_affinity": (None, {**container(), "options": {"cpu_affinity": [0]}}),
     "expose_shared": (None, {**container(), "options": {"expose_shared": True, "expose_controller": False}}),

@@ -13,7 +13,8 @@ from wampha.config.crossbar.load import examine
 from wampha.config.load import load
 from wampha.errors import ConfigError
 
-REALMS: Final = [{"name": "realm1", "roles": [ROLE, {**ROLE, "name": "device"}]}, {**REALM, "name": "codecs"}]
+DEVICE: Final = {"name": "device", "permissions": [{"uri": "*", "allow": {"publish": True, "subscribe": True}}]}
+REALMS: Final = [{"name": "realm1", "roles": [ROLE, DEVICE]}, {**REALM, "name": "codecs"}]
 TICKET: Final = {"ticket": {"type": "static", "principals": {"buoy": {"ticket": "ebb", "role": "device"}}}}
 DYNAMIC: Final = {"type": "dynamic", "decoder": "codec.decode", "encoder": "codec.encode"}
 REST: Final = {"match": "prefix", "uri": "", "type": "passthrough"}

@@ -151,7 +151,6 @@ def test_a_node_becomes_a_configuration_that_loads(
     common: tuple[str, ...] = (
         ".serializers",
         ".http_strict",
-        ".routes",
         ".realms[0]",
     )  # test_crossbar_differences.py has these
     common += (".fail_by_drop", ".deflate")  # test_crossbar_options.py has these

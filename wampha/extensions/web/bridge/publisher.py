@@ -16,7 +16,6 @@ from wampha.messages.model import Call, Error, InvalidPayload, Publish, Publishe
 from wampha.messages.options import LIKE_RECEIVER_LIST, RECEIVER_LISTS
 from wampha.routing.replies import PUBLISH
 from wampha.routing.storage.event_keys import KEY_BYTES_MAX
-from wampha.system.logger import Logger
 from wampha.transport.http.local_client import Reply
 
 # Crossbar answers 200 to a refused event, and its clients then fail on the missing id. These statuses show them that
@@ -42,8 +41,6 @@ class Publisher(Bridge):
     CODE = PUBLISH
     URI_KEY = "topic"
     OPTIONS = frozenset(("retain", "disclose_me"))  # besides the receiver lists
-    _log = Logger(namespace="wampha.web")
-    _has_warned = False
 
     def build_message(self, request_id: int, body: bytes, request: Any) -> Publish | Call | InvalidPayload:
         message = super().build_message(request_id, body, request)
@@ -61,10 +58,8 @@ class Publisher(Bridge):
         key = requested.get("key")
         if type(key) is str and 0 < len(key.encode()) <= KEY_BYTES_MAX:
             options["_key"] = key
-        elif key is not None and not self._has_warned:
-            self._has_warned = True
-            text = "{path} ignores an `options.key`, so it cannot detect a repeat; send a string of 1 to {size} bytes"
-            self._log.warn(text, path=self.settings.path, size=KEY_BYTES_MAX)
+        elif key is not None:
+            raise Refused(HTTPStatus.BAD_REQUEST, f"`options.key` must be a string of 1 to {KEY_BYTES_MAX} bytes.")
         return options
 
     @property

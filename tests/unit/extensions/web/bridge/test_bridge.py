@@ -12,7 +12,6 @@ from typing import Any
 from urllib.parse import urlencode
 
 import pytest
-from twisted.logger import capturedLogs, formatEvent
 
 from tests.support.core import Node, Peer, RecorderOutbox
 from tests.support.transports import Bench
@@ -123,12 +122,10 @@ def test_a_key_counts_for_its_path_also_in_another_session() -> None:
 
 
 @pytest.mark.parametrize("key", [17, "", ["a"], "é" * 129])
-def test_a_key_that_is_no_short_string_is_ignored_with_one_warning(key: Any) -> None:
-    web = Web()
-    with capturedLogs() as events:
-        for _ in range(2):
-            assert web.ask("/publish", {"topic": "com.topic", "options": {"key": key}}).status == 200
-    assert sum("/publish ignores an `options.key`" in formatEvent(event) for event in events) == 1
+def test_a_key_that_is_no_short_string_is_refused(key: Any) -> None:
+    response = Web().ask("/publish", {"topic": "com.topic", "options": {"key": key}})
+    assert response.status == 400
+    assert b"`options.key` must be a string" in response.body
 
 
 @pytest.mark.parametrize(

@@ -272,7 +272,7 @@ groups:
           summary: "{{ $labels.instance }} has a job queue with due jobs that finishes none"
           action: Run wampha jobs, or open the dashboard's Jobs view. Both name the queue and show its jobs' last errors.
       - alert: WamphaProblem
-        expr: wampha_problems{job="JOB", kind!~"not_ready|last_copy_awaited|config_refused|full|certificate_expires|replication_lag|leader_late|log_lines_lost|link_down|link_detour|link_faulty|slow_clients|callers_slowed|store_exceeds_memory|job_queue_stalled|history_crowded|job_queue_differs|job_delay_ignored|queue_filling|mqtt_settings_differ|expiry_blocked|setting_waits|link_behind|event_too_large|event_too_large_for_link|single_machine|authenticator_overloaded|callee_unresponsive|callee_crashing"} > 0
+        expr: wampha_problems{job="JOB", kind!~"not_ready|last_copy_awaited|config_refused|full|certificate_expires|replication_lag|leader_late|log_lines_lost|link_down|link_detour|link_faulty|slow_clients|callers_slowed|store_exceeds_memory|job_queue_stalled|history_crowded|job_queue_differs|queue_filling|mqtt_settings_differ|expiry_blocked|setting_waits|link_behind|event_too_large|event_too_large_for_link|single_machine|authenticator_overloaded|callee_unresponsive|callee_crashing"} > 0
         for: 2m
         labels: {severity: warning}
         annotations:

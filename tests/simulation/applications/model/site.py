@@ -20,7 +20,6 @@ from tests.simulation.applications.model.disk import SteadyDirectory
 from tests.simulation.applications.model.record import Record
 from tests.simulation.nodes import wire, world
 from tests.simulation.nodes.sockets import BUFFER_BYTES, Socket
-from tests.support.nodes import providing
 from wampha.config.load import load
 from wampha.config.schema import Settings
 from wampha.node import cluster
@@ -118,7 +117,8 @@ class Site(world.World):
         return {}
 
     def _realm(self) -> dict[str, Any]:
-        roles = [providing({"name": "backend", **_ALLOW_ALL}, "app.job", "app.authenticate"), self._user_role()]
+        provided = [{"uri": uri, "allow": {"register": True}} for uri in ("app.job", "app.authenticate")]
+        roles = [{"name": "backend", "permissions": [*_ALLOW_ALL["permissions"], *provided]}, self._user_role()]
         realm = {"name": REALM, "roles": roles}
         if self.application.queue:
             realm["call_queue_max"] = self.application.queue

@@ -28,8 +28,14 @@ class JobNote(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def delay_in(details: Mapping[str, Any]) -> float | None:
-    """Return the publisher's delay in seconds, or None if it is absent, negative or no number. It has no limit."""
-    delay_s = details.get(DELAY)
-    if type(delay_s) not in (int, float) or not 0 <= delay_s <= math.inf:  # type: ignore[operator]  # it is a number
+    """Return the publisher's delay in seconds, or None if it is absent or negative. It has no limit.
+
+    A delay that is no number counts as endless, so that its job cannot run too early.
+    """
+    delay_s: float | None = details.get(DELAY)
+    if delay_s is None:
         return None
-    return delay_s
+    is_number = type(delay_s) is int or (type(delay_s) is float and not math.isnan(delay_s))
+    if not is_number:
+        return math.inf
+    return delay_s if delay_s >= 0 else None

@@ -13,7 +13,7 @@ from wampha.config.schema import Settings
 from wampha.config.section import parse_stars, wamp_pattern, with_stars
 from wampha.config.yaml_document import Document, PathInFile
 from wampha.names.authids import CLIENT_ID, PLACEHOLDER, has_placeholder
-from wampha.names.uri import PREFIX, is_reserved
+from wampha.names.uri import EXACT, PREFIX, is_reserved
 from wampha.routing.rules.named_permissions import static_permissions
 from wampha.routing.rules.permissions import ACTIONS, REST
 
@@ -21,18 +21,25 @@ _LINES_LISTED: Final = 10
 _FAILED_DENIAL: Final = (
     "The role could otherwise do what this permission denies. If you mean this text literally, add `match`"
 )
+_LITERAL_STAR: Final = (
+    "has a star, which is plain text beside `match`, so the role could do what this permission denies; "
+    "remove `match` or the star"
+)
 
 
 def refuse_doubtful_denials(document: Document, settings: Settings) -> None:
-    """Refuse each permission whose URI has a warning so far, if it is an exception to a wider permission.
+    """Refuse each permission whose URI probably matches nothing, if it is an exception to a wider permission.
 
-    Such a URI, like `admin.>`, probably matches nothing, so the wider permission would apply.
+    The wider permission would then apply. Such a URI has a warning so far, like `admin.>`, or has both ways to write a
+    pattern.
     """
     doubtful = {path for _, path in document.warnings}
     for path, _, role, permission in _permissions(settings):
         is_literal = string(document.data, *path[:-1], "match") is not None
         if path in doubtful and not is_literal and _is_exception(role, permission):
             document.refuse_if_warned(path, _FAILED_DENIAL)
+        elif permission.match != EXACT and "*" in permission.uri and _is_exception(role, permission):
+            document.report(path, _LITERAL_STAR)
 
 
 def _is_exception(role: Role, permission: Permission) -> bool:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
 
-from tests.fuzz import clients, compressed, framing, links, mqtt, proxies, requests
+from tests.fuzz import clients, compressed, encrypted_links, framing, links, mqtt, proxies, requests
 from tests.fuzz.links import acceptor, data_frames, data_seeds, dialer, handshake_seeds
 from tests.fuzz.records import commands, commands_seeds, control, control_seeds, pieces, pieces_seeds
 from tests.fuzz.steering import Layout, RawFrames, Records, Steering, WebSocketFrames
@@ -174,6 +174,11 @@ TARGETS: Final[dict[str, Target]] = {
         check=links.framing,
         seeds=links.framing_seeds,
         bytes_max=192,
+    ),
+    "link-tls": Target(
+        about="bytes beside or inside a link's TLS, at each step of its handshake and afterwards",
+        check=encrypted_links.interfere,
+        seeds=encrypted_links.seeds,
     ),
     "ledger": Target(
         about="a frame of the control link",

@@ -80,6 +80,4 @@ class BatchedTlsTransport(TlsTransport):
         self.wrappedProtocol.dataReceived(last_data)
         if isinstance(failure.value, SSL.ZeroReturnError):
             self._shutdownTLS()  # type: ignore[no-untyped-call]  # of Twisted
-            self._tlsShutdownFinished(None)
-        else:
-            self._tlsShutdownFinished(failure)
+        self._tlsShutdownFinished(failure)

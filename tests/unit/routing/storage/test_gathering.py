@@ -8,7 +8,7 @@ from tests.support.core import Peer
 from tests.unit.routing.standalone import Alone
 from wampha.messages.model import Event, Published
 from wampha.messages.payload import Payload
-from wampha.state.commands import HistorySpec
+from wampha.state.commands import Clear, HistorySpec
 
 
 class Crowd:
@@ -96,3 +96,17 @@ def test_gathered_large_events_displace_only_as_many_older_ones_as_they_must() -
         crowd.iterate()
     history = crowd.node.ledger.tables.kept.in_realm("realm1").history("exact", "stored")
     assert [len(each.event.data) // 10_000 for each in history.events] == [0] * 5 + [7] * 3
+
+
+def test_a_long_queue_of_the_node_s_own_requests_is_applied_in_steps() -> None:
+    crowd = Crowd()
+    for _ in range(3):
+        crowd.iterate()
+    ledger = crowd.node.ledger
+    before = ledger.applied
+    done: list[int] = []
+    clears = [Clear("realm1", "exact", "x" * 100_000)] * 300  # each fills a batch
+    crowd.node.router._store.writer.store_all(clears, lambda: done.append(ledger.applied - before))
+    assert ledger.applied == before + 1
+    crowd.node.clock.advance(0.1)
+    assert done == [300]

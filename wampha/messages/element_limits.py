@@ -11,6 +11,7 @@ import sys
 from typing import Final
 
 from wampha.limits import Limits
+from wampha.messages.cbor_items import indefinite_keys_exceed
 from wampha.messages.validation import HEADS, Counts, count_of, exceeds, structure_exceeds
 from wampha.messages.values import Family
 
@@ -59,13 +60,18 @@ class ElementLimits:
             raise self._too_many_elements()
         if counts.containers > self._max.containers:
             raise self._too_many_containers()
-        if counts.keys > self._max.keys:
+        if counts.keys > self._max.keys or self._has_too_many_indefinite_keys(data, counts):
             raise self._too_many_keys()
         if counts.tags > self._max.tags:
             raise ElementLimitExceeded(
                 f"the message has more than {self._max.tags} dates, decimals and other tagged values "
                 "(limits.message_special_values_max); send them as strings or numbers"
             )
+
+    def _has_too_many_indefinite_keys(self, data: bytes, counts: Counts) -> bool:
+        """Return True if CBOR maps of indefinite length exceed the limit. Only a second pass can count their keys."""
+        may_exceed = counts.has_indefinite_map and counts.elements > 2 * self._max.keys
+        return may_exceed and indefinite_keys_exceed(data, self._max.keys - counts.keys)
 
     def _is_surely_within(self, family: Family, data: bytes) -> bool:
         """Return True if a search for bytes can replace counting many elements, which takes as long as decoding."""

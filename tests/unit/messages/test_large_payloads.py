@@ -176,6 +176,23 @@ def test_keys_have_a_lower_limit_than_numbers(family, length, monkeypatch):
         assert f"more than {keys_max} map keys" in str(refusal.error)
 
 
+@pytest.mark.parametrize(
+    "value",
+    [1000, "x" * 30, b"\xbf\xff", -0.5, [1], cbor2.CBORTag(1000, [1])],
+    ids=["number", "string", "binary", "float", "list", "tag"],
+)
+def test_the_limit_on_keys_counts_cbor_maps_of_indefinite_length(value, monkeypatch):
+    def call(keys):
+        pairs = b"".join(cbor2.dumps(str(key)) + cbor2.dumps(value) for key in range(keys - 3))
+        nested = b"\x61a\xbf\x61b\x9f\x01\x02\x03\xff\xff"
+        return b"\x85\x18\x30\x07\xa0\x61a\x83\xa1\x61c\x01\xbf" + nested + pairs + b"\xff" + cbor2.dumps([0] * 1500)
+
+    monkeypatch.setattr("wampha.messages.element_limits.KEYS_MAX", 300)
+    wire = Wire(limits=Limits(message_elements_max=6000))[CBOR]
+    assert type(wire.parse(call(1000))) is Call
+    assert "more than 1000 map keys" in str(wire.parse(call(1001)).error)
+
+
 @given(st.sampled_from([4, 30]), st.integers(-1100, 1100), st.integers().filter(bool))
 def test_decimals_and_fractions_have_the_value_that_cbor2_gives(tag, first, second):
     data = cbor2.dumps(cbor2.CBORTag(tag, [first, second]))

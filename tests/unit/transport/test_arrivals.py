@@ -289,6 +289,23 @@ def test_a_new_upload_does_not_wait_for_each_of_many_stalled_senders() -> None:
     scene.run(12, until_done=scene.start())
 
 
+def test_a_crowd_of_stalled_senders_is_cleared_quickly_and_later_senders_get_their_full_time() -> None:
+    scene = WampScene()
+    scene.start(30, stops_at=280 * KIB)
+    healthy = scene.start()
+    scene.start(30, stops_at=280 * KIB)
+    scene.run(30, until_done=healthy)
+    scene.run(20)
+    assert not scene.arrivals.status()["waiting"]
+    for upload in scene.uploads:
+        if not upload.transport.aborted:
+            upload.transport.lose()
+    scene.uploads.clear()
+    resting = scene.start(16, stops_at=280 * KIB)
+    scene.run(9)
+    assert not any(each.transport.aborted for each in resting)
+
+
 def test_a_stalled_sender_stays_while_no_message_waits() -> None:
     scene = WampScene()
     (upload,) = scene.start(stops_at=300 * KIB)

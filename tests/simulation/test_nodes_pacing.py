@@ -47,6 +47,7 @@ def limit_speed(site: DiskSite, line: Any, bytes_per_s: int) -> None:
 def subscriber(site: DiskSite, node: str, bytes_per_s: int, **options: Any) -> tuple[ClientProtocol, list[Any]]:
     line, got = join(site, node, **options)
     line.send([SUBSCRIBE, 1, {}, "images"])
+    line.send([REGISTER, 2, {"invoke": "roundrobin"}, "serve"])
     site.run(0.2)
     limit_speed(site, line, bytes_per_s)
     return line, got
@@ -71,10 +72,11 @@ def test_an_mqtt_device_waits_for_a_resumable_backend_on_another_node(site: Disk
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("qos", "options"), [(0, {}), (1, {}), (0, KEPT), (1, KEPT)])
-def test_a_publisher_waits_for_an_mqtt_backend(site: DiskSite, qos: int, options: dict[str, Any]) -> None:
+@pytest.mark.parametrize("qos", [0, 1])
+@pytest.mark.parametrize(("topic", "options"), [("images", {}), ("images", KEPT), ("$share/workers/images", {})])
+def test_a_publisher_waits_for_an_mqtt_backend(site: DiskSite, qos: int, topic: str, options: dict[str, Any]) -> None:
     backend = site.device("v0", "backend", **options)
-    backend.subscribe("images", options=qos)
+    backend.subscribe(topic, options=1)
     limit_speed(site, backend.socket, BACKEND)
     device = site.device("v0")
     for number in range(1, IMAGES + 1):
@@ -83,6 +85,22 @@ def test_a_publisher_waits_for_an_mqtt_backend(site: DiskSite, qos: int, options
         backend.message()
     assert site.hosts["v0"].node.counters["publishers_paused"]
     assert not site.hosts["v0"].node.counters["mqtt_messages_dropped"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("topic", "qos"), [("images", 0), ("$share/workers/images", 1)], ids=["viewer", "member"])
+def test_a_publisher_waits_for_no_mqtt_viewer_and_no_single_member(site: DiskSite, topic: str, qos: int) -> None:
+    slow = site.device("v0", "slow")
+    fast = site.device("v0", "fast")
+    slow.subscribe(topic, options=qos)
+    fast.subscribe(topic, options=qos)
+    limit_speed(site, slow.socket, BACKEND)
+    device = site.device("v0")
+    for _ in range(IMAGES // 2):
+        device.publish("images", IMAGE, qos=1)
+        while fast.has_input():
+            fast.message()
+    assert not site.hosts["v0"].node.counters["publishers_paused"]
 
 
 @pytest.mark.slow

@@ -1,7 +1,7 @@
 """Find this node's subscribers for which publishers must wait (protocol rule 611).
 
-A subscriber is a *backend* while it reads at least `BACKEND_BYTES_PER_S`. Speed is the only sign that every protocol
-has, and it limits the harm: no subscriber can slow a publisher down below that speed.
+A *backend* serves calls, or asks for reliable delivery in its own protocol. Any other subscriber may be a viewer of a
+live feed. A backend must also read at least `BACKEND_BYTES_PER_S`, so that none slows a publisher below that speed.
 """
 
 from __future__ import annotations
@@ -42,8 +42,14 @@ class _Reader:
             self.read_at = now
         self.read_bytes = read_bytes
 
-    def is_backend(self, now: float) -> bool:
+    def is_fast(self, now: float) -> bool:
         return now < self.read_at + self.credit_s
+
+
+def _is_viewer(session: Session) -> bool:
+    """Return True if the session only subscribes. Other protocols report no queue for their own viewers."""
+    is_protocol_client = session.features.subscriber_pulls_retained
+    return not (session.registrations or is_protocol_client)
 
 
 class Backends(Part):
@@ -71,7 +77,7 @@ class Backends(Part):
             lacks_room = self.is_nearly_full(session)
         else:
             lacks_room = session.client.behind_bytes >= self._limits.client_queue_bytes_max
-        self._set_full(session, is_full=lacks_room and reader.is_backend(now))
+        self._set_full(session, is_full=lacks_room and reader.is_fast(now) and not _is_viewer(session))
 
     def is_nearly_full(self, session: Session) -> bool:
         """Return True if the session has so many unread events that publishers may be waiting for it."""

@@ -24,6 +24,7 @@ PLACES = pytest.mark.parametrize("home", ["a", "b"], ids=["one node", "two nodes
 def subscriber(cluster: Cluster, home: str, topic: str = "images", **options: Any) -> Peer:
     peer = cluster[home].join()
     peer.subscribe(topic, **options)
+    peer.register("serve", invoke="roundrobin")
     cluster.settle()
     return peer
 
@@ -118,12 +119,21 @@ def test_a_light_publisher_passes_until_it_becomes_a_large_one() -> None:
 def test_a_slow_viewer_delays_a_burst_only_once_and_briefly(home: str) -> None:
     cluster = Cluster("a", "b")
     phone = subscriber(cluster, home)
-    phone.register("phone.ring")
     publisher = cluster["a"].join()
     fill(cluster, phone)
     assert paused_s(cluster, publisher, 5, phone, PHONE) <= 0.75
     phone.client.read_bytes += 3 * MIB // 2  # a buffer on its way takes this at once
     assert paused_s(cluster, publisher, 2, phone, PHONE) == 0
+
+
+@PLACES
+def test_a_feed_never_waits_for_a_viewer_without_a_registration(home: str) -> None:
+    cluster = Cluster("a", "b")
+    viewer = cluster[home].join()
+    viewer.subscribe("images")
+    cluster.settle()
+    fill(cluster, viewer)
+    assert paused_s(cluster, cluster["a"].join(), 3, viewer, FAST) == 0
 
 
 def test_a_viewer_that_falls_behind_gradually_delays_nobody() -> None:
@@ -212,6 +222,7 @@ def test_a_resumable_session_is_a_backend_while_it_has_a_connection() -> None:
     cluster = Cluster("a", resumption=RULES)
     backend = joined(cluster["a"])
     backend.subscribe("images")
+    backend.register("serve")
     cluster.settle()
     publisher = cluster["a"].join()
     fill(cluster, backend)

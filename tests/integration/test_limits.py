@@ -148,7 +148,8 @@ def test_a_flood_of_subscriptions_stops_at_the_session_and_realm_limits(limited:
             answers = [flooder.connection.receive() for _ in range(wanted)]
             granted.append(sum(answer[0] == SUBSCRIBED for answer in answers))
             assert {answer[4] for answer in answers if answer[0] == ERROR} == {"wamp.error.unavailable"}
-        assert granted == [SUBSCRIPTIONS, SUBSCRIPTIONS, TOPICS - 2 * SUBSCRIPTIONS, 0]
+        assert granted[:3] == [SUBSCRIPTIONS, SUBSCRIPTIONS, TOPICS - 2 * SUBSCRIPTIONS]
+        assert 0 < granted[3] <= TOPICS // 100  # from the reserve for small users
         assert resident_bytes(limited) - before < 64 * MIB
     eventually(lambda: limited.status()["routes"] < 10, 10.0, "no route is left", limited.log)
 
@@ -207,7 +208,7 @@ def pairs() -> Iterator[tuple[int, int]]:
             yield number, signed
 
 
-COLLIDING: Final = 100_000  # inserting this many colliding keys would take minutes
+COLLIDING: Final = 30_000  # within the limit for slow values; inserting them would take many seconds
 PRIME: Final = 2**61 - 1  # integers that differ by this have the same hash
 
 

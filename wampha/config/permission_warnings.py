@@ -38,8 +38,13 @@ def refuse_doubtful_denials(document: Document, settings: Settings) -> None:
         is_literal = string(document.data, *path[:-1], "match") is not None
         if path in doubtful and not is_literal and _is_exception(role, permission):
             document.refuse_if_warned(path, _FAILED_DENIAL)
-        elif permission.match != EXACT and "*" in permission.uri and _is_exception(role, permission):
+        elif _has_star_beside_match(permission) and _is_exception(role, permission):
             document.report(path, _LITERAL_STAR)
+
+
+def _has_star_beside_match(permission: Permission) -> bool:
+    """Return True for a pattern like `{uri: a.*, match: prefix}`. An empty component shows that a star is only text."""
+    return permission.match != EXACT and "*" in permission.uri and "" not in permission.uri.split(".")
 
 
 def _is_exception(role: Role, permission: Permission) -> bool:

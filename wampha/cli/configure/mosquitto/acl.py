@@ -26,6 +26,7 @@ _DENIED_LEVELS: Final = Limits().uri_components_max
 _BOTH: Final = frozenset(("publish", "subscribe"))
 _ACCESS: Final = {"read": ["subscribe"], "write": ["publish"], "readwrite": [*_BOTH], "deny": []}
 _RULE: Final = re.compile(r"(topic|pattern) +(?:(read|write|readwrite|deny) [ \t]*|(?![^ \t]*[ \t]))(.+)")
+_PLAIN_LEVEL: Final = re.compile(r"\$|\$SYS|[\w% -]*")  # `wampha check` may take others for a slip, without `match`
 _ROUTER: Final = ("wamp", "wampha")
 _BELOW: Final = ("+", "#")  # the end of a filter that is a WAMP prefix
 
@@ -266,7 +267,8 @@ def _entry(piece: _Filter, actions: frozenset[str]) -> dict[str, Any]:
     uri = ".".join("" if level == "+" else level for level in piece)
     starred = with_stars(match, uri)
     entry: dict[str, Any] = {"uri": starred}
-    if parse_stars(starred) != (match, uri):
+    is_plain = all(level in PLACEHOLDERS or _PLAIN_LEVEL.fullmatch(level) for level in uri.split("."))
+    if not is_plain or parse_stars(starred) != (match, uri):
         entry = {"match": match, "uri": uri}
     if actions:
         entry["allow"] = dict.fromkeys(sorted(actions), True)

@@ -301,3 +301,11 @@ def test_the_status_says_if_clients_may_lose_messages_without_a_line(tmp_path: P
     converted(tmp_path, CLOSED + line)
     result = CliRunner().invoke(convert, ["mosquitto-config", str(tmp_path / "mosquitto.conf")])
     assert result.exit_code == status and "mosquitto.conf:5: " in result.stderr
+
+
+@pytest.mark.parametrize("topic", ["a/*/#", "a/*/+/b", "a/>", "{a}/b", "a/$HOME/#", "$HOME"])
+def test_a_denied_topic_that_looks_like_a_slip_gives_a_file_that_starts(tmp_path: Path, topic: str) -> None:
+    converted(tmp_path, acl=f"topic #\ntopic $HOME/#\ntopic deny {topic}")
+    result = CliRunner().invoke(convert, ["mosquitto-config", str(tmp_path / "mosquitto.conf")])
+    (tmp_path / "config.yaml").write_text(result.stdout)
+    assert examine(tmp_path / "config.yaml").settings.realms

@@ -7,12 +7,20 @@ from itertools import groupby
 from typing import Any, Final
 
 from wampha.base.shared_bytes import SharedBytes
-from wampha.limits import MIB
+from wampha.limits import KIB, MIB
 from wampha.system.twisted_internals import LeanTlsTransport, is_direct
 from wampha.transport.output.frames import Frame, LongFrame
 
 TLS_COST: Final = 4  # a write through TLS costs this many times as much
-PIECE_BYTES: Final = 1 * MIB  # from a backlog per event-loop iteration, divided by `TLS_COST` with TLS: about 0.5 ms
+_LONGEST_PIECE_BYTES: Final = 1 * MIB  # about 0.5 ms
+_SHORTEST_PIECE_BYTES: Final = 128 * KIB  # as much as Twisted writes at once
+_ALL_PIECES_BYTES: Final = 64 * MIB  # all sockets may become writable in the same iteration
+
+
+def piece_bytes(slow_clients: int, *, has_tls: bool) -> int:
+    """Return how much one backlog may write per event-loop iteration, while so many clients have one."""
+    share = min(_LONGEST_PIECE_BYTES, _ALL_PIECES_BYTES // slow_clients)
+    return max(_SHORTEST_PIECE_BYTES, share // TLS_COST if has_tls else share)
 
 
 def socket_transport(transport: Any) -> Any:

@@ -157,6 +157,20 @@ def test_subscribers_share_one_copy_of_each_long_event_also_further_back(connect
     assert (bench.slow.total_bytes, len(bench.slow), bench.counted) == (0, 0, {})
 
 
+def test_many_slow_clients_get_shorter_pieces(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("wampha.transport.output.pieces._ALL_PIECES_BYTES", 96 * KIB)
+    monkeypatch.setattr("wampha.transport.output.pieces._SHORTEST_PIECE_BYTES", KIB)
+    bench = Bench()
+    line, *_ = (connect(bench) for _ in range(3))
+    publish(bench, event(LONG))
+    line.read()  # the first write has filled the socket
+    line.read()
+    before = len(line.received)
+    line.read()
+    assert 0 < len(line.received) - before <= 32 * KIB
+    assert rawsocket_messages(line.read_all())[0][4] == LONG.decode()
+
+
 def test_an_event_that_is_framed_anew_for_each_subscriber_counts_once(connect: Connect) -> None:
     bench = Bench()
     lines = [connect(bench) for _ in range(3)]

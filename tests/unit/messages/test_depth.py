@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from typing import Any
 
 import msgspec
@@ -13,6 +14,8 @@ from hypothesis import strategies as st
 from tests.support.wire import FAMILIES, Wire
 from wampha.errors import ProtocolViolation
 from wampha.messages import reading, validation
+from wampha.messages.loading import DIGITS_MAX
+from wampha.messages.model import Call, InvalidPayload
 from wampha.messages.payload import Family
 from wampha.messages.validation import count_of, is_flat, json_exceeds, json_structure, msgpack_may_exceed, tree_exceeds
 
@@ -187,3 +190,28 @@ def test_the_strings_of_a_long_message_are_scanned_once(monkeypatch: pytest.Monk
     assert len(text) > 1_000_000
     assert Wire()[Family.JSON].parse(text).payload.count == 1
     assert passes == [len(text)]
+
+
+@pytest.mark.parametrize("piece", [97, 65_536])
+@settings(max_examples=40)
+@given(st.lists(TREES, min_size=1, max_size=3))
+def test_many_strings_hide_their_brackets_and_quotes(piece: int, trees: list[Any]) -> None:
+    tree = [*trees, "", "plain", {'"]': "[{,:\\"}] * 12
+    data = json.dumps(tree).encode()
+    depth = naive_depth(tree)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(validation, "_CHUNK_BYTES", piece)
+        assert json_exceeds(data, depth - 1)
+        assert not json_exceeds(data, depth)
+        structure = json_structure(data)
+    expected = re.sub(rb'"(?:[^"\\]|\\.)*"', b"", data)
+    assert re.findall(rb"[][{},:]", structure) == re.findall(rb"[][{},:]", expected)
+
+
+@pytest.mark.parametrize("offset", [0, 1, 100, 255])
+def test_a_long_integer_among_many_strings_is_refused(offset: int) -> None:
+    def parsed(digits: int) -> Any:
+        return Wire()[Family.JSON].parse(b'[48,1,{},"a.b",[%b%b%b]]' % (b'"a",' * 9000, b" " * offset, b"7" * digits))
+
+    assert type(parsed(DIGITS_MAX)) is Call
+    assert type(parsed(DIGITS_MAX + 1)) is InvalidPayload

@@ -61,6 +61,7 @@ const checks = {
     }
     client.register("js.again", fail).unregister();
     await client.register("js.again", () => "second").ready();
+    assert.throws(() => client.register("js.again", fail), /already registered js.again/);
     same(await client.call("js.again"), "second");
     same(await refusal(client.subscribe("forbidden.topic", fail).ready()), ["wamp.error.not_authorized", false]);
     assert.match(errors.pop().message, /forbidden.topic/);

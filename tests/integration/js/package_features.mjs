@@ -55,6 +55,12 @@ const checks = {
     const forms = [bytes, bytes.buffer, Buffer.from(bytes), new DataView(bytes.buffer), new Uint8Array([9, ...bytes]).subarray(1)];
     const echo = await ann.call("js.bytes", forms, { kwargs: { deep: [{ long }], text: '"\0' } });
     same(echo, new Result(Array(5).fill(bytes), { deep: [{ long }], text: '"\0' }));
+    same(forms[0], bytes); // the caller's arguments stay as they were
+    const ownText = Object.assign([bytes], { toJSON: () => "own" });
+    const deep = Array(40).fill().reduce((inner) => [inner], bytes);
+    same(await ann.call("js.bytes", [[bytes, ownText]]), [bytes, "own"]);
+    same(await ann.call("js.bytes", [{ bytes, at: new Date(0), none: undefined }]), { bytes, at: "1970-01-01T00:00:00.000Z" });
+    same(await ann.call("js.bytes", [deep]), deep);
     same(await ann.call("js.bytes", ["\0AAH/"]), bytes);
     same(await create(0, { binary: "string" }).call("js.bytes", [bytes]), "\0AAH/");
     await ann.publish("kept.js.bytes", ["last", bytes]);

@@ -243,3 +243,14 @@ def test_a_job_fails_if_its_handler_returns_work_that_never_ran(network: Network
     backend.runs[0].callback([map(print, "work")])
     backend.line.take(ERROR, "wamp.error.runtime_error")
     assert "never ran" in str(network.errors.pop())
+
+
+def test_a_procedure_can_be_registered_again_only_after_its_end(network: Network) -> None:
+    first = Backend(network).registration
+    network.client.register("other", print)
+    with pytest.raises(ValueError, match="already registered work"):
+        network.client.register("work", print)
+    first.unregister()
+    network.client.register("work", print)
+    with pytest.raises(ValueError, match="already registered work"):
+        network.client.register("work", print)

@@ -105,6 +105,8 @@ def test_another_nodes_data_is_private_although_it_appears_later(tmp_path: Path)
     write_other_nodes_data(tmp_path / "dev.data")
     (tmp_path / "web/data").symlink_to("../dev.data")
     (tmp_path / "web/voter.txt").symlink_to("../dev.data/voter.json")
+    assert website.ask("/dev.data/journal").status == 404
+    website.bench.clock.advance(1)  # until then, the unchanged a.txt stays public
     for path in ("/dev.data", "/dev.data/", "/dev.data/notes/a.txt", "/web/data/journal"):
         assert website.ask(path).status == 404
     assert public(tmp_path, PrivateFiles()) == set(PAGES)

@@ -1,6 +1,6 @@
 """Recognise the stored data of any node, also of one that has stopped or has another configuration file.
 
-Each request looks again, because such data can appear at any time.
+The answers are not kept for more than a second, because such data can appear at any time.
 """
 
 from __future__ import annotations

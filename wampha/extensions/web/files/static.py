@@ -20,6 +20,7 @@ from twisted.web.server import NOT_DONE_YET
 from zope.interface import implementer
 
 from wampha.config.paths import FilesPath, StaticPath
+from wampha.config.private_files import PrivateFiles
 from wampha.extensions.web.context import WebContext
 from wampha.extensions.web.cross_origin import ReadOnlyResource
 from wampha.extensions.web.files.disk_queue import DiskQueue
@@ -33,6 +34,7 @@ from wampha.extensions.web.files.public import (
     FileSource,
     OpenFile,
     PublicFiles,
+    Verdicts,
     content_type,
     is_html,
     read_head,
@@ -349,9 +351,21 @@ class Directory(FileResource):
         super().__init__(context)
         self._directory: Final = context.settings.directory
         self._shared: Final = context.shared
+        self._reactor: Final = context.service.reactor
+        self._verdicts = Verdicts(PrivateFiles(), second=-1)
 
     def _start(self, request: Any) -> None:
-        self._serve(request, lambda: PublicFiles(self._directory, self._shared.private_files()))
+        self._serve(request, self._files)
+
+    def _files(self) -> PublicFiles:
+        """Return the files for one request. Runs in a worker thread."""
+        private_files = self._shared.private_files()
+        second = int(self._reactor.seconds())
+        verdicts = self._verdicts
+        if verdicts.second != second or verdicts.private_files is not private_files:
+            verdicts = Verdicts(private_files, second)
+            self._verdicts = verdicts
+        return PublicFiles(self._directory, verdicts)
 
 
 def _send_listing(request: Any, names: Sequence[str]) -> None:

@@ -311,6 +311,42 @@ def test_hidden_and_private_files_are_not_served(tmp_path: Path) -> None:
     assert browser.ask("/.well-known/security.txt").body == b"contact"
 
 
+def test_an_unchanged_file_is_checked_once_per_second(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    checked = []
+    monkeypatch.setattr(files.PrivateFilter, "hides", lambda _, path, __: checked.append(path))
+    website = site(write_files(tmp_path, a__txt="a"))
+    for expected in (1, 2):
+        assert [website.ask("/a.txt").body for _ in range(3)] == [b"a"] * 3
+        assert len(checked) == expected
+        website.bench.clock.advance(1)
+
+
+def test_a_change_between_two_requests_shows_at_once(tmp_path: Path) -> None:
+    website = site(tmp_path)
+    for content in ("one", "two", "longer", ""):
+        write_files(tmp_path, a__txt=content)
+        assert website.ask("/a.txt").body == content.encode()
+    write_files(tmp_path, a__txt="wampha backup 1\n")
+    assert website.ask("/a.txt").status == 404
+
+
+@pytest.mark.parametrize("link", [os.symlink, os.link])
+def test_a_file_that_becomes_a_link_to_a_secret_is_private_at_once(tmp_path: Path, link: Any) -> None:
+    website = site(write_files(tmp_path, a__txt="public", config__yaml="secret"))
+    website.private = PrivateFiles.named([tmp_path / "config.yaml"])
+    assert website.ask("/a.txt").body == b"public"
+    (tmp_path / "a.txt").unlink()
+    link(tmp_path / "config.yaml", tmp_path / "a.txt")
+    assert website.ask("/a.txt").status == 404
+
+
+def test_a_reload_makes_a_file_private_at_once(tmp_path: Path) -> None:
+    website = site(write_files(tmp_path, a__txt="a"))
+    assert website.ask("/a.txt").status == 200
+    website.private = PrivateFiles.named([tmp_path / "a.txt"])
+    assert website.ask("/a.txt").status == 404
+
+
 def test_listings_are_optional_and_escape_names(tmp_path: Path) -> None:
     (tmp_path / "<img src=x onerror=alert(1)>").write_text("")
     answer = site(tmp_path).ask("/")

@@ -8,13 +8,15 @@ from typing import Any
 
 import cbor2
 import msgpack
+import pytest
 from autobahn.wamp import serializer as autobahn_serializer
-from hypothesis import given, settings
+from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
 from tests.support.wire import FAMILIES, Wire
+from tests.unit.routing.meta.ordered import RESUME, Place
 from wampha.messages.model import NO_OPTIONS, Event, InvalidPayload, Invocation, Result
-from wampha.messages.payload import Family
+from wampha.messages.payload import Family, Payload
 
 # In JSON, a leading NUL marks binary data. Such text can be neither sent nor delivered as JSON.
 TEXT = st.text(max_size=8).filter(lambda text: not text.startswith("\0"))
@@ -156,3 +158,68 @@ def test_the_same_family_gets_the_same_bytes(family: Family, args: list[Any], op
     end = b"]" if family is Family.JSON else b""
     assert data.endswith(payload.data + end)
     assert WIRE[family].encode(Event(1, 2, NO_OPTIONS, payload)).endswith(payload.data + end)
+
+
+# ---- stored events
+
+
+def live_and_stored(payload: Payload, target: Family) -> dict[str, Any]:
+    """Publish an event. Return the args and kwargs that a client with the format `target` decodes, by their way."""
+    place = Place()
+    subscription = place.subscribed()
+    start = place.ask(RESUME, subscription)
+
+    def received() -> list[Any]:
+        place.run()
+        [seen] = CLIENTS[target].unserialize(WIRE[target].encode(place.client.take()[-1]))
+        return list(seen)
+
+    def answer_to(procedure: str, *args: Any) -> Any:
+        place.client.call(procedure, Payload(target, 1, Payload.of(args).data_in(target)))
+        return received()[3][0]
+
+    place.publisher.publish("doc.1", payload, retain=True)
+    ways = {"live": received()[4:]}
+    listed = answer_to("wamp.subscription.get_events", subscription)
+    [resumed] = answer_to(RESUME, subscription, start["position"], start["epoch"])["events"]
+    for way, event in (("listed", listed), ("resumed", resumed)):
+        ways[way] = [event[part] for part in ("args", "kwargs") if part in event]
+    place.client.subscribe("doc.", match="prefix", get_retained=True)
+    ways["retained"] = received()[4:]
+    return ways
+
+
+def comparable(value: Any) -> Any:
+    """Return a form that shows all types, in which NaN equals itself, and a lone surrogate is U+FFFD."""
+    if isinstance(value, str):
+        return value.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
+    if isinstance(value, list | tuple):
+        return [comparable(each) for each in value]
+    if isinstance(value, dict):
+        return {repr(comparable(key)): comparable(each) for key, each in value.items()}
+    if isinstance(value, set | frozenset):
+        return ("set", sorted(repr(comparable(each)) for each in value))
+    return (type(value).__name__, repr(value))
+
+
+@pytest.mark.parametrize("source", FAMILIES)
+@pytest.mark.parametrize("target", FAMILIES)
+@settings(max_examples=30, deadline=None)
+@given(data=st.data())
+def test_a_stored_event_has_the_values_of_the_live_one(source: Family, target: Family, data: st.DataObject) -> None:
+    args = data.draw(st.lists(RICH[source], min_size=1, max_size=3))
+    kwargs = data.draw(st.lists(st.fixed_dictionaries({"key": RICH[source]}), max_size=1))
+    message = WIRE[source].parse(written(source, [16, 1, {}, "doc.1", args, *kwargs]))
+    assume(not isinstance(message, InvalidPayload))
+    ways = live_and_stored(message.payload, target)
+    assert len(ways["live"][0]) == len(args)
+    assert comparable(ways) == comparable(dict.fromkeys(ways, ways["live"]))
+
+
+@pytest.mark.parametrize("target", FAMILIES)
+@pytest.mark.parametrize("kwargs", [[], [{"k": "\udc00"}]])
+def test_a_stored_event_keeps_a_large_integer_beside_a_lone_surrogate(target: Family, kwargs: list[Any]) -> None:
+    message = WIRE[Family.JSON].parse(written(Family.JSON, [16, 1, {}, "doc.1", [10**20, "a\ud800"], *kwargs]))
+    number = str(10**20) if target is Family.MSGPACK else 10**20
+    for way, elements in live_and_stored(message.payload, target).items():
+        assert comparable(elements) == comparable([[number, "a\ufffd"], *kwargs]), way

@@ -6,10 +6,10 @@ import os
 import re
 from collections.abc import Callable, Mapping, Sequence
 from email.utils import formatdate
-from functools import partial
+from functools import lru_cache, partial
 from html import escape
 from http import HTTPStatus
-from io import BufferedReader
+from io import BufferedReader, BytesIO
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
@@ -258,13 +258,18 @@ class FileResource(ReadOnlyResource):
             if isinstance(chosen, Found):
                 return chosen
             entry = chosen.entry
-            head = read_head(files, entry)
-            if is_stored_data(head):
-                return Found()
-            is_page = self._guess_types and "." not in os.path.basename(entry.path) and is_html(head)
-            return Found(files.open(entry, gzip=gzip), is_html=is_page, is_fallback=chosen.is_fallback)
+            opened = files.open(entry, gzip=gzip)
         except OSError:
             return Found()
+        try:
+            head = read_head(files, entry, opened)
+        except OSError:
+            head = None
+        if head is None or is_stored_data(head):
+            opened.file.close()
+            return Found()
+        is_page = self._guess_types and "." not in os.path.basename(entry.path) and is_html(head)
+        return Found(opened, is_html=is_page, is_fallback=chosen.is_fallback)
 
     def _respond(self, request: Any, found: Found | None) -> None:
         if request.channel is None:  # the client has disconnected
@@ -300,13 +305,17 @@ class FileResource(ReadOnlyResource):
             opened.file.close()
             request.write(b"")
             request.finish()
+        elif isinstance(opened.file, BytesIO):
+            opened.file.seek(byte_range.start)
+            request.write(opened.file.read(byte_range.length))
+            request.finish()
         else:
             FileSender(request, opened, byte_range.start, byte_range.length, self._disk).start()
 
     def _set_headers(self, request: Any, opened: OpenFile, is_page: bool) -> ByteRange | None:
         """Set the status and headers. Return the range to send, or None if the client's cached copy is current."""
         etag = b'"%b"' % opened.etag.encode()
-        modified = formatdate(opened.modified_at, usegmt=True).encode()
+        modified = _http_date(opened.modified_at)
         request.setHeader(b"ETag", etag)
         request.setHeader(b"Last-Modified", modified)
         if opened.is_gzipped is not None:
@@ -414,6 +423,11 @@ def _has_changed(request: Any, opened: OpenFile) -> bool:
         return not {b"*", b'"%b"' % opened.etag.encode()} & {each.strip() for each in b",".join(lines).split(b",")}
     since = _date(request.getHeader(b"if-unmodified-since"))
     return since is not None and since < opened.modified_at
+
+
+@lru_cache(maxsize=256)
+def _http_date(seconds: int) -> bytes:
+    return formatdate(seconds, usegmt=True).encode()
 
 
 def _date(header: bytes | None) -> int | None:

@@ -122,14 +122,26 @@ def test_the_event_loop_does_not_wait_for_the_disk(section: dict[str, Any], monk
     assert answers[0].body == bytes(range(251)) * 999
 
 
+def test_a_small_file_needs_one_task_and_keeps_no_descriptor(tmp_path: Path) -> None:
+    website = SlowWebsite({"path": "/", "type": "static", "directory": str(write_files(tmp_path, a__txt="a"))})
+    browser = website.get("/a.txt")
+    work, done = website.pools[0].tasks.pop()
+    found = work()
+    assert isinstance(found.opened.file, io.BytesIO)
+    done(found)
+    assert not website.pools[0].tasks
+    assert browser.answer().body == b"a"
+
+
 def test_a_file_stays_open_until_its_thread_has_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     opened: list[io.FileIO] = []
     monkeypatch.setattr(files, "open", lambda *given: opened.append(io.FileIO(*given)) or opened[-1], raising=False)
-    website = SlowWebsite({"path": "/", "type": "static", "directory": str(write_files(tmp_path, a__txt="a"))})
+    write_files(tmp_path, a__txt="a" * 100_000)
+    website = SlowWebsite({"path": "/", "type": "static", "directory": str(tmp_path)})
     browser = website.get("/a.txt")
     website.pools[0].step()
     browser.lose()
-    assert not opened[-1].closed
+    assert not opened[0].closed
     website.release()
     assert all(each.closed for each in opened)
 
@@ -371,13 +383,14 @@ def test_a_read_error_aborts_the_connection_and_frees_the_descriptor(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     class Broken(io.FileIO):
-        def read(self, size: int | None = -1, /) -> bytes:
+        def read(self, *_: Any) -> bytes:
             raise OSError(errno.EIO, "Input/output error")
 
     write_files(tmp_path, a__txt="a")
     website = site(tmp_path)
     with monkeypatch.context() as disk, capturedLogs() as events:
         disk.setattr(files, "open", Broken, raising=False)
+        disk.setattr(os, "pread", Broken.read)
         browser = website.connect()
         browser.send(b"GET /a.txt HTTP/1.1\r\nHost: a\r\n\r\n")
     assert browser.aborted and not browser.taken()

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import math
 from array import array
 from bisect import bisect_left
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import accumulate, compress, repeat
 from operator import add
-from typing import Final, cast
+from typing import Final, NamedTuple, cast
 
 import msgspec
 
@@ -23,6 +24,19 @@ _NO_NUMBERS: Final = array("q")  # all blocks share it, so it must stay empty
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(StoredEvent).decode
+
+
+class Period(NamedTuple):
+    """The times from one to another, including both, in ms since 1970."""
+
+    first_ms: float = -math.inf
+    last_ms: float = math.inf
+
+    def overlaps(self, other: Period) -> bool:
+        return self.first_ms <= other.last_ms and other.first_ms <= self.last_ms
+
+
+ALWAYS: Final = Period()
 
 
 def pins_of(events: list[StoredEvent], sizes: list[int], shared: Collection[Order]) -> int:
@@ -58,6 +72,7 @@ class Block(msgspec.Struct, eq=False, gc=False):
     is_lent: bool = False  # a copy shares the sequences, so replace them before a change; only in a closed block
     # Bit n is set if the event at place n will stay an object, because it is heavy or another store has it too.
     pins: int = 0  # always 0 in a closed block
+    period: Period = ALWAYS  # includes the times of all events, which need not rise; `pack` narrows it
 
     # ---- reading
 
@@ -113,6 +128,15 @@ class Block(msgspec.Struct, eq=False, gc=False):
         places = [place for place, row in enumerate(self._rows()) if not row or mark in row]
         return [(self.ids[place], self[place]) for place in places]
 
+    def may_have_event_in(self, period: Period) -> bool:
+        """Return False if no event has a time in `period`. Decode no row."""
+        return period.overlaps(self._period_of_objects() if self.is_open else self.period)
+
+    def _period_of_objects(self) -> Period:
+        """Return the period of an open block's events."""
+        times = [stored.event.time_ms for stored in cast("list[StoredEvent]", self.objects)]
+        return Period(min(times), max(times))
+
     def heaviest_object(self) -> int:
         """Return the highest weight among the events that are not packed, or 0."""
         return max(weights(filter(None, self.objects)), default=0)
@@ -158,6 +182,7 @@ class Block(msgspec.Struct, eq=False, gc=False):
     def pack(self) -> None:
         """Close an open block, and pack its events that have no pin."""
         self.is_open = False
+        self.period = self._period_of_objects()
         self.ids = self.ids[:]  # a copy has no room for growth
         if not self.pins:
             self._set_rows(list(map(_encode, self.objects)))
@@ -186,6 +211,7 @@ class Block(msgspec.Struct, eq=False, gc=False):
     def joined(self, later: Block) -> Block:
         """Return one block with the events of two closed ones, which stay as they are."""
         block = Block(self.ids + later.ids, [], self.notes + later.notes, is_open=False)
+        block.period = Period(min(*self.period, *later.period), max(*self.period, *later.period))
         rows: list[bytes] = []
         for part in (self, later):
             rows += part._rows() if part.used else [b""] * len(part)

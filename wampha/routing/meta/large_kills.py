@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from wampha.routing.ports import Ports
 from wampha.routing.runtime.work import ENDS
 from wampha.routing.sessions.session_updates import OnMatched, SessionUpdates
-from wampha.state.apply_sessions import kill_matches
+from wampha.state.apply_sessions import matching, matching_lost
 from wampha.state.session_table import LostSession, SessionRow, SessionTable
 from wampha.state.session_updates import SESSION, Kill
 
@@ -24,9 +24,8 @@ PORTION_ROWS: Final = 2000
 
 def selected(kill: Kill, table: SessionTable) -> list[int]:
     """Return the ids of the sessions that a kill would end now, including the resumable ones of dead nodes."""
-    lost = (each for each in table.locks if each.realm == kill.realm)
-    rows: list[SessionRow | LostSession] = [*table.within(kill.realm).values(), *lost]
-    return [row.id for row in rows if kill_matches(kill, row) and row.id != kill.spared]
+    rows: list[SessionRow | LostSession] = [*matching(kill, table), *matching_lost(kill, table)]
+    return [row.id for row in rows if row.id != kill.spared]
 
 
 def is_large(sessions: list[int], table: SessionTable) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from datetime import UTC, datetime
 from types import SimpleNamespace
 from typing import Any
@@ -11,6 +12,7 @@ import pytest
 
 from tests.support.core import Cluster, Peer
 from tests.support.default_rules import rules_with
+from tests.support.tiny_blocks import use_tiny_blocks
 from wampha.limits import Limits
 from wampha.messages.model import Error, Result
 from wampha.messages.payload import Payload
@@ -452,3 +454,46 @@ def test_a_json_caller_gets_a_json_payload_unchanged() -> None:
     place.cluster.settle()
     place.asker.call(GET_EVENTS, Payload(Family.JSON, 1, b"[%d]" % place.subscribed()))
     assert b'"args":[1.10,%d],"kwargs":{"k":1}}' % 2**70 in place.asker.one().payload.data
+
+
+# ---- the cost of a search by time
+
+
+def test_a_search_by_time_finds_the_events_of_clocks_that_differ(monkeypatch) -> None:
+    use_tiny_blocks(monkeypatch)
+    rng = random.Random(0)
+    place = Place("a", HistorySpec("prefix", "com.log", 45, 10**6), HistorySpec("exact", "com.log.auth", 12, 10**6))
+    publishers = (place.publisher, place.cluster["b"].join())
+    for number in range(60):
+        topic = rng.choice(("com.log.auth", "com.log.web"))
+        place.publisher = rng.choice(publishers)
+        place.cluster["b"].clock.epoch_ms = place.cluster["a"].clock.epoch_ms - 3000
+        place.publish(number, topic=topic)
+    subscription = place.subscribed("com.log", match="prefix")
+    times = {each["args"][0]: each["timestamp"] for each in place.ask(subscription).payload.args()}
+    assert list(times.values()) != sorted(times.values())
+    for _ in range(15):
+        first, last = sorted(rng.choices(list(times.values()), k=2))
+        inclusive = [number for number, time in times.items() if first <= time <= last]
+        exclusive = [number for number, time in times.items() if first < time < last]
+        assert place.events(subscription, from_time=first, until_time=last) == inclusive
+        assert place.events(subscription, after_time=first, before_time=last, reverse=True) == exclusive[::-1]
+
+
+def test_a_search_by_time_examines_only_the_events_of_that_time(monkeypatch) -> None:
+    use_tiny_blocks(monkeypatch)
+    place = Place("a")
+    place.publish(*range(1, 20))
+    subscription = place.subscribed()
+    examined = []
+    choose = Search.choose
+
+    def counting(search: Search, events: Any, *rest: Any) -> Any:
+        examined[:] = events
+        return choose(search, iter(examined), *rest)
+
+    monkeypatch.setattr(Search, "choose", counting)
+    assert place.events(subscription, from_time=at(6), until_time=at(10)) == [6, 7, 8, 9, 10]
+    assert len(examined) == 5
+    assert place.events(subscription, after_time=at(19)) == []
+    assert not examined

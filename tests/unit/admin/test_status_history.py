@@ -24,6 +24,7 @@ class RecordingNode:
         clock, self.queries = self.node.clock, self.node.router.cluster_queries
         clock.epoch_ms = 0
         self.changes: dict[str, Any] = {}  # of its report
+        self.fields: dict[str, Any] = {}  # further ones of the cluster status
         self.events = RecentEvents(clock)
         self.history = History(
             ledger=self.node.ledger,
@@ -43,7 +44,7 @@ class RecordingNode:
         return {**state, **figures, **self.changes}
 
     def cluster_fields(self) -> dict[str, Any]:
-        return {"node": self.name, "voters": [], "at_ms": self.node.clock.wall_ms()}
+        return {"node": self.name, "voters": [], "at_ms": self.node.clock.wall_ms(), **self.fields}
 
     def request(self, path: str, **query: str) -> HttpResponse:
         responses: list[HttpResponse] = []
@@ -104,6 +105,28 @@ def test_a_problem_between_two_samples_is_recorded_after_an_event() -> None:
     nodes["b"].reasons = []
     run(cluster, 9)
     assert nodes["a"].get("/problems")["problems"][0]["end_ms"] == 1010000
+
+
+def test_an_outage_keeps_its_gravest_state_while_the_nodes_return() -> None:
+    cluster, nodes = recording("a", "a")
+    node = nodes["a"]
+    node.fields = {"voters": ["a", "b", "c"], "cluster": "test", "leader": None}
+    for linked in ("", "b", "bc"):
+        node.changes = {"links": {name: {"up": True} for name in linked}}
+        run(cluster, 11)
+    assert sorted(each["message"].partition(";")[0] for each in node.get("/problems")["problems"]) == [
+        "2 of 3 voters are missing: the cluster has no quorum until a majority is back",
+        "b: this voter is down or unreachable",
+        "c: this voter is down or unreachable",
+    ]
+
+
+def test_a_problem_keeps_its_highest_figure() -> None:
+    cluster, nodes = recording("a", "a")
+    for size in (2000, 9000, 3000):
+        nodes["a"].changes = {"lag": size}
+        run(cluster, 11)
+    assert nodes["a"].get("/problems")["problems"][0]["message"] == "a: replication lags by 9000 log entries"
 
 
 def test_a_node_records_its_own_unreadiness_only_after_its_start() -> None:

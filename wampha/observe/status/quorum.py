@@ -26,6 +26,11 @@ def joining_nodes(status: ClusterReport) -> set[str]:
     return linked_nodes(status).intersection(absent_nodes(status)).difference(status.get("missing", ()))
 
 
+def is_refused(name: str, status: ClusterReport) -> bool:
+    """Return True if a node in the status reports that its link to the node `name` was refused."""
+    return any(node.get("links", {}).get(name, {}).get("refusal") for node in status["nodes"])
+
+
 def lacks_majority(status: ClusterReport) -> bool:
     """Return True if too many voters are unreachable for a quorum."""
     voters = status.get("voters", ())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -52,14 +52,28 @@ class NodeRecord(msgspec.Struct):
         self.forgotten_ms = max(self.forgotten_ms, other.forgotten_ms)
 
 
+class ProblemState(NamedTuple):
+    """A problem at one moment."""
+
+    key: str  # see `PastProblem`
+    text: str
+    gravity: int = 0  # see `gravity.py`
+
+
 class PastProblem(msgspec.Struct):
     """A current or ended problem of the cluster, as `wampha status` shows it, with its start and end time."""
 
     key: str  # "NODE KIND SUBJECT"; it stays the same while the figures in the text change
-    text: str
+    text: str  # of its gravest state, and the latest of equally grave ones
     start_ms: int
     end_ms: int
     ongoing: bool = False
+    gravity: int = 0  # of `text`; release 0.15.0 ignores this field
+
+    def keep_gravest(self, state: ProblemState | PastProblem) -> None:
+        if state.gravity >= self.gravity:
+            self.text = state.text
+            self.gravity = state.gravity
 
     @property
     def kind(self) -> str:
@@ -79,21 +93,25 @@ class Timeline(msgspec.Struct):
         """Return the record of the node `name`, and create it if necessary."""
         return self.nodes.setdefault(name, NodeRecord())
 
-    def set_problems(self, current: Iterable[tuple[str, str]], now_ms: int) -> bool:
-        """Record the problems that exist now, given as (key, text), and mark all other recorded problems as ended.
+    def set_problems(self, current: Iterable[ProblemState], now_ms: int) -> bool:
+        """Record the problems that exist now, and mark all other recorded problems as ended.
 
         Return True if any problem has started or ended since the last call.
         """
-        texts = dict(current)
+        states = {state.key: state for state in current}
         ended = False
         for problem in self.problems:
             if problem.ongoing:
                 problem.end_ms = max(problem.end_ms, now_ms)
-                problem.ongoing = problem.key in texts
-                problem.text = texts.pop(problem.key, problem.text)
+                problem.ongoing = problem.key in states
+                if problem.ongoing:
+                    problem.keep_gravest(states.pop(problem.key))
                 ended |= not problem.ongoing
-        self.problems += [PastProblem(key, text, now_ms, now_ms, ongoing=True) for key, text in texts.items()]
-        return ended or bool(texts)
+        for state in states.values():
+            self.problems.append(
+                PastProblem(state.key, state.text, now_ms, now_ms, ongoing=True, gravity=state.gravity)
+            )
+        return ended or bool(states)
 
     def merge(self, other: Timeline) -> None:
         """Add the records of another node or an earlier run. Problems with the same key that overlap become one.
@@ -111,6 +129,7 @@ class Timeline(msgspec.Struct):
             if before is not None and (before.ongoing or problem.start_ms <= before.end_ms):
                 before.end_ms = max(before.end_ms, problem.end_ms)
                 before.ongoing |= problem.ongoing
+                before.keep_gravest(problem)
             else:
                 latest[problem.key] = problem
                 self.problems.append(problem)

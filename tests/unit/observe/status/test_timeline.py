@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 import msgspec
 import pytest
 
 from wampha.observe.status import timeline as module
 from wampha.observe.status.history_file import HistoryFile
-from wampha.observe.status.timeline import DAY_MS, PastProblem, Sample, Timeline
+from wampha.observe.status.timeline import DAY_MS, PastProblem, ProblemState, Sample, Timeline
 
 
 def sample(at_ms: int) -> Sample:
     return Sample(at_ms, 1, 0, 0.5, (1, 2, 3))
+
+
+def record(timeline: Timeline, now_ms: int, *states: tuple[Any, ...]) -> bool:
+    return timeline.set_problems([ProblemState(*each) for each in states], now_ms)
 
 
 def periods(timeline: Timeline) -> list[tuple[str, int, int | None]]:
@@ -41,11 +46,32 @@ def test_a_dead_node_stays_for_a_day() -> None:
 
 def test_a_problem_keeps_its_start_while_its_text_changes() -> None:
     timeline = Timeline()
-    assert timeline.set_problems([("lag", "lags by 1"), ("link", "no link")], 10)
-    assert not timeline.set_problems([("lag", "lags by 2"), ("link", "no link")], 20)
-    assert timeline.set_problems([("link", "no link")], 30)
-    assert timeline.set_problems([("lag", "lags by 3"), ("link", "no link")], 40)
+    assert record(timeline, 10, ("lag", "lags by 1"), ("link", "no link"))
+    assert not record(timeline, 20, ("lag", "lags by 2"), ("link", "no link"))
+    assert record(timeline, 30, ("link", "no link"))
+    assert record(timeline, 40, ("lag", "lags by 3"), ("link", "no link"))
     assert periods(timeline) == [("lags by 2", 10, 30), ("no link", 10, None), ("lags by 3", 40, None)]
+
+
+def test_a_problem_keeps_its_gravest_text_also_when_it_is_merged() -> None:
+    ours, theirs = Timeline(), Timeline()
+    for now_ms, (text, gravity) in enumerate([("silent", 1), ("down", 3), ("joining", 0)]):
+        record(theirs, now_ms, ("absent", text, gravity))
+    record(ours, 0, ("absent", "joining", 0))
+    ours.merge(theirs)
+    assert periods(ours) == periods(theirs) == [("down", 0, None)]
+
+
+def test_release_0_15_reads_a_problem_with_its_gravity() -> None:
+    class Released(msgspec.Struct):
+        key: str
+        text: str
+        start_ms: int
+        end_ms: int
+        ongoing: bool = False
+
+    stored = msgspec.msgpack.encode(PastProblem("k", "t", 1, 2, gravity=3))
+    assert msgspec.msgpack.decode(stored, type=Released) == Released("k", "t", 1, 2)
 
 
 def test_merging_joins_overlapping_problems_and_can_be_repeated() -> None:
@@ -72,7 +98,7 @@ def test_the_numbers_of_nodes_and_problems_are_limited() -> None:
     timeline = Timeline()
     for number in range(1, 1001):
         timeline.node(f"n{number}").seen_ms = number
-        timeline.set_problems([("lasting", "lasting"), (str(number), "brief")], number)
+        record(timeline, number, ("lasting", "lasting"), (str(number), "brief"))
     timeline.trim(1000)
     assert len(timeline.nodes) == module.NODES_MAX and "n1000" in timeline.nodes
     assert len(timeline.problems) == module.PROBLEMS_MAX and periods(timeline)[0] == ("lasting", 1, None)
@@ -80,9 +106,9 @@ def test_the_numbers_of_nodes_and_problems_are_limited() -> None:
 
 def test_a_flood_of_one_kind_pushes_no_other_problem_out_of_the_history() -> None:
     timeline = Timeline()
-    timeline.set_problems([("None no_quorum ", "no quorum")], 1)
+    record(timeline, 1, ("None no_quorum ", "no quorum"))
     for number in range(2, 1001):
-        timeline.set_problems([(f"a jobs_failed {number}", "advice")], number)
+        record(timeline, number, (f"a jobs_failed {number}", "advice"))
     timeline.trim(1000)
     assert len(timeline.problems) == module.PROBLEMS_MAX
     assert [each.start_ms for each in timeline.problems[:2]] == [1, 502]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 
 from tests.support.browser import Page
 
@@ -44,6 +45,18 @@ def press(page: Page, key: str) -> None:
     text = "\r" if key == "Enter" else ""
     for kind in ("keyDown", "keyUp"):
         page.call("Input.dispatchKeyEvent", type=kind, key=key, windowsVirtualKeyCode=code, text=text)
+
+
+def double_click(page: Page, selector: str, between: Callable[[], object] = lambda: None) -> None:
+    """Click twice with the mouse on the middle of an element, and call `between` after the first click."""
+    found = f"document.querySelector({json.dumps(selector)})"
+    box = page.value(f"({found}.scrollIntoView(), {found}.getBoundingClientRect().toJSON())")
+    place = {"x": box["x"] + box["width"] / 2, "y": box["y"] + box["height"] / 2, "button": "left"}
+    for count in (1, 2):
+        for kind in ("mousePressed", "mouseReleased"):
+            page.call("Input.dispatchMouseEvent", type=kind, clickCount=count, **place)
+        if count == 1:
+            between()
 
 
 def focus(page: Page, selector: str) -> None:

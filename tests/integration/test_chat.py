@@ -50,8 +50,10 @@ def test_one_node_checks_passwords_and_roles_and_shows_text_as_text(tmp_path: Pa
         alice.page.show(url)
         alice.log_in("alice", "wrong")
         alice.page.wait_for(f"{ERROR}.includes('Login failed')", LIMIT_S)
+        assert alice.page.value("document.activeElement.name") == "password"
         alice.log_in("alice")
         assert alice.node() == "wampha"
+        alice.say("  ")
         alice.say(MARKUP)
         assert alice.messages(MARKUP) == [f"alice: {MARKUP}"]
 

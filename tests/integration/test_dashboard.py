@@ -18,7 +18,19 @@ from typing import Any
 
 import pytest
 
-from tests.integration.dashboard import CONTRAST, HOSTILE, ROWS, activate, choose, fill, go, log_in, press, shows
+from tests.integration.dashboard import (
+    CONTRAST,
+    HOSTILE,
+    ROWS,
+    activate,
+    choose,
+    double_click,
+    fill,
+    go,
+    log_in,
+    press,
+    shows,
+)
 from tests.support.browser import HOW, Page, browser, program
 from tests.support.commands import commands
 from tests.support.nodes import QUEUED_REALM, Cluster, NodeProcess, client_settings, eventually, free_ports, serves
@@ -33,6 +45,7 @@ from tests.support.wampclient import (
     HELLO,
     INVOCATION,
     PUBLISH,
+    YIELD,
     Session,
     connect,
 )
@@ -238,6 +251,85 @@ def test_live_events_publishing_and_calling_follow_the_permissions(nodes: Watche
         shows(bob, "#watch-state", "only a sample")
         assert bob.value("document.querySelectorAll('#feed img').length") == 0
     nodes.cluster["a"].wait_for_log("operator_action operator='alice' .* action='call' realm='realm1' procedure='shop")
+
+
+def test_a_double_click_or_a_held_key_sends_once(nodes: Watched, alice: Page) -> None:
+    with nodes.cluster["a"].session() as client:
+        client.subscribe("shop.once")
+        go(alice, "live")
+        fill(alice, publish_topic="shop.once", publish_args="[1]")
+        double_click(alice, "#publish-form button", lambda: shows(alice, "#publish-result", "Published"))
+        alice.call("Input.dispatchKeyEvent", type="keyDown", key="Enter", text="\r", autoRepeat=True)
+        shows(alice, "#publish-result", "Published")
+        fill(alice, publish_args="[2]")
+        activate(alice, "#publish-form button")
+        assert [client.next(EVENT)[4] for _ in range(2)] == [[1], [2]]
+
+
+def test_a_call_names_its_procedure_and_none_starts_while_it_is_pending(nodes: Watched, alice: Page) -> None:
+    with nodes.cluster["a"].session() as client:
+        client.register("shop.", match="prefix")
+        go(alice, "live")
+        for procedure in ("shop.slow", "shop.early"):
+            fill(alice, call_procedure=procedure)
+            press(alice, "Enter")
+        client.connection.send([YIELD, client.next(INVOCATION)[1], {}, ["late"]])
+        assert "shop.slow" in shows(alice, "#call-result", "late")
+        fill(alice, call_procedure="shop.next")
+        press(alice, "Enter")
+        assert client.answer_invocation([])[3]["procedure"] == "shop.next"
+        shows(alice, "#call-result", "Result")
+
+
+def test_a_closed_confirmation_leaves_the_next_one_alone(alice: Page) -> None:
+    script = """import('./dialogs.js').then(async ({ confirmAction }) => {
+      const pending = Promise.withResolvers();
+      confirmAction({ title: "First?", lines: [], button: "Yes", run: () => pending.promise });
+      document.querySelector("#confirm-yes").click();
+      document.querySelector("#confirm-no").click();
+      confirmAction({ title: "Second?", lines: [], button: "Yes" });
+      pending.reject(new Error("Refused."));
+    })"""
+    alice.value(script)
+    shows(alice, "#notice", "First? Refused.")
+    assert "Refused" not in shows(alice, "#confirm", "Second?")
+    activate(alice, "#confirm-no")
+
+
+def test_a_search_ignores_outer_spaces_and_back_closes_a_confirmation(nodes: Watched, alice: Page) -> None:
+    with nodes.cluster["b"].session() as client:
+        go(alice, f"clients?search=+{client.welcome['authid']}+")
+        activate(alice, f"#list a[href*='session={client.id}']")
+        activate(alice, "#session-end")
+        shows(alice, "#confirm", "End this session?")
+        alice.value("history.back()")
+        alice.wait_for("!document.querySelector('dialog[open]')")
+
+
+def test_a_payload_looks_the_same_live_and_in_a_history(nodes: Watched, bob: Page) -> None:
+    numbers = "100000000000000000000, 0.12345678901234567890123, 1e400"
+    with nodes.cluster["a"].session() as client:
+        go(bob, "live?realm=realm1&match=exact&topic=history.exact&stored=1")
+        activate(bob, "#watch-start")
+        shows(bob, "#watch-state", "Watching")
+        args = rf'[{numbers}, "\u65e5\u202e", "\u0000AQID"]'
+        client.connection.send_payload(f'[{PUBLISH}, 1, {{}}, "history.exact", {args}]'.encode())
+        live = shows(bob, "#feed pre", "binary")
+        assert " ".join(live.split()) == rf'[ {numbers}, "日\u202e", <binary, 3 bytes, Base64 AQID> ]'
+        activate(bob, "#watch-start")
+        shows(bob, "#feed .badge", "history")
+        assert shows(bob, "#feed pre", "binary") == live
+
+
+def test_a_missing_history_is_no_refused_request_and_an_error_is_plain_text(nodes: Watched, bob: Page) -> None:
+    go(bob, "live?realm=realm1&match=exact&topic=shop.unstored&stored=1")
+    bob.wait_for("document.querySelector('#watch-topic').value === 'shop.unstored'")
+    activate(bob, "#watch-start")
+    shows(bob, "#watch-state", "No history is configured")
+    assert "get_events" not in ask(nodes.socket("a"), "/failures").text
+    fill(bob, watch_topic="secret.`plans`")
+    press(bob, "Enter")
+    shows(bob, "#watch-state", "secret.`plans`")
 
 
 def test_indentation_never_multiplies_the_size_of_a_payload(bob: Page) -> None:
@@ -460,6 +552,7 @@ def test_a_confined_operator_gets_each_view_but_the_overview(nodes: Watched, _ta
     page.complaints.clear()
     log_in(page, "carol", "carol's")
     shows(page, "#cluster", "realm realm1")
+    shows(page, "#operator", "may act in realm realm1")
     shows(page, "#lists-title", "Clients")
     for hidden in ("#tabs a", "#verdict", "footer"):
         assert not page.value(f"document.querySelector({hidden!r}).checkVisibility()"), hidden

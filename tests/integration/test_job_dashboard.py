@@ -126,5 +126,11 @@ def test_the_dashboard_shows_jobs_as_text_and_repeats_and_deletes_them(place: Pl
             activate(page, "#job-delete")
             activate(page, "#confirm-yes")
             shows(page, "#delayed-jobs", "None found")
+            go(page, "jobs?state=waiting")
+            activate(page, f"#waiting-jobs a[href*='job={place.ids['waiting']}']")
+            shows(page, "#job-details", "waiting")
+            target = f"realm={REALM}&queue=mail&jobs={place.ids['waiting']}"
+            page.value(f"import('./api.js').then(api => api.post('jobs/delete?{target}'))")
+            assert "waiting" not in shows(page, "#job-details", "finished or deleted")
             assert page.value("document.querySelectorAll(':is(#lists, dialog) :is(img, b)').length") == 0
             assert page.value("document.title") != "owned"

@@ -17,6 +17,8 @@ $("login").onsubmit = (event) => {
     $("messages").replaceChildren();
     rows.clear();
     showStatus("", "");
+    password.select();
+    password.focus();
   });
 };
 
@@ -53,6 +55,7 @@ function showState(state) {
 
 $("compose").onsubmit = (event) => {
   event.preventDefault();
+  if (!input.value.trim()) return;
   const key = crypto.getRandomValues(new Uint32Array(2)).join("-");
   const draft = { id: `${user.value}/${key}`, author: user.value, text: input.value, time: Infinity };
   input.value = "";

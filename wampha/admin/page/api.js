@@ -20,16 +20,35 @@ export function setToken(token) {
   else sessionStorage.removeItem(TOKEN);
 }
 
-// Return the response's JSON or text. Throws an Error with the node's message and the HTTP `status` if it refuses.
+// The error for a request that the node has not answered. The request may have reached it anyway.
+export class NoAnswer extends Error {
+  constructor(method, cause) {
+    super(`The node did not answer (${cause}).${method === "POST" ? " The request may still have taken effect." : ""}`);
+  }
+}
+
+async function exchange(url, options) {
+  try {
+    const response = await fetch(url, options);
+    return { response, text: await response.text() };
+  } catch (error) {
+    throw new NoAnswer(options.method, error.name === "TimeoutError" ? `after ${TIMEOUT_MS / 1000} s` : "no connection");
+  }
+}
+
+// Return the response's JSON or text. Throws NoAnswer, or an Error with the node's message and the HTTP `status` if it refuses.
 async function request(method, path, parameters, body) {
   const query = String(new URLSearchParams(Object.entries(parameters).filter(([, value]) => value || value === 0)));
   const token = sessionStorage.getItem(TOKEN);
   // `Authorization` would replace the credentials that the browser sends to a proxy with Basic authentication.
   const headers = { ...(token && { "Wampha-Token": token }), ...(body && { "Content-Type": "application/json" }) };
-  const response = await fetch(query ? `${path}?${query}` : path, { method, headers, body, cache: "no-store", signal: signalFor(parameters) });
+  const { response, text } = await exchange(query ? `${path}?${query}` : path, { method, headers, body, cache: "no-store", signal: signalFor(parameters) });
   if (response.status === 401) dispatchEvent(new Event("login-ended"));
-  if (!response.ok) throw Object.assign(new Error((await response.text()).trim()), { status: response.status });
-  return response.headers.get("Content-Type") === "application/json" ? response.json() : response.text();
+  const type = response.headers.get("Content-Type") ?? "";
+  const isFromProxy = response.status >= 500 && !(text && type.startsWith("text/plain")); // the node's errors are plain text
+  if (isFromProxy) throw new NoAnswer(method, `status ${response.status} from a proxy`);
+  if (!response.ok) throw Object.assign(new Error(text.trim()), { status: response.status });
+  return type === "application/json" ? JSON.parse(text) : text;
 }
 
 export const get = (path, parameters = {}) => request("GET", path, parameters);

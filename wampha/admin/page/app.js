@@ -1,13 +1,13 @@
 // The dashboard's entry point: fetches /status every two seconds, and shows the view that the URL names.
 import { get } from "./api.js";
 import { colourOf, renderCharts } from "./charts.js";
-import { renderFigures } from "./figures.js";
-import { $, duration, joinNames, setText, timeOfDay } from "./format.js";
+import { renderFigures, renderUnknownFigures } from "./figures.js";
+import { $, duration, element, joinNames, patch, setText, timeOfDay } from "./format.js";
 import { showJob } from "./job.js";
 import { setNodeNames, showList } from "./lists.js";
 import { showLive } from "./live.js";
-import { isConfined, loadLogin, login, loginLoaded } from "./login.js";
-import { renderNodes } from "./nodes.js";
+import { checkLogin, isConfined, loadLogin, login, loginLoaded } from "./login.js";
+import { dashboardUrl, renderNodes, renderUnknownNodes } from "./nodes.js";
 import { renderProblems } from "./problems.js";
 import { ratesOf } from "./rates.js";
 import { showSession } from "./session.js";
@@ -18,6 +18,8 @@ const HIDDEN_POLL_MS = 30000; // a hidden tab only keeps the warning in its titl
 
 let clientsShown = null; // `monitoring.show_clients`; null until the first status
 let respondedAt = Date.now();
+let latest = null; // the last status
+let title = document.title; // without a warning
 let timer = null;
 
 const isLockedOut = () => !login.operator && !login.public_overview;
@@ -39,6 +41,8 @@ function showView() {
 }
 
 function render(overview) {
+  latest = overview;
+  title = `${overview.cluster || overview.node} – wampha`;
   const nodes = overview.nodes.map((report) => ({ ...report, rates: ratesOf(report) }));
   const names = nodes.map((node) => node.name);
   const absent = [...new Set([...overview.voters, ...overview.missing])].filter((name) => !names.includes(name)).sort();
@@ -62,20 +66,36 @@ function render(overview) {
   }
 }
 
+function otherDashboards() {
+  const others = (latest?.nodes ?? []).filter((node) => dashboardUrl(node, latest));
+  if (!others.length) return ["Try another node's dashboard."];
+  const links = others.map((node) => element("a", { href: dashboardUrl(node, latest) }, node.name));
+  return ["Try the dashboard of ", ...links.flatMap((link, index) => (index ? [" or ", link] : [link])), "."];
+}
+
+// Withdraw all statements about the cluster's health, because this page's node has not answered.
 function renderFailure() {
-  $("banner").textContent = `The node that serves this dashboard has not responded for ${duration((Date.now() - respondedAt) / 1000)}. The data below is outdated. Try another node's dashboard.`;
+  const subject = latest ? `Node ${latest.node}, which serves this dashboard,` : "The node that serves this dashboard";
+  const silence = `${subject} has not responded for ${duration((Date.now() - respondedAt) / 1000)}. The data below is outdated. `;
+  patch($("banner"), element("span", {}, silence, ...otherDashboards()));
   $("banner").hidden = false;
+  $("problems").hidden = $("notes").hidden = true;
   $("verdict").className = "verdict bad";
-  setText($("verdict").lastElementChild, "No response");
+  setText($("verdict").lastElementChild, latest ? `No response from ${latest.node}` : "No response");
+  document.title = `⚠ ${title}`;
+  if (!latest) return;
+  renderUnknownFigures();
+  renderUnknownNodes(latest);
 }
 
 async function poll() {
   try {
-    if (!loginLoaded) await loadLogin();
+    await (loginLoaded ? checkLogin() : loadLogin());
     if (isConfined()) $("cluster").textContent = `realm ${login.operator.confined_to}`;
     else if (!isLockedOut()) render(await get("status"));
     respondedAt = Date.now();
     $("banner").hidden = true;
+    if (isConfined() || isLockedOut()) document.title = title;
   } catch (error) {
     console.warn("no status:", error);
     renderFailure();

@@ -54,6 +54,11 @@ function renderTiles(nodes, absent) {
   );
 }
 
+// Replace the tiles' values while the page's node does not answer.
+export function renderUnknownFigures() {
+  for (const value of $("tiles").querySelectorAll("dd")) value.replaceChildren("?");
+}
+
 function renderLosses(nodes) {
   const found = LOSSES.map(([name, text]) => [text, sum(nodes.map((node) => node.counters[name])), rateOfAll(nodes, name)]);
   const rows = found.filter(([, total]) => total);

@@ -46,6 +46,11 @@ function showButtons(job) {
   $("job-delete").hidden = !mayActIn(job?.realm) || !job;
 }
 
+function showGone() {
+  showButtons(null);
+  if (shown) patch($("job-details"), ...details({ ...shown, state: "finished or deleted", state_ms: null, worker: null }));
+}
+
 async function refresh(parameters, isStopped) {
   try {
     const job = await get("job", parameters);
@@ -56,7 +61,7 @@ async function refresh(parameters, isStopped) {
     setText($("job-note"), "");
   } catch (error) {
     if (isStopped()) return;
-    if (error.status === 404) showButtons(null);
+    if (error.status === 404) showGone();
     setText($("job-note"), error.status === 404 ? "This job has finished, or was deleted." : `Refresh failed: ${error.message}`);
   }
 }
@@ -83,13 +88,13 @@ function confirmChange(action, button, effect, success) {
     button,
     async run() {
       await post(`jobs/${action}`, { realm, queue, jobs: id });
-      $("job").close();
-      return success;
+      if (shown?.id === id) $("job").close();
+      return `Job ${id} ${success}`;
     },
   });
 }
 
 $("job").addEventListener("close", () => currentView().parameters.job && !$("job").open && changeView({ job: null, queue: null, in: null }));
 $("job").addEventListener("click", ({ target }) => (target === $("job") || target === $("job-close")) && $("job").close());
-$("job-repeat").addEventListener("click", () => confirmChange("repeat", "Run the job now", "becomes due now, and gets all its attempts again.", "The job is due now."));
-$("job-delete").addEventListener("click", () => confirmChange("delete", "Delete the job", "is deleted for good. A worker that has it already is not interrupted.", "The job was deleted."));
+$("job-repeat").addEventListener("click", () => confirmChange("repeat", "Run the job now", "becomes due now, and gets all its attempts again.", "is due now."));
+$("job-delete").addEventListener("click", () => confirmChange("delete", "Delete the job", "is deleted for good. A worker that has it already is not interrupted.", "was deleted."));

@@ -179,7 +179,7 @@ export function showList({ name, parameters }, allowed) {
   if (!allowed) return;
   const { search = "", realm, node, holding, of, sort, state } = parameters;
   const { sorts = {} } = list;
-  const filters = { search, realm, node, holding, state, sort: Object.hasOwn(sorts, sort) ? sort : Object.keys(sorts)[0] };
+  const filters = { search: search.trim(), realm, node, holding, state, sort: Object.hasOwn(sorts, sort) ? sort : Object.keys(sorts)[0] };
   if (!typing) $("list-search").value = search;
   $("list-search").placeholder = list.hint ?? "";
   $("list-search").hidden = Boolean(list.ofOneNode);

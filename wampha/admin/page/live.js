@@ -1,7 +1,7 @@
 // Watches a topic, publishes a test event and calls a procedure, with the permissions of the operator's WAMP role.
 // A trace uses the same feed. It needs no role, because it shows no payloads.
-import { get, post, repeat } from "./api.js";
-import { $, badge, count, element, isolated, plural, prose, timeOfDay } from "./format.js";
+import { NoAnswer, get, post, repeat } from "./api.js";
+import { $, badge, count, element, isolated, plural, setText, timeOfDay } from "./format.js";
 import { login, mayAct } from "./login.js";
 import { payload } from "./payload.js";
 import { linkTo } from "./views.js";
@@ -16,7 +16,7 @@ const NOT_WATCHING = $("watch-state").textContent;
 
 const watchedLinks = new Set(); // the URLs of this tab's watches; Back and Forward start them again
 let shownLink = null; // the URL of the watch whose events are shown
-let watch = null; // the running watch or trace: { fetch, end, stop, shown, skipped, skippedAt }
+let watch = null; // the running watch or trace: { fetch, end, stop, shown, skipped, skippedAt, wasCut }
 let starts = 0; // incremented on each start and stop, so that a late answer to an earlier start is ignored
 
 function eventItem(event) {
@@ -33,7 +33,7 @@ function addEvents(events) {
 }
 
 function setState(text, kind) {
-  if ($("watch-state").textContent !== text.replaceAll("`", "")) $("watch-state").replaceChildren(...prose(text));
+  setText($("watch-state"), text);
   $("watch-state").className = kind;
 }
 
@@ -59,14 +59,17 @@ async function poll(current, isStopped, answer) {
     current.shown += events.length;
     current.skipped += skipped;
     if (skipped) current.skippedAt = performance.now();
-    $("watch-count").textContent = `${plural(current.shown, "event")} shown${current.skipped ? `, ${count(current.skipped)} skipped` : ""}`;
+    $("watch-count").textContent = `${plural(current.shown, "event")} shown${current.skipped ? `, ${count(current.skipped)} skipped` : ""}${current.wasCut ? "; some may be missing, because the connection was lost" : ""}`;
     if (entries) $("watch-hint").replaceChildren(warning && `${warning} `, ...patternHint(current.uri));
     if (ended) current.end = async () => {};
     if (ended) stopWatching("The trace has ended.");
     else if (performance.now() - current.skippedAt < SAMPLED_MS) setState("This topic is busy, so you see only a sample of its events.", "warn");
     else setState(current.state, "good");
   } catch (error) {
-    if (!isStopped()) stopWatching(error.message, "bad");
+    if (isStopped()) return;
+    if (!(error instanceof NoAnswer)) return stopWatching(error.message, "bad");
+    current.wasCut = true; // a lost response takes its events with it
+    setState(`${error.message} Trying again …`, "warn");
   }
 }
 
@@ -90,7 +93,7 @@ function clearWatch() {
 
 async function openWatch() {
   const { watch: id, history = [], note } = await post("watch", watchParameters());
-  const state = note ? `Watching. No event history: ${note}` : "Watching.";
+  const state = note ? `Watching, without an event history. ${note}` : "Watching.";
   return { first: { events: history, skipped: 0 }, state, fetch: () => get("events", { watch: id }), end: () => post("unwatch", { watch: id }) };
 }
 
@@ -131,21 +134,28 @@ function jsonField(id, empty, expected) {
   return text;
 }
 
-// On submit, POST the arguments in the form `name` to the route of that name. Show the elements from `describe(answer, ms)`.
-function sendOnSubmit(name, parameters, describe) {
+// On submit, POST the arguments in the form `name` to the route of that name, unless its last request is pending.
+// Show the value of the parameter `subject`, and the elements from `describe(answer, ms)`.
+function sendOnSubmit(name, subject, parameters, describe) {
+  const button = $(`${name}-form`).querySelector("button");
   $(`${name}-form`).addEventListener("submit", async (event) => {
     event.preventDefault();
+    if (button.ariaDisabled) return;
+    button.ariaDisabled = "true"; // `disabled` would take the keyboard's focus away
+    const sent = { realm: $("live-realm").value, ...parameters() };
     const result = $(`${name}-result`);
-    result.replaceChildren(element("p", { class: "none" }, "Waiting for the answer …"));
+    const heading = element("p", {}, element("code", {}, isolated(sent[subject])), element("small", {}, ` at ${timeOfDay(Date.now())}`));
+    result.replaceChildren(heading, element("p", { class: "none" }, "Waiting for the answer …"));
     try {
       const args = jsonField(`${name}-args`, "[]", 'The arguments must be a JSON list, such as ["hello", 2].');
       const kwargs = jsonField(`${name}-kwargs`, "{}", 'The keyword arguments must be a JSON object, such as {"name": "Ada"}.');
       const began = performance.now();
-      const answer = await post(name, { realm: $("live-realm").value, ...parameters() }, kwargs === "{}" ? `[${args}]` : `[${args},${kwargs}]`);
-      result.replaceChildren(...describe(answer, Math.round(performance.now() - began)));
+      const answer = await post(name, sent, kwargs === "{}" ? `[${args}]` : `[${args},${kwargs}]`);
+      result.replaceChildren(heading, ...describe(answer, Math.round(performance.now() - began)));
     } catch (error) {
-      result.replaceChildren(element("p", { class: "bad" }, ...prose(error.message)));
+      result.replaceChildren(heading, element("p", { class: "bad" }, error.message));
     }
+    button.ariaDisabled = null;
     result.scrollIntoView({ block: "nearest" });
   });
 }
@@ -195,11 +205,13 @@ $("trace-form").addEventListener("submit", (event) => {
 $("watch-stop").addEventListener("click", () => stopWatching());
 sendOnSubmit(
   "publish",
+  "topic",
   () => ({ topic: $("publish-topic").value, retain: $("publish-retain").checked && 1 }),
   (answer) => [element("p", { class: "good" }, `Published, with the ID ${answer.publication}.`)],
 );
 sendOnSubmit(
   "call",
+  "procedure",
   () => ({ procedure: $("call-procedure").value }),
   (answer, ms) => [element("p", { class: answer.error ? "bad" : "good" }, ...(answer.error ? ["Error: ", isolated(answer.error)] : [`Result after ${ms} ms`])), payload(answer)],
 );

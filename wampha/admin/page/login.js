@@ -1,9 +1,13 @@
 // The login form, and the operator's name and rights. The page only hides forbidden actions; the node enforces the rights.
 import { get, hasToken, post, setToken } from "./api.js";
+import { notify } from "./dialogs.js";
 import { $ } from "./format.js";
+
+const ENDED = "wampha-login-ended"; // in sessionStorage, until the reloaded page has reported that
 
 export const login = { configured: false, public_overview: true, refusal: null, operator: null }; // as in GET /login
 export let loginLoaded = false;
+let isLoggingOut = false;
 export const mayAct = () => login.operator?.access === "act";
 export const isConfined = () => Boolean(login.operator?.confined_to); // it sees one realm, and not the cluster
 // Omit the realm for an action on the whole cluster.
@@ -13,7 +17,8 @@ function setOperator(operator) {
   login.operator = operator;
   $("operator").hidden = !operator;
   $("operator-name").textContent = operator?.name ?? "";
-  $("operator-access").textContent = mayAct() ? "may act" : "read only";
+  $("operator-access").textContent = `${mayAct() ? "may act" : "read only"}${isConfined() ? ` in realm ${operator.confined_to}` : ""}`;
+  if (operator) $("login-ended").hidden = true;
   $("log-out").hidden = !hasToken(); // `wampha dev` needs no login
   $("log-in").hidden = Boolean(operator) || !login.configured || !login.public_overview;
   dispatchEvent(new Event("login-changed"));
@@ -27,8 +32,18 @@ export async function loadLogin() {
   $("login-name").required = $("login-hint").hidden = !login.tokens;
   $("login-secret").textContent = login.tokens ? "Password or token" : "Password";
   $("login-error").textContent = refusal ?? "";
+  $("login-ended").hidden = !(hasToken() || ENDED in sessionStorage);
+  sessionStorage.removeItem(ENDED);
+  if (!login.operator) setToken(null);
   setOperator(login.operator);
   loginLoaded = true;
+}
+
+// Ask if the login is still valid. Other requests may not reveal its end, because a public overview needs no login.
+export async function checkLogin() {
+  const hadToken = hasToken();
+  const { operator } = await get("login");
+  if (hadToken && !operator) onLoginEnded();
 }
 
 $("login-form").addEventListener("submit", async (event) => {
@@ -51,5 +66,19 @@ function forget() {
   location.reload();
 }
 
-$("log-out").addEventListener("click", () => post("logout").finally(forget));
-addEventListener("login-ended", () => loginLoaded && forget());
+function onLoginEnded() {
+  if (hasToken() && !isLoggingOut) sessionStorage.setItem(ENDED, "");
+  forget();
+}
+
+$("log-out").addEventListener("click", async () => {
+  isLoggingOut = true;
+  try {
+    await post("logout");
+    forget();
+  } catch (error) {
+    isLoggingOut = false;
+    notify(`You may still be logged in, so log out again. ${error.message}`, "bad");
+  }
+});
+addEventListener("login-ended", () => loginLoaded && onLoginEnded());

@@ -31,7 +31,7 @@ function replication(node) {
 }
 
 // Return the URL of another node's dashboard. A loopback URL is usable only if this page is on loopback too.
-function dashboardUrl(node, overview) {
+export function dashboardUrl(node, overview) {
   if (!node.page || node.name === overview.node) return null;
   let url;
   try {
@@ -51,12 +51,16 @@ function slowBadges(name, overview) {
   return parts.map((part) => badge(`slow ${part}`, "warn"));
 }
 
+function nameWithLink(node, overview) {
+  const page = dashboardUrl(node, overview);
+  return page ? element("a", { href: page, title: "Open this node's dashboard" }, node.name) : node.name;
+}
+
 function card(node, overview) {
   let kind = node.ready ? "good" : node.serving ? "warn" : "bad";
   if (!node.ready && plannedStops(overview).includes(node.name)) kind = "";
   const leads = node.name === overview.leader && node.serving;
   const stage = node.drained && node.stage === "serving" ? "drained" : node.stage;
-  const page = dashboardUrl(node, overview);
   const canDrain = !["draining", "leaving"].includes(node.stage);
   const article = element(
     "article",
@@ -64,7 +68,7 @@ function card(node, overview) {
     element(
       "div",
       { class: "head" },
-      element("h3", {}, page ? element("a", { href: page, title: "Open this node's dashboard" }, node.name) : node.name, leads ? badge("leader", "leader") : null, badge(stage, kind), badge(node.role, ""), ...slowBadges(node.name, overview)),
+      element("h3", {}, nameWithLink(node, overview), leads ? badge("leader", "leader") : null, badge(stage, kind), badge(node.role, ""), ...slowBadges(node.name, overview)),
       canDrain ? actionButton(node.drained ? "Take back" : "Drain", node.name) : null,
     ),
     node.reasons.length ? element("p", { class: `reason ${node.ready ? "warn" : kind}` }, ...prose(node.reasons.join("; "))) : null,
@@ -104,6 +108,22 @@ function absentCard(name, overview) {
     element("div", { class: "head" }, element("h3", {}, name, badge(state, kind), ...slowBadges(name, overview)), dead && !overview.voters.includes(name) ? actionButton("Remove", name) : null), // a voter stays listed
     element("p", { class: `reason ${kind}` }, text),
   );
+}
+
+function unknownCard(node, overview) {
+  const state = node.name === overview.node ? badge("no response", "bad") : badge("unknown", "");
+  return element(
+    "article",
+    { class: "node", "data-node": node.name },
+    element("div", { class: "head" }, element("h3", {}, nameWithLink(node, overview), state)),
+    element("p", { class: "reason" }, `last seen at ${timeOfDay(overview.at_ms)}`),
+  );
+}
+
+// Show the nodes of the last status without their health, while the page's node does not answer.
+export function renderUnknownNodes(overview) {
+  patch($("nodes"), ...overview.nodes.map((node) => unknownCard(node, overview)));
+  $("links").replaceChildren(element("p", { class: "none" }, "Unknown."));
 }
 
 function renderLinks(nodes) {

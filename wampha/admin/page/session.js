@@ -99,7 +99,7 @@ $("session-end").addEventListener("click", () => {
     button: "End session",
     async run(message) {
       const result = await post("kill", { session, message });
-      $("session").close();
+      if (currentView().parameters.session === session) $("session").close();
       return result;
     },
   });

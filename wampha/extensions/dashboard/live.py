@@ -12,7 +12,7 @@ Responses carry `args` and `kwargs` as strings of JSON, so that no client's payl
 from __future__ import annotations
 
 import itertools
-from collections.abc import Mapping
+from collections.abc import Callable
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -23,11 +23,12 @@ from wampha.admin.http.payloads import PAYLOAD_SHOWN_MAX, payload_json
 from wampha.admin.http.server import HttpRequest, HttpResponse, Respond, Routes, json, text
 from wampha.errors import NotAuthorized, ProtocolViolation, Unavailable
 from wampha.extensions.dashboard.operator_session import OperatorSession
+from wampha.extensions.dashboard.row_actions import history_obstacle
 from wampha.extensions.interface import Host
 from wampha.limits import KIB
 from wampha.messages.headers import Unwanted
 from wampha.messages.model import Call, Error, Event, InvalidPayload, Published, Result, Subscribed
-from wampha.messages.payload import Payload, Transcoder
+from wampha.messages.payload import Family, Payload, Transcoder
 from wampha.messages.serializers import JsonSerializer
 from wampha.messages.writing import JsonWriter
 from wampha.names.uri import EXACT
@@ -40,7 +41,19 @@ _SAMPLE_MAX: Final = 50  # events per response; further ones are only counted
 _SAMPLE_BYTES_MAX: Final = 256 * KIB  # payload per response
 WATCH_IDLE_S: Final = 30.0  # a watch ends if its page does not ask for this long
 _STATUS: Final = {NotAuthorized.uri: HTTPStatus.FORBIDDEN, Unavailable.uri: HTTPStatus.SERVICE_UNAVAILABLE}
-_NO_WATCH: Final = text("This watch has ended, because the page was inactive. Start it again.", HTTPStatus.GONE)
+_NO_WATCH: Final = text(
+    "This watch has ended, because the page was inactive or offline. Start it again.", HTTPStatus.GONE
+)
+
+
+class _StoredEvent(msgspec.Struct):
+    """An event in the result of `wamp.subscription.get_events`. Its payload stays JSON, so that numbers stay exact."""
+
+    timestamp: str
+    topic: str
+    details: dict[str, Any]
+    args: msgspec.Raw = msgspec.Raw(b"[]")
+    kwargs: msgspec.Raw = msgspec.Raw(b"{}")
 
 
 class Watch(OperatorSession):
@@ -54,6 +67,7 @@ class Watch(OperatorSession):
         self.queue: Final[list[Event]] = []  # the router appends events here, then calls `flush`
         self.asked_at = host.clock.now()
         self._topic: Final = request.query.get("topic", "")
+        self._match: Final = request.query.get("match") or EXACT
         self._sample: list[dict[str, Any]] = []
         self._bytes = 0
         self._skipped = 0
@@ -91,6 +105,15 @@ class Watch(OperatorSession):
             "retained": event.details.get("retained") is True,
             **payload_json(event.payload),
         }
+
+    def read_history(self, subscription: int, callback: Callable[[dict[str, Any]], None]) -> None:
+        """Call `callback` with the subscription's latest stored events, in the format of `_history_json`."""
+        if obstacle := history_obstacle(self._host.router, self.operator, self._realm, self._match, self._topic):
+            callback({"note": obstacle})
+            return
+        arguments = b'[%d,%d],{"reverse":true}' % (subscription, _SAMPLE_MAX)
+        call = Call(2, {}, GET_EVENTS, Payload(Family.JSON, 2, arguments))  # the result has the call's format
+        self.ask(call, lambda reply: callback(_history_json(reply)))
 
     def recall(self, unwanted: Unwanted) -> int:
         """Drop all events that the dashboard has not fetched yet, and return their number.
@@ -196,8 +219,7 @@ class Live:
                 self._end(number)
                 respond(_response(reply))
             elif stored:
-                get_events = Call(2, {}, GET_EVENTS, Payload.of([reply.subscription, _SAMPLE_MAX], {"reverse": True}))
-                watch.ask(get_events, lambda history: respond(json({"watch": number, **_history_json(history)})))
+                watch.read_history(reply.subscription, lambda found: respond(json({"watch": number, **found})))
             else:
                 respond(json({"watch": number}))
 
@@ -263,15 +285,17 @@ def _history_json(reply: Reply) -> dict[str, Any]:
     """
     if not isinstance(reply, Result):
         return {"note": _error_text(reply) if isinstance(reply, Error) else "The event history did not arrive."}
-    events = reply.payload.args()
-    if events and isinstance(events[0], list):  # the realm answers in Crossbar.io's format
-        events = events[0]
+    args = msgspec.json.decode(reply.payload.as_list(), type=list[msgspec.Raw])[0]
+    found = msgspec.json.decode(args, type=list[_StoredEvent | list[_StoredEvent]])
+    events: list[_StoredEvent] = []
+    for each in found:
+        events += each if isinstance(each, list) else [each]  # Crossbar.io's format has all events in one list
     return {"history": [_stored_json(event) for event in reversed(events)]}
 
 
-def _stored_json(event: Mapping[str, Any]) -> dict[str, Any]:
-    details = event["details"]
-    payload = payload_json(Payload.of(event.get("args", ()), event.get("kwargs")))
+def _stored_json(event: _StoredEvent) -> dict[str, Any]:
+    details = event.details
+    payload = payload_json(Payload(Family.JSON, 2, b"%b,%b" % (event.args, event.kwargs)))
     if "unreadable" in details:
         payload = {"bytes": None, "note": f"The payload cannot be shown as JSON: {details['unreadable']}"}
-    return {"at": event["timestamp"], "topic": event["topic"], "publisher": details.get("publisher_authid"), **payload}
+    return {"at": event.timestamp, "topic": event.topic, "publisher": details.get("publisher_authid"), **payload}

@@ -11,6 +11,7 @@ import msgspec
 
 from wampha.admin.http.server import Handler, HttpRequest, HttpResponse, Operator, Respond, Routes, json
 from wampha.errors import NotAuthorized
+from wampha.names.patterns import overlap
 from wampha.names.uri import EXACT
 from wampha.routing.meta.history_events import GET_EVENTS
 from wampha.routing.router import Router
@@ -58,3 +59,20 @@ def _is_usable(router: Router, operator: Operator, name: str, row: Mapping[str, 
     except NotAuthorized:
         return False
     return row.get("kind") != "history" or role.judge("call", EXACT, GET_EVENTS)[0]
+
+
+def history_obstacle(router: Router, operator: Operator, realm: str, match: str, topic: str) -> str | None:
+    """Return the reason why the configuration lets the operator read no history of this pattern, or None.
+
+    A call that the router refused would count as a client's fault, and raise a note in the status.
+    """
+    rules = router.rules_of(realm)
+    if rules is None:
+        return None
+    if not any(overlap(each.match, each.topic, match, topic) for each in rules.histories):
+        return "No history is configured for this topic."
+    role = rules.roles.get(operator.role or "")
+    if role is None or role.fixed is None:
+        return None
+    is_allowed = role.fixed.for_name(operator.name).judge("call", EXACT, GET_EVENTS)[0]
+    return None if is_allowed else f"Your role may not call {GET_EVENTS}."

@@ -6,6 +6,7 @@ import json
 from collections.abc import Iterator
 from contextlib import ExitStack
 from copy import deepcopy
+from operator import itemgetter
 from typing import Any
 
 import pytest
@@ -13,7 +14,7 @@ from click.testing import CliRunner, Result
 
 from tests.support.nodes import START_S, Cluster, NodeProcess, eventually
 from tests.support.ports import free_ports
-from tests.support.wampclient import GOODBYE
+from tests.support.wampclient import GOODBYE, UNREGISTERED, UNSUBSCRIBED
 from wampha.cli.operate.admin import reload
 from wampha.cli.operate.admin_client import fetch_status
 
@@ -101,6 +102,28 @@ def test_it_counts_the_sessions_that_lose_their_role(cluster: Cluster) -> None:
     changed["realms"][1]["roles"] = []
     with node.session(), node.session(realm="other"):
         assert predict(node, changed)["sessions_ended"] == 1
+
+
+def test_it_counts_the_subscriptions_and_registrations_that_a_reload_then_revokes(cluster: Cluster) -> None:
+    node = cluster["a"]
+    changed = deepcopy(node.settings)
+    kept = {"uri": "kept.*", "allow": {"subscribe": True, "register": True}}
+    changed["realms"][1]["roles"] = [{"name": "anonymous", "permissions": [kept]}]
+    with ExitStack() as stack:
+        sessions = [stack.enter_context(node.session(realm="other")) for _ in range(SESSIONS)]
+        for session in sessions:
+            for topic in ("kept.news", "lost.news", "lost.prices"):
+                session.subscribe(topic)
+            for procedure in (f"kept.{session.id}", f"lost.{session.id}"):
+                session.register(procedure)
+        keys = ("sessions_ended", "subscriptions_revoked", "registrations_revoked")
+        assert itemgetter(*keys)(predict(node, node.settings)) == (0, 0, 0)
+        assert itemgetter(*keys)(predict(node, changed)) == (0, 2 * SESSIONS, SESSIONS)
+        run(node, changed)
+        for session in sessions:
+            for code in (UNSUBSCRIBED, UNSUBSCRIBED, UNREGISTERED):
+                session.next(code)
+    run(node, node.settings)
 
 
 def test_an_invalid_file_fails_but_is_no_problem_of_the_node(cluster: Cluster) -> None:

@@ -13,7 +13,6 @@ from wampha.auth.listener_methods import ListenerAuth
 from wampha.config.rules import rules_of
 from wampha.config.schema import Settings
 from wampha.errors import NotAuthorized
-from wampha.names.uri import EXACT, PREFIX, WILDCARD
 from wampha.names.workers import node_of
 from wampha.node.access_points import AccessPoints, FutureAccess
 from wampha.node.certificates import file_digests
@@ -21,22 +20,21 @@ from wampha.routing.access.revalidation import is_grant_valid
 from wampha.routing.ports import Ports
 from wampha.routing.realms.catalog import RealmCatalog
 from wampha.routing.router import Router
+from wampha.routing.rules.permissions import Permissions
 from wampha.routing.rules.realm_rules import RealmRules, sections_of
-from wampha.routing.runtime.work import Steps, Task, in_steps
+from wampha.routing.runtime.work import Steps, Task
+from wampha.routing.sessions.entitlement import Entitlement
 from wampha.routing.sessions.session import Session
 from wampha.routing.storage.history_limits import count_deletions
 from wampha.routing.storage_settings.store_settings import Section
 from wampha.routing.storage_settings.stores import Stores
 from wampha.state.commands import JOBS
 from wampha.state.inbox_table import Inbox, InboxTable
-from wampha.state.route_index import Route
 
-_STEP_SESSIONS: Final = 100  # checked in one step
-_STEP_MESSAGES: Final = 200
+_STEP_MESSAGES: Final = 200  # checked in one step
 _NOT_COUNTED: Final = (
     "changes that need a restart",
     "decisions of authorizers",
-    "revoked subscriptions and registrations of WAMP clients",
     "sessions of restarted components",
     "MQTT messages of groups and of sessions in memory, or that are lost with a whole filter or a changed role",
 )
@@ -51,6 +49,8 @@ class Losses:
     events_deleted_now: int = 0  # if only this node reloads
     events_deleted_finally: int = 0  # in total, once all nodes have the file
     subscribers_disconnected: int = 0  # of this process, beside `sessions_ended`
+    subscriptions_revoked: int = 0  # of this process's sessions that stay connected
+    registrations_revoked: int = 0  # the same
     messages_deleted: int = 0  # that their durable sessions may no longer read
     jobs_stranded: int = 0  # unfinished ones whose queue the file lacks
     not_counted: tuple[str, ...] = _NOT_COUNTED
@@ -77,6 +77,15 @@ class Preview(NamedTuple):
             return True
         return not is_grant_valid(session.grant, session.realm, access.listener_auth)
 
+    def permissions_of(self, session: Session) -> Permissions | None:
+        """Return the static permissions of a session that would not end, or None if only an authorizer decides."""
+        rules = self.realms.rules_for(session.realm)
+        fixed = rules.roles[session.authrole].fixed if rules else None
+        if fixed is None:
+            return None
+        authid = session.authid if session.grant.verified else ""
+        return fixed.for_name(authid, session.client.name_spelling, getattr(session.client, "client_id", ""))
+
 
 @attrs.define(eq=False, repr=False, kw_only=True)
 class DryRun:
@@ -101,16 +110,10 @@ class DryRun:
         losses = Losses()
         stores = self._ports.stores
         future = stores.preview(preview.sections, alone=True)
-
-        def check(session: Session) -> None:
-            if not session.open:
-                return
-            if preview.ends(session):
-                losses.sessions_ended += 1
-            elif self._loses_order(session, future) or self._loses_filter(session, preview):
-                losses.subscribers_disconnected += 1
-
-        yield from in_steps(self._router.open_sessions(), check, _STEP_SESSIONS)
+        for session in self._router.open_sessions():
+            if session.open:
+                yield from self._counting_session(session, preview, future, losses)
+            yield None
         yield from self._counting_messages(preview, losses)
         for realm in list(self._ports.ledger.tables.kept.archives):
             losses.jobs_stranded += self._stranded_jobs(realm, future)
@@ -131,28 +134,22 @@ class DryRun:
         ordered = {(spec.match, spec.topic) for spec in future.of(session.realm).ordered}
         return not ordered.issuperset(session.resumed_in)
 
-    def _loses_filter(self, session: Session, preview: Preview) -> bool:
-        """Return True for an MQTT session that would lose a subscription, which ends its connection."""
-        client_id = getattr(session.client, "client_id", None)
-        rules = preview.realms.rules_for(session.realm)
-        fixed = rules.roles[session.authrole].fixed if rules else None
-        if client_id is None or fixed is None:
-            return False
-        authid = session.authid if session.grant.verified else ""
-        permissions = fixed.for_name(authid, session.client.name_spelling, client_id)
-        try:
-            for route in self._routes_of(session):
-                permissions.require_pattern("subscribe", route.match, route.topic)
-        except NotAuthorized:
-            return True
-        return False
-
-    def _routes_of(self, session: Session) -> Iterator[Route]:
-        for subscription, topic in session.subscriptions.items():
-            for match in (EXACT, PREFIX, WILDCARD):
-                route = self._ports.ledger.tables.route(session.realm, match, topic)
-                if route is not None and route.id == subscription:
-                    yield route
+    def _counting_session(self, session: Session, preview: Preview, future: Stores, losses: Losses) -> Steps:
+        if preview.ends(session):
+            losses.sessions_ended += 1
+            return
+        permissions = preview.permissions_of(session)
+        revoked = Counter[str]()  # by action
+        for entitlement in self._router.entitlements(session):
+            if permissions is not None and _is_forbidden(entitlement, permissions):
+                revoked[entitlement.action] += 1
+            yield None
+        loses_filter = session.features.is_protocol_client and revoked.total() > 0  # MQTT has no revocation
+        if loses_filter or self._loses_order(session, future):
+            losses.subscribers_disconnected += 1
+            return
+        losses.registrations_revoked += revoked.pop("register", 0)
+        losses.subscriptions_revoked += revoked.total()
 
     def _counting_messages(self, preview: Preview, losses: Losses) -> Steps:
         """Count the messages that durable sessions may read by the present rules, but not by the new ones."""
@@ -192,6 +189,14 @@ class DryRun:
             if archive is not None and may_shrink:
                 yield from count_deletions(archive, future, realm, ledger.time)
             yield 0
+
+
+def _is_forbidden(entitlement: Entitlement, permissions: Permissions) -> bool:
+    try:
+        permissions.require_pattern(entitlement.action, entitlement.match, entitlement.uri)
+    except NotAuthorized:
+        return True
+    return False
 
 
 def _has_same_roles(present: RealmRules, planned: RealmRules) -> bool:

@@ -48,8 +48,7 @@ class _Reader:
 
 def _is_viewer(session: Session) -> bool:
     """Return True if the session only subscribes. Other protocols report no queue for their own viewers."""
-    is_protocol_client = session.features.subscriber_pulls_retained
-    return not (session.registrations or is_protocol_client)
+    return not (session.registrations or session.features.is_protocol_client)
 
 
 class Backends(Part):

@@ -23,7 +23,7 @@ from wampha.state.commands import Outcome
 
 _ALL: Final = (REST,)
 _FEW: Final = 16  # members; scanning that many is as fast as an index
-_IS_PROTOCOL_CLIENT: Final = attrgetter("features.subscriber_pulls_retained")
+_IS_PROTOCOL_CLIENT: Final = attrgetter("features.is_protocol_client")
 _AUTHID: Final = attrgetter("authid")
 
 

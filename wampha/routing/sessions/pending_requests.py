@@ -100,7 +100,7 @@ class PendingRequests(Part):
         self._counters.add("wants_timed_out")
         limit = self._limits.decide_timeout_s
         message = f"The cluster did not confirm this request within {limit:g} seconds; try again later."
-        is_protocol_client = pending_request.session.features.subscriber_pulls_retained
+        is_protocol_client = pending_request.session.features.is_protocol_client
         error = Unavailable(message, TRANSIENT if is_protocol_client else None)
         self._failures.add_refusal(pending_request.session, _NAMES.get(pending_request.code, "request"), "", error)
         pending_request.deny(error)

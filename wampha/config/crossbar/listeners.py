@@ -60,7 +60,8 @@ _UNNEEDED: Final = {
 }
 _BRIDGES: Final = ("publisher", "caller", "webhook")
 _SERIALIZERS: Final = ("json", "msgpack", "cbor")
-_DEFAULTS: Final = Limits()
+OPENING_TIMEOUT_S: Final = 30.0  # unless the file sets one; as for MQTT, since small devices need 10 s for TLS
+_DEFAULTS: Final = Limits(opening_timeout_s=OPENING_TIMEOUT_S)
 _UPGRADE_REQUIRED: Final = 426  # the default status for a plain GET request to a WebSocket path
 _EVERY_HOST: Final = "*://*"  # excludes the null origin
 # Options, and the values that match Wampha's fixed behavior.

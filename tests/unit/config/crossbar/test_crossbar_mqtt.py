@@ -59,7 +59,7 @@ def test_keys_of_the_mapping_are_prefixes_and_a_codec_defaults_to_the_transports
         {"match": "prefix", "uri": "c.", **DYNAMIC, "realm": "codecs"},
     ]
     assert not notes
-    assert "limits" not in settings, "a codec is no authenticator, and needs no longer timeouts"
+    assert "authenticator_timeout_s" not in settings["limits"], "a codec is no authenticator"
 
 
 @pytest.mark.parametrize(

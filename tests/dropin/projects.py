@@ -123,8 +123,7 @@ PROJECTS: Final[Mapping[str, Project]] = {
         node({**web(), "endpoint": {"type": "tcp", "port": "$TIDES"}}), environment={"TIDES": "PORT"}
     ),
     "websocket at any path, in the oldest form": Project(
-        "// of the first version\n"
-        + json.dumps(
+        json.dumps(
             {
                 "workers": [
                     {

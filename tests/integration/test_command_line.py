@@ -142,7 +142,7 @@ def test_what_is_published_is_printed_by_subscribers(wampha: Commands) -> None:
 def test_lines_of_standard_input_are_published_one_by_one(wampha: Commands) -> None:
     heard = wampha.start("sub", "com.example.lines", "--count", "3")
     heard.wait_for("subscribed")
-    assert wampha("pub", "--lines", "com.example.lines", "room1", given='21.5\r\nhello world\n["a"]').code == 0
+    assert wampha("pub", "--lines", "com.example.lines", "room1", given='\ufeff21.5\r\nhello world\n["a"]').code == 0
     assert [line["args"] for line in heard.done().lines] == [
         ["room1", 21.5],
         ["room1", "hello world"],

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import json
 import queue
 import threading
@@ -34,6 +35,17 @@ class Server(ThreadingHTTPServer):
 class Handler(BaseHTTPRequestHandler):
     server: Server
     protocol_version = "HTTP/1.1"
+
+    def do_PATCH(self) -> None:
+        """Send the bytes in the request's body, given in hexadecimal, with the type and the encoding that it names."""
+        content = bytes.fromhex(self.rfile.read(int(self.headers["Content-Length"])).decode())
+        self.send_response(200)
+        for name in ("Content-Type", "Content-Encoding"):
+            if value := self.headers[f"Answer-{name}"]:
+                self.send_header(name, value)
+        self.send_header("Content-Length", str(len(content)))
+        self.end_headers()
+        self.wfile.write(content)
 
     def do_POST(self) -> None:
         body = self.rfile.read(int(self.headers.get("Content-Length", 0))).decode()
@@ -147,6 +159,29 @@ def test_calls_are_answered_by_the_server(session: Session) -> None:
     assert (answer["code"], answer["content"]) == (200, "POST /a?b=1&c=d+e x hi ä")
     assert answer["headers"]["Content-Type"] == ["text/plain; charset=utf-8"]
     assert ask(session, method="GET", url="moved")["content"].startswith("GET /here")
+    assert ask(session, url="ä b%2F")["content"].startswith("GET /%C3%A4%20b%2F ")
+
+
+def echoed(content: bytes, content_type: str, encoding: str = "") -> dict[str, Any]:
+    """Return the arguments of a call that the server answers with this body."""
+    headers = {"Answer-Content-Type": content_type, "Answer-Content-Encoding": encoding}
+    return {"method": "PATCH", "body": content.hex(), "headers": headers}
+
+
+def test_an_answer_is_unpacked_and_decoded_by_its_type(session: Session) -> None:
+    for arguments, expected in (
+        (echoed("ä".encode(), "image/png"), "Ã¤"),
+        (echoed(b"\xe4", "image/png"), "ä"),
+        (echoed(b"\xe4", "text/plain; charset=iso-8859-1"), "ä"),
+        (echoed(gzip.compress('"ä"'.encode()), "application/json", "gzip"), '"ä"'),
+    ):
+        answer = ask(session, **arguments)
+        assert answer["content"] == expected and "Content-Encoding" not in answer["headers"]
+    for arguments, reason in (
+        (echoed(b"\xe4", "text/plain"), "no text in utf-8"),
+        (echoed(gzip.compress(bytes(LONG)), "text/plain", "gzip"), "longer than"),
+    ):
+        assert reason in session.answer(session.start(CALL, {}, "app.ask", [], arguments), WITHIN_S)[5][0]
 
 
 @pytest.mark.parametrize(("prefix", "baggage"), [("app", None), ("trusted", ["b=2"])])

@@ -18,7 +18,7 @@ from typing import IO, Any, Final
 import yaml
 from yaml.composer import Composer
 
-from wampha.config.text import decoded
+from wampha.config.text import secret_in
 from wampha.config.yaml_mistakes import explain
 from wampha.errors import ConfigError
 
@@ -158,7 +158,7 @@ def read(path: Path, environment: Mapping[str, str] | None = os.environ) -> Docu
     or YAML.
     """
     document = Document(str(path), files={path})
-    text = _text(document, path)
+    text = read_text(path)
     try:
         node = _compose(text)
     except _TooDeep as error:
@@ -183,24 +183,38 @@ def written(comments: Iterable[str], data: Any, **options: Any) -> str:
     return "\n".join((*lines, "", yaml.dump(data, sort_keys=False, allow_unicode=True, **options)))
 
 
-def _text(document: Document, path: Path) -> str:
+def read_bytes(path: Path) -> bytes:
+    """Return the content of a configuration file. Raises ConfigError if it is unreadable or too large."""
     try:
         with path.open("rb") as file:
             content = file.read(FILE_BYTES_MAX + 1)
     except OSError as error:
-        raise ConfigError([f"{document.file}: cannot be read: {error.strerror}"], document.files) from None
+        raise ConfigError([f"{path}: cannot be read: {error.strerror}"], {path}) from None
     if len(content) > FILE_BYTES_MAX:
-        raise ConfigError([f"{document.file}: has more than {FILE_BYTES_MAX} bytes, too many for a configuration"])
+        raise ConfigError([f"{path}: has more than {FILE_BYTES_MAX} bytes, too many for a configuration"])
+    return content
+
+
+def read_text(path: Path) -> str:
+    """Return the text of a YAML file. Raises ConfigError if it is unreadable, too large, or in another encoding."""
+    content = read_bytes(path)
     try:
-        text = decoded(content)
-    except UnicodeDecodeError as error:
-        before = content[: error.start].decode(errors="replace")
-        at = _position_after(before)
-        raise ConfigError([_line(document.file, at, "", "this is not UTF-8; save the file as UTF-8")]) from None
+        buffer: str = _Decoder(content).buffer
+    except yaml.reader.ReaderError as error:
+        at = _position_after(content[: error.position].decode(errors="replace"))
+        raise ConfigError([_line(str(path), at, "", "this is not UTF-8; save the file as UTF-8")]) from None
+    text = buffer.removeprefix("\ufeff").removesuffix("\0")
     if "\0" in text:  # UTF-16 usually has one in every other byte
-        wrong = "this is binary data, or UTF-16 without a byte order mark; save the file as UTF-8"
-        raise ConfigError([_line(document.file, Position(1, 1), "", wrong)])
+        wrong = "this is binary data, UTF-32, or UTF-16 without a byte order mark; save the file as UTF-8"
+        raise ConfigError([_line(str(path), Position(1, 1), "", wrong)])
     return text
+
+
+class _Decoder(yaml.reader.Reader):
+    """PyYAML's decoder for UTF-8 and UTF-16. Its `buffer` has the whole text, and a final NUL."""
+
+    def check_printable(self, data: str) -> None:
+        """Leave forbidden characters to the parser, whose errors are reported with their line."""
 
 
 def _position_after(text: str) -> Position:
@@ -385,7 +399,7 @@ class _Reader:
         if len(content) > REFERENCE_BYTES_MAX:
             raise ValueError(f"has more than {REFERENCE_BYTES_MAX} bytes")
         try:
-            return decoded(content).removesuffix("\n").removesuffix("\r")
+            return secret_in(content)
         except UnicodeDecodeError:
             raise ValueError("is not UTF-8; save it as UTF-8") from None
 

@@ -9,11 +9,14 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+import click
 import pytest
 
+from wampha.cli.client.target import secret_value
 from wampha.config.crossbar.file import read_node
 from wampha.config.crossbar.load import examine as examine_crossbar
 from wampha.config.load import Loaded, examine
+from wampha.config.yaml_document import read
 from wampha.errors import ConfigError
 
 CLEAN: Final = """\
@@ -57,7 +60,6 @@ def refusal(folder: Path, content: str | bytes) -> str:
         lambda text: codecs.BOM_UTF8 + text.encode(),
         lambda text: codecs.BOM_UTF16_LE + text.encode("utf-16-le"),
         lambda text: codecs.BOM_UTF16_BE + text.encode("utf-16-be"),
-        lambda text: codecs.BOM_UTF32_LE + text.encode("utf-32-le"),
         lambda text: text.replace("\n", "\r\n").encode(),
         lambda text: text.replace("\n", "\r").encode(),
         lambda text: text.replace("\n", "  \n\n").encode(),
@@ -149,6 +151,25 @@ def test_a_code_page_is_not_guessed(tmp_path: Path, encoding: str) -> None:
     assert refusal(tmp_path, CLEAN.encode(encoding)) == "13:27: this is not UTF-8; save the file as UTF-8"
 
 
+def test_utf_32_is_named(tmp_path: Path) -> None:
+    assert "UTF-32" in refusal(tmp_path, codecs.BOM_UTF32_LE + CLEAN.encode("utf-32-le"))
+
+
+@pytest.mark.parametrize(("content", "secret"), [("\ufeffgrüße\r\n", "grüße"), ("grüße\n\n", "grüße\n")])
+def test_a_node_and_a_command_read_the_same_secret(tmp_path: Path, content: str, secret: str) -> None:
+    (tmp_path / "ticket").write_bytes(content.encode())
+    (tmp_path / "config.yaml").write_text("ticket: {file: ticket}")
+    assert read(tmp_path / "config.yaml").data == {"ticket": secret}
+    assert secret_value({"ticket": None, "ticket_file": tmp_path / "ticket"}, "ticket", "--ticket") == secret
+
+
+def test_a_secret_in_utf_16_is_refused(tmp_path: Path) -> None:
+    (tmp_path / "ticket").write_text("grüße", "utf-16")
+    assert "save it as UTF-8" in refusal(tmp_path, CLEAN.replace("grüße", "{file: ticket}"))
+    with pytest.raises(click.UsageError, match="save it as UTF-8"):
+        secret_value({"ticket": None, "ticket_file": tmp_path / "ticket"}, "ticket", "--ticket")
+
+
 def test_utf_16_without_a_mark_is_named(tmp_path: Path) -> None:
     assert "UTF-16 without a byte order mark" in refusal(
         tmp_path, CLEAN.replace("ü", "u").replace("ß", "s").encode("utf-16-le")
@@ -227,7 +248,7 @@ def test_an_invisible_character_never_changes_settings_silently(tmp_path: Path) 
 def test_a_crossbar_file_may_use_the_same_encodings(tmp_path: Path) -> None:
     file = tmp_path / "config.json"
     for encoding in ("utf-8", "utf-8-sig", "utf-16"):
-        file.write_text('{"version": 2, "workers": [] // none\r\n}', encoding)
+        file.write_text('{"version": 2, "workers": []\r\n}', encoding)
         assert read_node(file) == {"version": 2, "workers": []}
 
 

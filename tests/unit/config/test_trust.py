@@ -21,7 +21,7 @@ from wampha.config.load import Loaded, examine
 from wampha.config.schema import Settings
 from wampha.errors import ConfigError
 from wampha.node.certificates import file_digests
-from wampha.transport.crl_file import CrlFile
+from wampha.transport.crl_file import read_lists
 from wampha.transport.tls import Trust
 
 ROOT: Final = issue("root", IS_CA)
@@ -77,8 +77,8 @@ def test_a_list_is_read_as_people_save_it(tmp_path: Path) -> None:
 def test_each_list_of_a_joined_file_applies(tmp_path: Path) -> None:
     other = issue("b", by=CA)
     expected = trust(tmp_path, revoked=crl(CA, GOOD, other)).revoked
-    for first in (crl(CA, other), crl(CA, other, encoding=Encoding.DER)):
-        for second in (DER, UTF_16, b"# a comment\r" + LIST.replace(b"\n", b"\r"), b"text\n" + CA_PEM + LIST):
+    for first in (crl(CA, other), b"Issuer: CN=ca\n" + crl(CA, other)):
+        for second in (b"# a comment\r" + LIST.replace(b"\n", b"\r"), b"text\n" + CA_PEM + LIST):
             for joined in (first + second, second + first):
                 found = trust(tmp_path, revoked=joined)
                 assert (found.revoked, found.warnings) == (expected, [])
@@ -108,31 +108,35 @@ def test_a_reload_notices_a_change_of_either_file(tmp_path: Path) -> None:
         assert [key.rpartition(".")[2] for key in after if after[key] != before[key]] == ["crl"]
 
 
-def test_an_unreadable_part_beside_a_list_is_a_warning(tmp_path: Path) -> None:
+def test_an_unreadable_part_beside_a_list_is_refused(tmp_path: Path) -> None:
     bare = b"".join(LIST.splitlines(True)[1:-1])
-    for part in (DER[:-9], UTF_16[:200], bare, b"# no line end" + LIST, LIST.replace(b"X509 CRL", b"PKCS7")):
-        assert "list has an unreadable part" in str(checked(tmp_path, revoked=LIST + part).warnings), part
+    for part in (DER, UTF_16, LIST[:200], bare, b"# no line end" + LIST, LIST.replace(b"X509 CRL", b"PKCS7")):
+        with pytest.raises(ConfigError, match="list is not a complete CRL"):
+            checked(tmp_path, revoked=LIST + part)
+    with pytest.raises(ConfigError, match="list is not a complete CRL"):
+        checked(tmp_path, revoked=DER + DER)
 
 
-def test_a_second_list_in_one_pem_block_is_a_warning(tmp_path: Path) -> None:
+def test_a_second_list_in_one_pem_block_is_refused(tmp_path: Path) -> None:
     lists = (crl(issue("c" * length, IS_CA), GOOD) for length in range(1, 60))
     begin, *lines, end = next(each for each in lists if b"=" in each).splitlines(True)
     joined = b"".join([begin, *lines, *lines, end])
-    assert "list has an unreadable part" in str(trust(tmp_path, revoked=joined).warnings)
+    with pytest.raises(ConfigError, match="list is not a complete CRL"):
+        checked(tmp_path, revoked=joined)
 
 
 def test_random_damage_never_hides_a_list_in_silence() -> None:
     chance = random.Random(0)
     for _ in range(2000):
-        parts = chance.choices([LIST, DER, UTF_16], k=2)
+        parts = chance.choices([LIST, LIST, DER, UTF_16], k=2)
         data = bytearray(b"".join(parts))
         at = chance.randrange(len(data))
         data[at : at + chance.randint(1, 3)] = chance.randbytes(chance.randint(0, 3))
         try:
-            found = CrlFile(bytes(data))
+            found = read_lists(bytes(data))
         except (ValueError, x509.InvalidVersion):
             continue
-        assert len(found.lists) == 2 or found.has_unread_part, data
+        assert len(found) == 2, data
 
 
 def test_an_indirect_list_is_a_warning(tmp_path: Path) -> None:
@@ -145,7 +149,7 @@ def test_an_indirect_list_is_a_warning(tmp_path: Path) -> None:
 
 def test_an_unusable_list_is_an_error(tmp_path: Path) -> None:
     for each in (b"", CA_PEM, LIST + LIST[:100], DER + DER[:100]):
-        with pytest.raises(ConfigError, match=r"tls.crl: .*list is not a complete CRL; use DER, or PEM in UTF-8"):
+        with pytest.raises(ConfigError, match=r"tls.crl: .*list is not a complete CRL; use one list in DER"):
             checked(tmp_path, revoked=each)
 
 

@@ -38,7 +38,6 @@ def test_status_200_passes() -> None:
     assert asked[0].startswith(b"GET /livez HTTP/1.1\r\nHost: 127.0.0.1:")
 
 
-@pytest.mark.limit("_HEAD_BYTES_MAX")
 @pytest.mark.parametrize("answer", [b"HTTP/1.1 503 Service Unavailable\r\n\r\n", b"", b"200\r\n", b"x" * 10_000])
 def test_any_other_response_fails(answer: bytes) -> None:
     with answering(answer) as (url, _):

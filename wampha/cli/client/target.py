@@ -18,7 +18,7 @@ from click.core import ParameterSource
 from wampha.cli.client.dev_nodes import DevNodes, choose_dev_nodes
 from wampha.cli.dev_clusters import cluster_paused_at
 from wampha.cli.values import print_note
-from wampha.config.text import decoded
+from wampha.config.text import secret_in
 from wampha.names.urls import shown_url
 
 DEFAULT_URL: Final = "ws://127.0.0.1:8080/ws"
@@ -284,20 +284,20 @@ def secret_value(options: dict[str, Any], name: str, option: str) -> str | None:
         raise click.UsageError(f"{option} and {option}-file cannot be used together")
     if value == "":
         print_note(f"{option} is empty; is the shell variable that you passed set?")
-    return value if path is None else _read_file(f"{option}-file", path, decoded).rstrip("\r\n")
+    return value if path is None else _read_file(f"{option}-file", path)
 
 
-def _read_file(option: str, path: Path, decode: Callable[[bytes], str] = bytes.decode) -> str:
+def _read_file(option: str, path: Path) -> str:
     try:
         with path.open("rb") as file:
             content = file.read(SECRET_FILE_BYTES_MAX + 1)
         if len(content) > SECRET_FILE_BYTES_MAX:
             raise click.UsageError(f"{option}: {path} has more than {SECRET_FILE_BYTES_MAX} bytes")
-        return decode(content)
+        return secret_in(content)
     except OSError as error:
         raise click.UsageError(f"{option}: cannot read {path}: {error.strerror}") from None
     except UnicodeDecodeError:
-        raise click.UsageError(f"{option}: {path} is not UTF-8 text") from None
+        raise click.UsageError(f"{option}: {path} is not UTF-8; save it as UTF-8") from None
 
 
 def _private_key(text: str) -> bytes:

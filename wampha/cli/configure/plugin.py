@@ -14,7 +14,6 @@ from wampha.cli.escapes import escape_controls
 from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.config.load import examine
 from wampha.config.plugins import PluginSettings
-from wampha.config.text import decoded
 from wampha.errors import ConfigError
 from wampha.extensions.plugins.extension import load, missing_function
 from wampha.extensions.plugins.values import PluginFailed
@@ -95,7 +94,7 @@ def _read_input() -> dict[str, Any]:
     if sys.stdin.isatty():
         raise CommandFailed(Exit.USAGE, "give the function's input on standard input, as in: < input.json")
     try:
-        given = json.loads(decoded(sys.stdin.buffer.read()))
+        given = json.loads(sys.stdin.buffer.read())
     except (ValueError, RecursionError) as error:
         raise CommandFailed(Exit.USAGE, f"standard input is not JSON: {error}") from None
     if not isinstance(given, dict):

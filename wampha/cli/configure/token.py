@@ -157,7 +157,7 @@ def _read(file: str) -> str:
     except OSError as error:  # the name may be an opaque token
         raise CommandFailed(Exit.USAGE, f"cannot read the token's file: {error.strerror}") from None
     except ValueError:
-        raise CommandFailed(Exit.USAGE, "the token's file is not text") from None
+        raise CommandFailed(Exit.USAGE, "the token's file is not UTF-8; save it as UTF-8") from None
 
 
 def _keys(settings: Settings, name: str) -> FixedKeys:

@@ -4,23 +4,17 @@ from __future__ import annotations
 
 import json
 import os
-import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from wampha.config.text import decoded
-from wampha.config.yaml_document import FILE_BYTES_MAX, Document, read
+from wampha.config.yaml_document import DEPTH_MAX, Document, read, read_bytes, read_text
 from wampha.errors import ConfigError
 
 NAMES: Final = ("config.yaml", "config.json")  # in Crossbar's search order
 VERSIONS: Final = (1, 2)
 NODE_DIRECTORY: Final = ".crossbar"  # the default, inside the application's directory
-# Users add comments and trailing commas to JSON. Strings are matched first, so that their content stays intact.
-_STRING: Final = r'"(?:\\.|[^"\\\n])*"'
-_COMMENT: Final = re.compile(rf"({_STRING})|//[^\n]*|/\*.*?\*/", re.DOTALL)
-_TRAILING_COMMA: Final = re.compile(rf"({_STRING})|,(?=\s*[}}\]])")
 
 
 def node_directory(named: str | None) -> Path:
@@ -75,8 +69,13 @@ def ignored_file_remarks(path: Path) -> Iterator[str]:
     """Yield a remark if config.yaml hides a different config.json, since edits to that file would have no effect."""
     first, other = NAMES
     beside = path.with_name(other)
-    if path.name == first and is_node_file(beside) and _data(beside) != _data(path):
+    if path.name == first and is_node_file(beside) and _canonical(beside) != _canonical(path):
         yield f"takes precedence over {other}, which also exists and is ignored"
+
+
+def _canonical(path: Path) -> str:
+    """Return a file's data in a form that is the same for JSON, which gives lists, and YAML, which gives tuples."""
+    return json.dumps(_data(path), sort_keys=True)
 
 
 def is_node(data: Any) -> bool:
@@ -89,8 +88,8 @@ def is_node_file(path: Path) -> bool:
     text = ""
     if not os.path.isfile(path):
         return False  # a pipe can be read only once
-    with suppress(OSError, UnicodeDecodeError), path.open("rb") as file:
-        text = decoded(file.read(FILE_BYTES_MAX + 1))
+    with suppress(ConfigError):
+        text = read_text(path)
     if "workers" not in text:
         return False  # a long file takes seconds to parse
     with suppress(ConfigError):
@@ -101,36 +100,20 @@ def is_node_file(path: Path) -> bool:
 
 
 def _data(path: Path) -> Any:
-    """Parse JSON with comments and trailing commas, or else YAML. YAML alone would reject JSON with tabs."""
+    """Parse the file as JSON or YAML. Its extension decides, as in Crossbar."""
+    return _json(path) if path.suffix == ".json" else _yaml(path)
+
+
+def _json(path: Path) -> Any:
     try:
-        with path.open("rb") as file:
-            content = file.read(FILE_BYTES_MAX + 1)
-    except OSError as error:
-        raise ConfigError([f"{path}: cannot be read: {error.strerror}"]) from None
-    if len(content) > FILE_BYTES_MAX:
-        return _yaml(path)  # reports the size limit
-    try:
-        text = decoded(content)
-    except UnicodeDecodeError:
-        return _yaml(path)
-    plain = _TRAILING_COMMA.sub(_blank, _COMMENT.sub(_blank, text))
-    if plain.lstrip()[:1] != "{":
-        return _yaml(path)
-    try:
-        return json.loads(plain)
+        return json.loads(read_bytes(path))
     except json.JSONDecodeError as error:
-        try:
-            return _yaml(path)  # `{a: 1}` is valid YAML, but not JSON
-        except ConfigError:
-            what = f"this is not JSON: {error.msg[:1].lower()}{error.msg[1:]}"
-            raise ConfigError([f"{path}:{error.lineno}:{error.colno}: {what}"]) from None
+        what = f"this is not JSON: {error.msg[:1].lower()}{error.msg[1:]}"
+        raise ConfigError([f"{path}:{error.lineno}:{error.colno}: {what}"]) from None
+    except UnicodeDecodeError:
+        raise ConfigError([f"{path}: this is not UTF-8; save the file as UTF-8"]) from None
     except RecursionError:
-        return _yaml(path)  # reports the depth limit
-
-
-def _blank(found: re.Match[str]) -> str:
-    """Blank out a JSON comment or trailing comma with spaces, to preserve positions. Keep string literals."""
-    return found[0] if found[1] is not None else re.sub(r"[^\n]", " ", found[0])
+        raise ConfigError([f"{path}: nested more than {DEPTH_MAX} levels deep"]) from None
 
 
 def _yaml(path: Path) -> Any:

@@ -76,7 +76,7 @@ def secret_keys(secrets: Iterable[str]) -> tuple[Key, ...]:
 
 def read_keys(text: str) -> tuple[Key, ...]:
     """Read a JWKS, one JWK, or PEM keys and certificates. Raises KeysUnusable."""
-    text = text.lstrip("\ufeff").strip()
+    text = text.strip()
     if "PRIVATE KEY-----" in text:
         raise KeysUnusable("contains a private key; export the public one with: openssl pkey -pubout")
     try:

@@ -39,7 +39,8 @@ def test_a_command_reads_json_and_its_output_is_the_result() -> None:
 
 
 @pytest.mark.parametrize(
-    ("command", "words"), [("exit 3", "exited with status 3"), ("kill -9 $$", "was killed by signal 9")]
+    ("command", "words"),
+    [("exit 3", "exited with status 3"), ("kill -9 $$", "was killed by signal 9"), (r"printf '\344'", "not UTF-8")],
 )
 def test_a_command_that_fails_gives_an_error(command: str, words: str) -> None:
     with pytest.raises(JobFailed, match=words) as failed:

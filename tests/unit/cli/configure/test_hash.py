@@ -7,6 +7,7 @@ import pty
 import subprocess
 from collections.abc import Callable, Mapping
 from typing import Any, Final
+from unittest.mock import patch
 
 import pytest
 import yaml
@@ -77,6 +78,13 @@ def test_autobahn_clients_need_the_autobahn_option() -> None:
 def test_the_kdf_name_works_with_the_first_release() -> None:
     done = CliRunner().invoke(main, ["hash", "--method", "scram"], input=PASSWORD + "\n")
     assert "kdf: argon2id-13\n" in done.output
+
+
+def test_a_byte_order_mark_is_no_part_of_the_password_and_utf_16_is_refused() -> None:
+    with patch("wampha.cli.configure.hash.hashed", return_value="a hash") as hashed:
+        CliRunner().invoke(main, ["hash"], input="\ufeffabc\r\n")
+    assert hashed.call_args.args[0] == "abc"
+    assert "not UTF-8" in CliRunner().invoke(main, ["hash"], input="abc".encode("utf-16")).output
 
 
 def test_the_autobahn_option_requires_scram() -> None:

@@ -37,11 +37,11 @@ def started(folder: Path, text: str | bytes, **environment: str) -> Loaded:
     [
         json.dumps(node(), indent="\t"),
         b"\xef\xbb\xbf" + json.dumps(node()).encode(),
-        "// the node\n/* of\n ours */ " + json.dumps(node()).replace("]", ",]").replace("}", " , }"),
+        json.dumps(node()).encode("utf-16"),
         json.dumps(node(version=1)),
         json.dumps({"workers": node()["workers"]}),
     ],
-    ids=["tabs", "byte-order mark", "comments and commas", "version 1", "no version"],
+    ids=["tabs", "byte-order mark", "UTF-16", "version 1", "no version"],
 )
 def test_a_file_means_the_same_however_it_is_written(tmp_path: Path, text: str | bytes) -> None:
     settings = started(tmp_path, text).settings
@@ -69,12 +69,16 @@ def test_a_read_only_node_with_a_persistent_store_never_falls_back_to_memory(
     assert started(tmp_path, json.dumps(data)).settings.node.data_dir == str(tmp_path / "wampha-data")
 
 
-def test_comment_syntax_inside_a_string_is_kept(tmp_path: Path) -> None:
-    ticket = {
-        "ticket": {"type": "static", "principals": {"joe": {"ticket": 'a // b /* c */ ,] \\" ', "role": "anonymous"}}}
-    }
-    (listener,) = started(tmp_path, json.dumps(node(auth=ticket)) + "// the end").settings.listeners
-    assert listener.auth.ticket.principals["joe"].ticket == 'a // b /* c */ ,] \\" '  # type: ignore[union-attr]
+def test_slow_clients_get_time_for_their_handshake_and_login(tmp_path: Path) -> None:
+    data = node()
+    data["workers"][0]["transports"][0]["options"] = {"open_handshake_timeout": 0}
+    settings = started(tmp_path, json.dumps(data)).settings
+    assert (settings.limits.opening_timeout_s, settings.limits.hello_timeout_s) == (30, 70)
+
+
+def test_a_comment_in_json_is_refused_with_its_place(tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match=r"config\.json:2:1: this is not JSON"):
+        started(tmp_path, json.dumps(node()) + "\n// the end")
 
 
 @pytest.mark.parametrize(

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Mapping
+from email.message import Message
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -64,17 +65,17 @@ class JsonPost(Resource):
 
     def check_content_type(self, request: Any) -> None:
         """Raise Refused unless the content type is JSON in UTF-8. Clients other than browsers may omit the header."""
-        media_type, *parameters = [part.strip().lower() for part in header_of(request, "content-type").split(";")]
+        header = header_of(request, "content-type")
         # PHP's Guzzle 5 sends no content type for a string body, and some bridge libraries use it.
-        if not media_type and not is_from_browser(request):
+        if not header and not is_from_browser(request):
             return
-        if media_type != _JSON:
-            found = f", not {media_type}" if media_type else ""
+        message = Message()
+        message["Content-Type"] = header
+        if message.get_content_type() != _JSON:
+            found = f", not {header}" if header else ""
             raise Refused(HTTPStatus.BAD_REQUEST, f"The Content-Type must be {_JSON}{found}.")
-        for parameter in parameters:
-            name, _, value = parameter.partition("=")
-            if name.strip() == "charset" and value.strip(' "') not in _UTF_8:
-                raise Refused(HTTPStatus.BAD_REQUEST, "The charset must be UTF-8.")
+        if message.get_content_charset("utf-8") not in _UTF_8:
+            raise Refused(HTTPStatus.BAD_REQUEST, "The charset must be UTF-8.")
 
     def render(self, request: Any) -> int:
         request.setHeader("Cache-Control", "no-store")

@@ -202,12 +202,18 @@ def test_the_permissions_of_all_roles_are_limited(tmp_path: Path, monkeypatch: p
         converted(tmp_path, acl="topic a\nuser a\ntopic a\nuser b\ntopic a")
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "cp1252"])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "cp1252"])
 def test_files_from_windows_give_the_same_settings(tmp_path: Path, encoding: str) -> None:
     folder = shutil.copytree(SAMPLE, tmp_path / "sample")
     for path in filter(Path.is_file, folder.rglob("*")):
         path.write_text("# Küche\n" + path.read_text().replace("\n", " \n  "), encoding, newline="\r\n")
     assert Conversion(folder / "mosquitto.conf").settings == Conversion(SAMPLE / "mosquitto.conf").settings
+
+
+def test_a_file_in_utf_16_is_refused(tmp_path: Path) -> None:
+    (tmp_path / "mosquitto.conf").write_text("listener 1883\n", "utf-16")
+    with pytest.raises(ConfigError, match="UTF-8"):
+        Conversion(tmp_path / "mosquitto.conf")
 
 
 def test_the_command_writes_a_private_file_and_names_each_line_that_it_leaves_out(tmp_path: Path) -> None:

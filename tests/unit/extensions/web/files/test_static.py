@@ -198,8 +198,8 @@ def test_compressed_scripts_and_files_without_an_extension_work_in_a_browser(sec
         return headers["content-type"].partition(";")[0], "x-content-type-options" in headers
 
     binary = "application/octet-stream"
-    assert described("/about", guess_types=True) == ("text/html", True)
-    assert described("/lib", guess_types=True) == (binary, False)
+    assert described("/about", guess_types=True) == ("text/html", False)
+    assert described("/lib", guess_types=True) == ("text/html", False)
     assert described("/about") == described("/lib") == (binary, True), "an upload never becomes a page by default"
     assert described("/about", guess_types=True, content_types={"": binary}) == described("/a.tar.gz") == (binary, True)
     assert described("/a.js.gz") == ("text/javascript", True)

@@ -181,7 +181,8 @@ def test_an_answer_is_unpacked_and_decoded_by_its_type(session: Session) -> None
         (echoed(b"\xe4", "text/plain"), "no text in utf-8"),
         (echoed(gzip.compress(bytes(LONG)), "text/plain", "gzip"), "longer than"),
     ):
-        assert reason in session.answer(session.start(CALL, {}, "app.ask", [], arguments), WITHIN_S)[5][0]
+        with pytest.raises(AnsweredError, match=reason):
+            ask(session, **arguments)
 
 
 @pytest.mark.parametrize(("prefix", "baggage"), [("app", None), ("trusted", ["b=2"])])

@@ -135,7 +135,7 @@ def test_an_oversized_or_unreadable_secret_file_is_rejected(tmp_path: Path) -> N
     assert "has more than" in refusal("--authid", "a", "--ticket-file", str(tmp_path / "long"))
     assert "cannot read" in refusal("--authid", "a", "--ticket-file", str(tmp_path))
     (tmp_path / "binary").write_bytes(b"\xff\x00")
-    assert "not UTF-8 text" in refusal("--authid", "a", "--ticket-file", str(tmp_path / "binary"))
+    assert "not UTF-8" in refusal("--authid", "a", "--ticket-file", str(tmp_path / "binary"))
 
 
 def test_a_private_key_is_hexadecimal_or_pem(tmp_path: Path) -> None:

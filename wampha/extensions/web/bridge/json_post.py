@@ -74,7 +74,7 @@ class JsonPost(Resource):
         if message.get_content_type() != _JSON:
             found = f", not {header}" if header else ""
             raise Refused(HTTPStatus.BAD_REQUEST, f"The Content-Type must be {_JSON}{found}.")
-        if message.get_content_charset("utf-8") not in _UTF_8:
+        if str(message.get_param("charset", "utf-8")).lower() not in _UTF_8:
             raise Refused(HTTPStatus.BAD_REQUEST, "The charset must be UTF-8.")
 
     def render(self, request: Any) -> int:

@@ -6,14 +6,18 @@ from collections import Counter, deque
 from collections.abc import Collection, Iterable
 from itertools import repeat
 from operator import attrgetter, mod
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from wampha.state.session_table import SessionRow
+from typing import Final, Protocol
 
 _BUCKETS: Final = 256  # a dict for each authid would take several times the memory, because most have one session
 _USER: Final = attrgetter("realm", "authid")
 _ROLE: Final = attrgetter("realm", "authrole")
+
+
+class _Row(Protocol):
+    """A `SessionRow`."""
+
+    @property
+    def id(self) -> int: ...
 
 
 class SessionIndex:
@@ -32,17 +36,17 @@ class SessionIndex:
     def count(self, realm: str, authrole: str) -> int:
         return self._roles[realm, authrole]
 
-    def add(self, row: SessionRow) -> None:
+    def add(self, row: _Row) -> None:
         self._buckets.setdefault(hash(_USER(row)) % _BUCKETS, {})[row.id] = None
         self._roles[_ROLE(row)] += 1
 
-    def remove(self, row: SessionRow) -> None:
+    def remove(self, row: _Row) -> None:
         number = hash(_USER(row)) % _BUCKETS
         del self._buckets[number][row.id]
         self._drop_if_empty(number)
         self._subtract(_ROLE(row), 1)
 
-    def remove_all(self, rows: Collection[SessionRow]) -> None:
+    def remove_all(self, rows: Collection[_Row]) -> None:
         """Call `remove` for each row, but run no Python code for each."""
         numbers = list(map(mod, map(hash, map(_USER, rows)), repeat(_BUCKETS)))
         buckets = map(self._buckets.__getitem__, numbers)

@@ -34,6 +34,7 @@ from wampha.extensions.mqtt.wire.reading import read_packet, version_of
 from wampha.extensions.mqtt.wire.strings import ONE_BYTE, read_binary, read_length
 from wampha.limits import KIB
 from wampha.routing.sessions.end_reasons import Ending
+from wampha.routing.storage.gathering import BatchingDelay
 from wampha.system.sockets import client_address
 from wampha.system.twisted_internals import LeanTlsTransport, read_paused
 from wampha.transport.arrivals import SMALL_BYTES
@@ -59,6 +60,7 @@ _KEEP_ALIVE_FACTOR: Final = 1.5  # 3.1.2.10
 _CHEAP_S: Final = 25e-6  # for one packet; `PORTION` of these take 50 ms
 _RECEIVERS_PER_S: Final = 400_000  # so a connection pauses after 50 ms for the packets of one read
 _LOOK_AHEAD_S: Final = 0.5  # between two searches of a throttled client's input
+_RETAINED_QOS_0: Final = PUBLISH << 4 | 1  # a packet's first byte
 _NO_SHORTCUTS: Final[Shortcuts] = {}
 
 
@@ -73,6 +75,9 @@ class Receiver(Protocol):
 
     def receive(self, packet: Packet) -> None:
         """Handle a packet after CONNECT. Raises Violation, or RetryLater if the same packet must come again."""
+
+    def publish_retained(self, body: bytes) -> bool:
+        """Handle a retained message with QoS 0 as one of the `Shortcuts` does."""
 
     def close(self, refused: Refused) -> None: ...
 
@@ -89,6 +94,9 @@ class Acceptor(Protocol):
 
     @property
     def throttled_input(self) -> InputBudget: ...
+
+    @property
+    def gathering(self) -> BatchingDelay: ...
 
     def accept(self, connection: MqttConnection, connect: Connect) -> None:
         """Set `connection.session` and start its login, or raise Refused."""
@@ -183,7 +191,7 @@ class MqttConnection(ClientConnection):
             return received, missing
         return received + len(self._unread), max(missing, self._lacking - received)
 
-    def _read_packets(self, data: bytes) -> int:
+    def _read_packets(self, data: bytes) -> int:  # noqa: PLR0912 - every packet passes here, and calls are slow
         """Return the offset of the first unhandled packet, and set `_lacking` for it."""
         at = 0
         end = len(data)
@@ -210,6 +218,8 @@ class MqttConnection(ClientConnection):
             try:
                 if (shortcut := self.shortcuts.get(data[at])) and shortcut(self.session)(data[body:after]):
                     pass
+                elif data[at] == _RETAINED_QOS_0 and self._version:
+                    self._deliver_retained(data[body:after], is_last=after == end or data[after] != _RETAINED_QOS_0)
                 elif self._version:
                     self._deliver(read_packet(data[at], data[body:after], self._version))
                 else:
@@ -272,6 +282,16 @@ class MqttConnection(ClientConnection):
             self._wait_with(packet, later)
         if (took_s := now() - began) > _CHEAP_S:  # a few bytes can cause much work, such as a long topic's alias
             self.service.write_batcher.reached(int(took_s * _RECEIVERS_PER_S))
+
+    def _deliver_retained(self, body: bytes, *, is_last: bool) -> None:
+        """Handle a retained message with QoS 0. A run of these in one read shares a log entry (protocol rule 119)."""
+        gathering = self._acceptor.gathering
+        if not is_last:
+            gathering.begin_burst()
+        if not (self.shortcuts and self.session is not None and self.session.publish_retained(body)):
+            self._deliver(read_packet(_RETAINED_QOS_0, body, self._version))
+        if is_last:
+            gathering.end_burst()
 
     def _retry_pending(self) -> bool:
         packet = self._kept

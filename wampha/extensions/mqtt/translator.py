@@ -41,6 +41,7 @@ _OPTIONS: Final = {
     for retain in (False, True)
 }
 PLAIN_OPTIONS: Final[Options] = _OPTIONS[False, False]
+RETAINED_OPTIONS: Final[Options] = _OPTIONS[False, True]
 ACKNOWLEDGED_OPTIONS: Final[Options] = _OPTIONS[True, False]
 _need_no_properties: Final = frozenset(("_acknowledge", "_retain", "_publication", "topic")).issuperset
 

@@ -25,7 +25,9 @@ class BatchingDelay:
         self._waiting: Final = waiting
         self._clock: Final = ports.clock
         self._counters: Final = ports.counters
+        self._stores: Final = ports.stores
         self.is_on = False  # the next batch waits
+        self._is_burst = False  # it waits only for the rest of one client's read
         self.last_publisher = 0  # a session id
         self._publishers = 0  # in the current event-loop iteration
         self._iteration = 0.0  # when that began
@@ -42,6 +44,17 @@ class BatchingDelay:
             self._publishers += 1
             if self._publishers > _ALONE and may_wait(publish):
                 self.is_on = True
+
+    def begin_burst(self) -> None:
+        """Gather, because a client's read has several events to store, and the client awaits no answer to them."""
+        if not self.is_on and self._stores.is_standalone:
+            self.is_on = True
+            self._is_burst = True
+
+    def end_burst(self) -> None:
+        """Store a burst's events now. Without this call, the gathering ends like any other."""
+        if self._is_burst:
+            self.end()
 
     def wait(self, done: Callable[[], None]) -> None:
         """Call `done` when the gathering ends."""
@@ -73,6 +86,7 @@ class BatchingDelay:
         self._done = None
         self._publishers = 0
         self.is_on = False
+        self._is_burst = False
 
 
 def may_wait(publish: Publish) -> bool:

@@ -157,8 +157,8 @@ def test_the_page_names_its_dead_node_and_reports_the_ended_login(place: Place) 
 
 # ---- the history
 
-DOWN = "this voter is down or unreachable"
-NO_QUORUM = "2 of 3 voters are missing"
+DOWN = "(this voter is down|did not respond in time, because . has no link to it)"
+NO_QUORUM = [f"b: {DOWN}", f"c: {DOWN}", "2 of 3 voters are missing", "a: no link to b, c"]
 SAMPLE_S = 11  # the history has taken a sample after this time
 Outage = Callable[[Watched], AbstractContextManager[None]]
 
@@ -238,11 +238,11 @@ def own_node_killed(nodes: Watched) -> Iterator[None]:
     [
         pytest.param(killed, [f"b: {DOWN}"], id="kill"),
         pytest.param(own_node_killed, [f"a: {DOWN}"], id="kill-own"),
-        pytest.param(lambda nodes: killed(nodes, "bc"), [f"b: {DOWN}", f"c: {DOWN}", NO_QUORUM], id="kill-two"),
+        pytest.param(lambda nodes: killed(nodes, "bc"), NO_QUORUM, id="kill-two"),
         pytest.param(stopped, ["c: planned stop"], id="stop"),
-        pytest.param(stopped_and_killed, [f"b: {DOWN}", f"c: {DOWN}", NO_QUORUM], id="stop-and-kill"),
-        pytest.param(paused, [f"b: ({DOWN}|did not respond)"], id="pause"),
-        pytest.param(lambda nodes: paused(nodes, "bc"), [f"{NO_QUORUM}|no leader"], id="pause-two"),
+        pytest.param(stopped_and_killed, NO_QUORUM, id="stop-and-kill"),
+        pytest.param(paused, [f"b: {DOWN}"], id="pause"),
+        pytest.param(lambda nodes: paused(nodes, "bc"), NO_QUORUM, id="pause-two"),
         pytest.param(drained, ["b: drained by an operator"], id="drain"),
         pytest.param(killed_and_refused, [f"b: {DOWN}"], id="kill-and-refuse"),
         pytest.param(invalid_file, ["b: cannot use the changed configuration"], id="invalid-file"),

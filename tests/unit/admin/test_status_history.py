@@ -112,10 +112,12 @@ def test_an_outage_keeps_its_gravest_state_while_the_nodes_return() -> None:
     node = nodes["a"]
     node.fields = {"voters": ["a", "b", "c"], "cluster": "test", "leader": None}
     for linked in ("", "b", "bc"):
-        node.changes = {"links": {name: {"up": True} for name in linked}}
+        node.changes = {"ready": False, "links": {name: {"up": True} for name in linked}}
+        node.reasons = ["catching up" if linked else "no link to b, c"]
         run(cluster, 11)
     assert sorted(each["message"].partition(";")[0] for each in node.get("/problems")["problems"]) == [
         "2 of 3 voters are missing: the cluster has no quorum until a majority is back",
+        "a: no link to b, c",
         "b: this voter is down or unreachable",
         "c: this voter is down or unreachable",
     ]

@@ -96,12 +96,12 @@ def is_node_file(path: Path) -> bool:
         return is_node(_data(path))
     with suppress(ConfigError):
         return is_node(read(path, None).data)  # tolerates unreadable values
-    return path.suffix == ".json" and "listeners" not in text  # the syntax error is then reported as a JSON error
+    return path.suffix.lower() == ".json" and "listeners" not in text  # `read_node` then reports the JSON error
 
 
 def _data(path: Path) -> Any:
     """Parse the file as JSON or YAML. Its extension decides, as in Crossbar."""
-    return _json(path) if path.suffix == ".json" else _yaml(path)
+    return _json(path) if path.suffix.lower() == ".json" else _yaml(path)
 
 
 def _json(path: Path) -> Any:

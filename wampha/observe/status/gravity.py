@@ -24,6 +24,8 @@ def gravity(problem: Mapping[str, Any], status: ClusterReport) -> int:
         return _absence(problem["node"], status).value
     if kind == "no_quorum" and lacks_majority(status):
         return len(unreachable_nodes(status).intersection(status["voters"]))
+    if kind == "not_ready":  # its reason is the outage's cause while others are down, and later only a step of recovery
+        return len(unreachable_nodes(status))
     if kind == "replication_lag":
         return next(node["lag"] for node in status["nodes"] if node["name"] == problem["node"])
     return 0

@@ -195,7 +195,7 @@ def test_behind_nginx_address_scheme_and_host_are_correct_and_cannot_be_forged(p
         for port, address, tls in ((place.nginx, "127.0.0.21", True), (place.forwarded["c"], "127.0.0.22", False)):
             connected = line(port, address, tls=tls)
             with Page(port, "websocket", "json", connected) as browser:
-                assert ("; Secure" in browser.head) == tls
+                assert "; Secure" in browser.head  # the page's origin has HTTPS
                 welcome = log_in(browser, "eva", "x", answer)
                 assert welcome[0] == WELCOME
                 peer = f"tcp4:{address}:{0 if tls else connected.getsockname()[1]}"

@@ -130,7 +130,7 @@ def test_a_client_that_does_not_read_is_shown(watched: Watched, page: Page) -> N
         assert "c: 1 slow client" in page.value("document.querySelector('#notes').innerText")
         assert page.value(CONTRAST) == []
         assert page.value("document.documentElement.scrollWidth") == 360
-        for _ in range(16):  # exceeds the queue limit
+        for _ in range(100):  # exceeds the queue limit and its reserve
             publisher.publish("test.page.slow", ["x" * 2**20])
         page.wait_for("document.querySelector('#losses').innerText.includes('clients disconnected: queue full')")
     page.wait_for("document.querySelector('#slow table') === null")

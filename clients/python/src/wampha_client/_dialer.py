@@ -12,6 +12,7 @@ from wampha_client._race import Race
 from wampha_client._rotation import Rotation, shuffled
 from wampha_client._route import Route, Tunnel
 from wampha_client._scope import Scope
+from wampha_client._socket import Socket
 from wampha_client._values import without_secrets
 
 _HEAD_START_S: Final = 0.5  # of a connection before the next one in its race
@@ -28,6 +29,7 @@ class Dialer:
         self._rotations: dict[str, Rotation] = {}  # by URL
         self._trying: Final[set[str]] = set()  # the URLs of an unfinished login attempt
         self.urls = list(dict.fromkeys(urls) if shuffle else urls)
+        self.create_socket = Socket  # a subclass may use another serializer
         self._host: Final = host
         self._route: Final = route
         self._tls: Final = tls
@@ -113,6 +115,6 @@ class Dialer:
 
     def _connect(self, url: str, tunnel: Tunnel | None) -> Connection:
         rotation = Rotation(shuffle=False) if tunnel else self._rotations[url]  # a proxy's addresses are not the URL's
-        connection = Connection(self._host.loop, url, self._host.heartbeat_s, rotation)
+        connection = Connection(self._host.loop, url, self._host.heartbeat_s, rotation, self.create_socket)
         connection.open(self._tls, tunnel)
         return connection

@@ -79,7 +79,8 @@ def agrees(message: Any, expected: dict[str, Any]) -> None:
         elif name in ("args", "kwargs"):
             assert getattr(message.payload, name)() == (value or type(getattr(message.payload, name)())())
         elif name == "options":
-            assert message.options == {key: item for key, item in value.items() if key != "forward_for"}
+            dropped = () if value.get("forward_for") and isinstance(message, model.Publish) else ("forward_for",)
+            assert message.options == {key: item for key, item in value.items() if key not in dropped}
         elif name == "roles":
             assert set(message.roles) == set(value)
         elif name == "details":

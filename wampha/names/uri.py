@@ -24,6 +24,7 @@ _RESERVED: Final = {"wamp": "the protocol", "wampha": "the router"}  # first com
 
 HISTORY_RESUME: Final = "wampha.history.resume"
 HISTORY_POSITION: Final = "wampha.history.position"
+SESSION_CLAIM: Final = "wampha.session.claim"
 SESSION_RENEW: Final = "wampha.session.renew"
 SESSION_DRAIN: Final = "wampha.session.drain"
 SESSION_MOVE: Final = "wampha.session.move"

@@ -217,9 +217,15 @@ def test_identity_options_from_clients_are_dropped(wire: Wire, family: Family, c
         "publisher": 1,
         "publisher_authid": "root",
         "publisher_authrole": "admin",
-        "forward_for": [{"session": 1, "authid": "root", "authrole": "admin"}],
     }
     assert wire.parse(family, [code, 7, {**forged, "_kept": 1}, "a"]).options == {"_kept": 1}
+
+
+@pytest.mark.parametrize("family", FAMILIES)
+@pytest.mark.parametrize(("code", "is_kept"), [(16, True), (48, True), (32, False), (64, False)])
+def test_only_publish_and_call_keep_their_earlier_senders(wire: Wire, family: Family, code: int, is_kept: bool) -> None:
+    options = {"forward_for": [{"session": 1, "authid": "root", "authrole": "admin"}]}
+    assert wire.parse(family, [code, 7, options, "a"]).options == (options if is_kept else {})
 
 
 @pytest.mark.parametrize("family", FAMILIES)

@@ -28,6 +28,7 @@ from wampha.extensions.mqtt.wire.strings import check_filter, check_topic
 from wampha.limits import Limits
 from wampha.names.authids import CLIENT_ID, PLACEHOLDER, has_placeholder, uri_component
 from wampha.names.patterns import PatternIndex
+from wampha.names.uplinks import UPLINKS
 from wampha.names.uri import EXACT, MATCHES, OPEN_PROCEDURES, PRESENCE_LIST, UriRules, is_reserved
 from wampha.routing.rules.auth_procedures import AuthProcedure
 from wampha.routing.rules.feeds import SUBSCRIBE, is_feed, permission_for
@@ -240,7 +241,8 @@ def _decide(
 
     `names` has the user's name and the client id as components of a URI. Each may be empty.
     """
-    if action in ("register", "publish") and is_reserved(pattern):
+    is_own = entry.role.relay and action == "publish" and pattern.startswith(f"{UPLINKS}{names[0]}.")
+    if action in ("register", "publish") and is_reserved(pattern) and not is_own:
         return False, ["URIs that start with wamp. or wampha. are reserved for the router"]
     if action == "call" and match == EXACT and pattern in OPEN_PROCEDURES:
         if pattern == PRESENCE_LIST:
@@ -298,6 +300,9 @@ def _describe_permissions(
     configured = [permission_of(each) for each in entry.role.permissions]
     for permission in deciding:
         effect = "allows" if action in permission.allow else "refuses"
+        if permission not in configured:
+            yield "the role's `relay` allows it"
+            continue
         if document is None:
             yield f'"{with_stars(permission.match, permission.uri)}" {effect} it'
             continue

@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from wampha.errors import WampError
 from wampha.messages.model import Call, InvalidPayload, Publish
-from wampha.names.uri import UriRules, check_not_reserved
+from wampha.names.uri import UriRules
+from wampha.routing.sessions.relays import check_own_or_unreserved
 from wampha.routing.sessions.session import Session
 
 
@@ -23,7 +24,7 @@ def early_refusal(session: Session, header: Any, uris: UriRules) -> InvalidPaylo
     try:
         if type(header) is Publish:
             uris.check(header.topic)
-            check_not_reserved(header.topic)
+            check_own_or_unreserved(session, header.topic)
             permissions.require("publish", header.topic)
         elif type(header) is Call and header.request not in session.calls:
             uris.check(header.procedure)

@@ -11,7 +11,6 @@ from typing import Any, Final
 
 from wampha.errors import NoSuchRegistration
 from wampha.names.timestamps import iso
-from wampha.names.uri import EXACT, is_reserved
 from wampha.routing.meta.listing import answer_removal, ids_by_match, match_of
 from wampha.routing.meta.publishing import publish_here
 from wampha.routing.ports import Ports
@@ -74,10 +73,7 @@ class RegistrationApi:
     def match(self, call: MetaCall) -> None:
         """Answer with the id of the registration that a call of this procedure would use, or null."""
         procedure = call.text(0, "procedure")
-        rows = self._ledger.tables.registrations.get(call.caller.realm)
-        row = None
-        if rows is not None:  # patterns never match the router's own procedures
-            row = rows.get(EXACT, procedure) if is_reserved(procedure) else rows.first(procedure)
+        row = self._realms[call.caller.realm].dealer.registration(procedure)
         call.answer(None if row is None else row.id)
 
     def get(self, call: MetaCall) -> None:

@@ -46,7 +46,7 @@ class BlockingCalleeCheck(Part):
     def __init__(
         self, ports: Ports, queries: ClusterQueries, order: OrderParts, *, sessions: Mapping[int, Session]
     ) -> None:
-        # id of a draining session -> removes its registrations with these ids, for a successor
+        # id of a draining session or relay -> removes its registrations with these ids, for a successor
         self.yielding: Final[dict[int, Callable[[Iterable[int]], None]]] = {}
         self._pipelines: Final = order.pipelines
         self._clock: Final = ports.clock

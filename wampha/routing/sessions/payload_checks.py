@@ -16,6 +16,7 @@ from wampha.auth.principals import STATIC
 from wampha.auth.steps import CallProcedure, ProcedureResult
 from wampha.errors import LASTING, AwaitingAuthorization, InvalidArgument, Unavailable, WampError
 from wampha.messages.model import Options
+from wampha.messages.options import without_senders
 from wampha.messages.payload import Payload
 from wampha.routing.ports import Ports
 from wampha.routing.rules.permissions import Verdict
@@ -71,7 +72,7 @@ class PayloadChecks:
                     f"The router checks payloads for {uri!r}, so they cannot be passthru, encrypted or sent in parts."
                 )
             check = _Check(message, verdict.checks, payload)
-            self._ask(check, 0, session, request)
+            self._ask(check, 0, session, (uri, action, without_senders(options)))
         if not check.made:
             self._late[id(message)] = check
             self._sweep_later()

@@ -15,9 +15,10 @@ from wampha.messages.payload import Payload
 from wampha.messages.values import Family, Untranscodable
 from wampha.routing.ports import Ports
 from wampha.routing.runtime.work import Steps, Work, in_steps
+from wampha.routing.sessions.relay_details import details_for
 from wampha.routing.sessions.session import Session
 from wampha.routing.storage.retained_batch import StoredBatch
-from wampha.routing.storage.retention import details_of, payload_of
+from wampha.routing.storage.retention import details_of, lists_of, payload_of
 from wampha.state.stored_event import Order, StoredEvent
 
 STEP_BYTES: Final = 16_384  # about 10 ms for the slowest payloads
@@ -60,9 +61,11 @@ class Target(NamedTuple):
     subscription: int
     is_pattern: bool
     takes_binary: bool
+    relays: bool = False
 
     def event(self, stored: StoredEvent, payload: Payload) -> Event:
-        details = {**details_of(stored.event), "retained": True}
+        details = details_for(self, details_of(stored.event), lists_of(stored.event))
+        details["retained"] = True
         if self.is_pattern:
             details["topic"] = stored.event.topic
         readable = payload.readable(takes_binary=self.takes_binary)

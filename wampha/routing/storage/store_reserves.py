@@ -11,6 +11,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from wampha.base.reserves import is_small, with_reserve
+from wampha.names.uplinks import UPLINKS
 from wampha.routing.ports import Ports
 from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.storage.store_conditions import NEARLY_FULL
@@ -48,6 +49,8 @@ class StoreReserves(Part):
 
     def may_retain(self, realm: str, event: KeptEvent) -> bool:
         """Return True if an event may use the reserve of its realm's retained events."""
+        if event.topic.startswith(UPLINKS):  # a site with many last values must still be able to write its marks
+            return True
         bytes_max = self._limits.retained_bytes_max
         topic_bytes = bytes_max // self._limits.retained_topics_max  # so that many tiny events make a large user too
         return self._take_share(StoreId(realm, RETAINED), event, bytes_max, least_bytes=topic_bytes)

@@ -16,7 +16,8 @@ from wampha.errors import InvalidArgument, NotAuthorized, Unavailable
 from wampha.limits import Limits
 from wampha.messages.model import Goodbye, Result
 from wampha.messages.payload import Payload
-from wampha.routing.meta.session_keys import CLAIM, KEY_BYTES_MAX
+from wampha.names.uri import SESSION_CLAIM
+from wampha.routing.meta.session_keys import KEY_BYTES_MAX
 from wampha.routing.rules.permissions import Permissions
 from wampha.routing.sessions import kill
 from wampha.routing.sessions.end_reasons import LOST, REPLACED
@@ -41,7 +42,7 @@ def was_replaced(peer: Peer) -> bool:
 def test_taking_a_key_ends_the_holder_and_publishes_its_testament_once(devices: Devices, node: str) -> None:
     watchers = [devices.watch(each) for each in "abc"]
     first, second = devices.device("a", "k"), devices[node].join()
-    second.ask(CLAIM, "k")
+    second.ask(SESSION_CLAIM, "k")
     says(second, "online", retain=True)
     devices.run()
     assert isinstance(second.one(), Result) and was_replaced(first)
@@ -80,7 +81,7 @@ def test_a_key_is_granted_only_when_its_holder_has_ended_with_many_others(
 
 def test_a_session_has_one_key_which_ends_with_it(devices: Devices) -> None:
     peer = devices["a"].join()
-    assert [devices.ask(peer, CLAIM, key) for key in ("k", "k", "other")] == [[], [], []]
+    assert [devices.ask(peer, SESSION_CLAIM, key) for key in ("k", "k", "other")] == [[], [], []]
     assert (devices.holder("k"), devices.holder("other")) == (None, peer.session)
     assert devices.take(devices["b"].join(realm="realm2"), "other") == []
     devices.run()
@@ -174,16 +175,16 @@ def test_clients_can_neither_see_nor_change_the_kind_of_a_name(devices: Devices)
 
 def test_the_procedure_needs_an_explicit_permission() -> None:
     devices = Devices(permissions=(ALL,))
-    assert devices.ask(devices["a"].join(), CLAIM, "k") == NotAuthorized.uri
+    assert devices.ask(devices["a"].join(), SESSION_CLAIM, "k") == NotAuthorized.uri
 
 
 @pytest.mark.limit("KEY_BYTES_MAX")
 def test_a_key_is_a_string_of_limited_size(devices: Devices) -> None:
     peer = devices["a"].join()
     for key in ("", "ä" * (KEY_BYTES_MAX // 2) + "x", 7, None):
-        assert devices.ask(peer, CLAIM, key) == InvalidArgument.uri
+        assert devices.ask(peer, SESSION_CLAIM, key) == InvalidArgument.uri
     assert [type(each) for each in devices.take(peer, "\ud800")] == [InvalidArgument]
-    assert devices.ask(peer, CLAIM, "x" * KEY_BYTES_MAX) == []
+    assert devices.ask(peer, SESSION_CLAIM, "x" * KEY_BYTES_MAX) == []
 
 
 def test_taking_a_key_can_expect_a_holder_and_discard_its_testaments(devices: Devices) -> None:
@@ -213,7 +214,7 @@ def test_testaments_that_the_holder_has_just_discarded_stay_unpublished(devices:
 def test_the_holder_may_be_on_a_dead_node_that_is_not_declared_so(devices: Devices) -> None:
     watcher, _, second = devices.watch("c"), devices.device("a", "k"), devices["b"].join()
     frozen = devices.nodes.pop("a")
-    second.ask(CLAIM, "k")
+    second.ask(SESSION_CLAIM, "k")
     says(second, "online", retain=True)
     devices.run(5.0)
     assert isinstance(second.one(), Result)
@@ -288,12 +289,12 @@ def test_a_node_confirms_once_when_the_wait_for_an_ended_sessions_events_ends(de
 def test_a_key_follows_a_session_that_migrates() -> None:
     devices = Devices(resumption=RULES)
     peer = devices["a"].join(resumable=True)
-    assert devices.ask(peer, CLAIM, "k") == []
+    assert devices.ask(peer, SESSION_CLAIM, "k") == []
     moved = devices["b"].join(resume_session=peer.session, resume_token=token_of(peer), after=peer._request)
     devices.run(0.5)
     holder = devices["c"].router.session_keys.holder("realm1", "k")
     assert holder is not None and (holder.id, holder.owner.name) == (peer.session, "b")
-    assert devices.ask(devices["c"].join(), CLAIM, "k") == []
+    assert devices.ask(devices["c"].join(), SESSION_CLAIM, "k") == []
     assert was_replaced(moved)
 
 

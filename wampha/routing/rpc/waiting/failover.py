@@ -242,12 +242,20 @@ class Failovers(Part):
         """
         has_lapsed = not self._ledger.serving() or self._clock.now() < self._serving_since + _LAPSE_S
         if has_lapsed and self._served_as == self._ledger.incarnation:
-            self.restarting.add(session)
-            self._clock.call_later(_DRAINED_S, self.restarting.discard, session)
-            self._leaving[session] = remove
-            self._remove_announced()
+            self._remove_once_announced(session, remove)
         else:
             remove()
+
+    def announce_relay(self, session: int, remove: Callable[[], None]) -> None:
+        """Announce a relay that has left like a drained callee, and then call `remove`. Calls then wait (rule 634)."""
+        self.announce_drain(session, _RELINK_S, is_voluntary=True)
+        self._remove_once_announced(session, remove)
+
+    def _remove_once_announced(self, session: int, remove: Callable[[], None]) -> None:
+        self.restarting.add(session)
+        self._clock.call_later(_DRAINED_S, self.restarting.discard, session)
+        self._leaving[session] = remove
+        self._remove_announced()
 
     def _remove_announced(self) -> None:
         """Announce the components that have left, and remove the callees of those that all nodes know of."""

@@ -182,6 +182,7 @@ class NodeStatus(TypedDict, total=False):
     certificates: First[dict[str, float | None]]
     certificates_late: First[list[str]]
     components: First[dict[str, dict[str, Any]]]
+    uplinks: First[list[dict[str, Any]]]  # those that this node runs
     programs: First[dict[str, dict[str, Any]]]
     extensions: Special[dict[str, str]]
     gauges: SumByKey  # of the extensions

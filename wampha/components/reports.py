@@ -5,7 +5,7 @@ The output also works after the process has left its realm, and while it is conn
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -33,16 +33,15 @@ class Dropped(msgspec.Struct, frozen=True, tag=True):
 Report = Progress | Dropped
 
 
-def line_of(report: Report) -> bytes:
+def line_of(report: msgspec.Struct) -> bytes:
     return MARK + msgspec.json.encode(report) + b"\n"
 
 
-def report_in(line: bytes) -> Report | None:
-    """Return the report in a line of output, or None for an ordinary line."""
+def report_in(line: bytes, kinds: Any = Report) -> Any:
+    """Return the report of the type `kinds` in a line of output, or None for an ordinary line."""
     if not line.startswith(MARK):
         return None
     try:
-        report: Report = msgspec.json.decode(line.removeprefix(MARK), type=Report)
+        return msgspec.json.decode(line.removeprefix(MARK), type=kinds)
     except msgspec.DecodeError:  # the process was killed within the line
         return None
-    return report

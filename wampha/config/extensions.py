@@ -28,6 +28,7 @@ EXTENSIONS: Final[Mapping[str, Entry]] = {
     "components": Entry(
         "wampha.extensions.components.extension:ComponentsExtension", lambda settings: settings.components
     ),
+    "uplinks": Entry("wampha.extensions.uplinks.extension:UplinksExtension", lambda settings: settings.uplinks),
     "web": Entry(
         "wampha.extensions.web.extension:WebExtension", lambda settings: any(each.paths for each in settings.listeners)
     ),

@@ -4,8 +4,8 @@
     run: one    while this node holds the cluster-wide lock on the component's name (`routing/proposals/singletons.py`)
 
 The node closes a component's socket as soon as the component may no longer run here, without waiting for its exit. So
-two instances of a `run: one` component never act at once, although their processes may overlap briefly. The HTTP
-forwarder is the only exception (`forwarder.py`).
+two instances of a `run: one` component never act at once, although their processes may overlap briefly. HTTP
+forwarders and uplinks are the only exceptions (`overlapping.py`).
 """
 
 from __future__ import annotations
@@ -299,7 +299,7 @@ class Component(ChildOwner):
             self._group.children,
             settings.name,
             settings.command or RUN_CLASS,
-            setting=f"components[{settings.name}]",
+            setting=self._place(),
             directory=settings.directory,
             owner=self,
             stop_s=self._stop_s(),
@@ -307,6 +307,10 @@ class Component(ChildOwner):
             exclusive=self.is_exclusive and self._group.clustered,
             output=self._make_output(),
         )
+
+    def _place(self) -> str:
+        """Return the setting that an operator should check if the process keeps failing."""
+        return f"components[{self.settings.name}]"
 
     def _stop_s(self) -> float:
         """Return the time between SIGTERM and SIGKILL at a reload."""

@@ -10,15 +10,15 @@ forwarders outlast its clients (`forwarder.py`).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from importlib import import_module
+from collections.abc import Callable, Mapping, Sequence
+from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from twisted.internet import defer, task
 
 from wampha.config.checks.limits import DRAIN_END_S
 from wampha.config.cluster import ClusterSettings
-from wampha.config.components import startup_problems
+from wampha.config.components import ComponentSettings, startup_problems
 from wampha.config.schema import Settings
 from wampha.config.yaml_document import Document
 from wampha.extensions.interface import Extension
@@ -56,7 +56,10 @@ class ComponentsExtension(Extension):
         "forwarder_events_dropped": "events that an HTTP forwarder has dropped before their web server accepted them"
     }
 
+    _GROUP: ClassVar[str] = "wampha.extensions.components.components:Components"  # `wampha check` does not import it
+
     _settings: Settings
+    _wanted: Sequence[ComponentSettings] = ()
     _drain_ends_at = 0.0
     _components: Components | None = None
 
@@ -68,14 +71,19 @@ class ComponentsExtension(Extension):
 
     def prepare(self, settings: Settings) -> Callable[[], None]:
         """Return a function that starts, stops or restarts components to match `settings`."""
-        import_module("wampha.extensions.components.components")  # in `_create`, the import would block the event loop
+        resolve_name(self._GROUP)  # in `_create`, the import would block the event loop
+        wanted = self._components_in(settings)
 
         def apply() -> None:
             self._settings = settings
+            self._wanted = wanted
             if self._components is not None:
-                self._components.reconfigure(settings.components)
+                self._components.reconfigure(wanted)
 
         return apply
+
+    def _components_in(self, settings: Settings) -> Sequence[ComponentSettings]:
+        return settings.components
 
     def on_serving(self) -> None:
         """Start the components. One with `run: one` starts once it has its cluster-wide lock."""
@@ -84,15 +92,14 @@ class ComponentsExtension(Extension):
             self.host.router.session_manager.close_watchers.append(self._components.on_session_closed)
             self.host.counters.problems.watch(self._components.problems)
         self._components.on_serving()
-        self._components.reconfigure(self._settings.components)
+        self._components.reconfigure(self._wanted)
 
     def _create(self) -> Components:
-        from wampha.extensions.components.components import Components  # noqa: PLC0415 - `wampha check` does not need it
-
+        group: type[Components] = resolve_name(self._GROUP)
         host = self.host
         node = self._settings.node
         cluster = self._settings.cluster
-        return Components(
+        return group(
             node=node.name,
             listeners=host.listeners,
             singletons=host.router.singletons,
@@ -129,6 +136,10 @@ class ComponentsExtension(Extension):
             return defer.succeed(None)
         self._drain_ends_at = self.host.reactor.seconds() + max(drain.deadline_s - DRAIN_END_S, drain.deadline_s / 2)
         components.retire_forwarders()
+        return self._drain_others(components)
+
+    def _drain_others(self, components: Components) -> defer.Deferred[Any]:
+        drain = self._settings.node.drain
         finished: defer.Deferred[None] = defer.Deferred()
         limit_s = _CALLS_SHARE * drain.deadline_s
         finished.addTimeout(limit_s, self.host.reactor, onTimeoutCancel=lambda *_: None)

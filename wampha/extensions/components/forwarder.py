@@ -1,61 +1,27 @@
-"""Run the HTTP forwarder (`components/to_http.py`), and show its failures and losses in the status.
-
-Unlike other components, a forwarder overlaps with its successor. It gives up its lock first, stays subscribed until the
-successor is, and then empties its queue (protocol rule 573).
-"""
+"""Run the HTTP forwarder (`components/to_http.py`), and show its failures and losses in the status."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator
-from typing import Final, Protocol
+from collections.abc import Iterator
+from typing import Final
 
-from wampha.base.clock import Clock
 from wampha.base.problems import Problem
-from wampha.components import QUEUE_BYTES
-from wampha.components.reports import REPORTS, Dropped, Progress, Report, report_in
+from wampha.components.reports import Dropped, Progress, Report
 from wampha.config.components import ComponentSettings
-from wampha.extensions.components.component import Component, Group
-from wampha.extensions.components.handover import ForwarderLoss, Handovers
-from wampha.supervisor.child_process import Variables
-from wampha.supervisor.output import Output, OutputLog
+from wampha.extensions.components.handover import ForwarderLoss
+from wampha.extensions.components.overlapping import OverlappingComponent, OverlappingGroup, ReportReader
+from wampha.supervisor.output import Output
 
 EMPTYING_S: Final = 300.0  # for the queue of a forwarder that a reload has replaced; a healthy server needs less
 
 
-class ForwarderGroup(Group, Protocol):
-    handovers: Handovers
+class ForwarderComponent(OverlappingComponent):
+    """A forwarder with one set of settings."""
 
-    def replace(self, forwarder: ForwarderComponent) -> None: ...
-
-
-class _ReportReader(OutputLog):
-    """Logs a forwarder's output, except for its reports."""
-
-    def __init__(self, name: str, clock: Clock, on_report: Callable[[Report], None]) -> None:
-        super().__init__(name, clock)
-        self._on_report: Final = on_report
-
-    def _log_line(self, line: bytes) -> None:
-        report = report_in(line)
-        if report is None:
-            super()._log_line(line)
-        else:
-            self._on_report(report)
-
-
-class ForwarderComponent(Component):
-    """A forwarder with one set of settings. For new settings, the node creates another one and retires this one."""
-
-    _QUEUE_BYTES = QUEUE_BYTES  # a burst that fits into the process's queue may arrive faster than the process reads
-
-    def __init__(self, settings: ComponentSettings, group: ForwarderGroup) -> None:
-        self._handovers: Final = group.handovers
-        self._replace: Final = group.replace
+    def __init__(self, settings: ComponentSettings, group: OverlappingGroup) -> None:
         self._dropped: Final = Counter[str]()  # URL and reason -> events
         self._progress = Progress()  # of the running process
-        self._has_stepped_down = False
-        self._is_released = False  # it may unsubscribe without a loss
         super().__init__(settings, group)
 
     @property
@@ -64,7 +30,6 @@ class ForwarderComponent(Component):
 
     @property
     def is_ordinary_client(self) -> bool:
-        """Return True while it gets events through a connection that the drain of this node's clients may close."""
         return self._progress.is_subscribed and self.settings.router is not None
 
     @property
@@ -72,31 +37,8 @@ class ForwarderComponent(Component):
         """Return False with the node's own socket: the process then gets no events while the node does not serve."""
         return super().is_exclusive and self.settings.router is not None
 
-    def step_down(self) -> None:
-        """Let a successor start, here or on another node. The process keeps running, but is not started again."""
-        self._has_stepped_down = True
-        self._stop_watching()
-        self._give_up()
-
-    async def retire(self, successors: Collection[str]) -> None:
-        """Stop the process once the forwarders named `successors` have subscribed, and wait for its exit."""
-        if self.is_subscribed:
-            await self._handovers.wait(self.settings, successors, needed=lambda: self.is_subscribed)
-        self._is_released = True
-        await self.end()
-
-    def _restart(self) -> None:
-        self._log.info("{component} restarts because its files changed", component=self.settings.name)
-        self._replace(self)
-
     def _stop_s(self) -> float:
         return EMPTYING_S
-
-    def may_start(self) -> bool:
-        return super().may_start() and not self._has_stepped_down
-
-    def environment(self) -> Variables:
-        return {**super().environment(), REPORTS: "1"}
 
     # ---- failures and losses
 
@@ -112,7 +54,7 @@ class ForwarderComponent(Component):
             yield Problem("forwarder_failing", message, name)
 
     def _make_output(self) -> Output:
-        return _ReportReader(self.settings.name, self._group.children.clock, self._on_report)
+        return ReportReader(self.settings.name, self._group.children.clock, Report, self._on_report)
 
     def _on_report(self, report: Report) -> None:
         if isinstance(report, Dropped):

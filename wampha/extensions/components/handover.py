@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable, Collection, Iterable
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 import attrs
 from twisted.internet import defer, task
@@ -46,7 +46,13 @@ class _Successor(enum.Enum):
 
 @attrs.define(eq=False, repr=False, kw_only=True, slots=False)
 class Handovers:
-    """The questions between nodes about forwarders."""
+    """The questions between nodes about forwarders. A subclass serves another kind of overlapping component."""
+
+    _QUESTION: ClassVar[type[Question]] = Forwarders
+    _LOSS: ClassVar[type[ForwarderLoss]] = ForwarderLoss
+    _COUNTER: ClassVar[str] = "forwarder_events_dropped"
+    _PROBLEM: ClassVar[str] = "forwarder_lost_events"
+    _MISSED: ClassVar[str] = "component {name} may have missed events"
 
     _log = Logger(namespace="wampha.components")
 
@@ -60,8 +66,8 @@ class Handovers:
     def __attrs_post_init__(self) -> None:
         self._is_stopping = False
         self._has_publishers: Callable[[], bool] = lambda: False  # True while the stopping node still has clients
-        self._queries.answer(Forwarders, lambda _: self._subscribed(), answers=dict[str, bool])
-        self._queries.answer(ForwarderLoss, self._on_loss_elsewhere, answers=bool)
+        self._queries.answer(self._QUESTION, lambda _: self._subscribed(), answers=dict[str, bool])
+        self._queries.answer(self._LOSS, self._on_loss_elsewhere, answers=bool)
 
     def on_stopping(self) -> None:
         self._is_stopping = True
@@ -82,17 +88,11 @@ class Handovers:
             await self._pause()
             successor = await self._find(successors, anywhere=anywhere)
         if successor is _Successor.STARTING and needed():
-            message = (
-                f"component {forwarder.name} may have missed events: its successor did not subscribe within "
-                f"{HANDOVER_S:g} s. The log of the successor's node has the cause"
-            )
-            self.report(ForwarderLoss(forwarder.name, f"{forwarder.name} successor", message, 0))
+            cause = f"its successor did not subscribe within {HANDOVER_S:g} s"
+            self._report_missed(forwarder.name, f"{cause}. The log of the successor's node has the cause")
         elif successor is not _Successor.SUBSCRIBED and anywhere and needed() and self._is_abandoned(forwarder.name):
-            message = (
-                f"component {forwarder.name} may have missed events: {self._ledger.incarnation.name} has stopped, and "
-                "no other node has taken it over. List it on several nodes, and stop them one at a time"
-            )
-            self.report(ForwarderLoss(forwarder.name, f"{forwarder.name} successor", message, 0))
+            cause = f"{self._ledger.incarnation.name} has stopped, and no other node has taken it over"
+            self._report_missed(forwarder.name, f"{cause}. List it on several nodes, and stop them one at a time")
         elif successor is _Successor.UNKNOWN and needed():
             self._log.warn("{component} stops, although no successor has confirmed its start", component=forwarder.name)
         outlasts_clients = successor is not _Successor.SUBSCRIBED and forwarder.router is None
@@ -109,7 +109,7 @@ class Handovers:
         answers = [self._subscribed()]
         is_unsure = False
         if anywhere:
-            result = await self._ask(Forwarders(), self._other_nodes())
+            result = await self._ask(self._QUESTION(), self._other_nodes())
             answers.extend(result.answers.values())
             is_unsure = result.partial
         configured = {name for answer in answers for name in names if name in answer}
@@ -146,16 +146,19 @@ class Handovers:
     def report(self, loss: ForwarderLoss) -> None:
         """Log and count a loss, and show it in the status."""
         self._log.warn("{message}", message=loss.message)
-        self._counters.add("forwarder_events_dropped", loss.count)
+        self._counters.add(self._COUNTER, loss.count)
         self._show(loss)
         if self._is_stopping:
             self._queries.ask(loss, lambda _: None, nodes=self._other_nodes(), is_limited=False)
 
+    def _report_missed(self, name: str, cause: str) -> None:
+        self.report(self._LOSS(name, f"{name} successor", f"{self._MISSED.format(name=name)}: {cause}", 0))
+
     def _on_loss_elsewhere(self, loss: ForwarderLoss) -> bool:
         self._show(loss)
         if self._subscribed().get(loss.name):  # only the successor's node continues the count
-            self._counters.add("forwarder_events_dropped", loss.count)
+            self._counters.add(self._COUNTER, loss.count)
         return True
 
     def _show(self, loss: ForwarderLoss) -> None:
-        self._counters.problems.report("forwarder_lost_events", loss.message, loss.subject, for_s=LOSS_SHOWN_S)
+        self._counters.problems.report(self._PROBLEM, loss.message, loss.subject, for_s=LOSS_SHOWN_S)

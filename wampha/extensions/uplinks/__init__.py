@@ -1,0 +1,1 @@
+"""Uplinks: links that this site opens to another site. `child/` is the process of one uplink."""

@@ -1,0 +1,76 @@
+"""The base of all that passes messages from one site to the other."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Coroutine
+from contextlib import suppress
+from typing import Any, Final
+
+from wampha.extensions.uplinks.child.end import UNAVAILABLE, End, pauses
+from wampha.extensions.uplinks.child.route import Route
+from wampha.extensions.uplinks.child.status import Status
+from wampha_client import WampError
+from wampha_client.relay import Lost, RelaySession
+
+_STABLE_S: Final = 30.0  # a pump that has run this long resets the backoff
+_RETRY_S: Final = 0.5
+_RETRY_LONGEST_S: Final = 8.0
+
+
+async def race(*work: Coroutine[Any, Any, object]) -> None:
+    """Run coroutines until the first one ends. Then cancel the others, and raise its error, if any."""
+    tasks = [asyncio.create_task(each) for each in work]
+    try:
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        for task in tasks:
+            task.cancel()
+        outcomes = await asyncio.gather(*tasks, return_exceptions=True)
+    for outcome in outcomes:
+        if isinstance(outcome, Exception):
+            raise outcome
+
+
+class Way:
+    """The traffic of one route. `source` is the site that publishes or serves it."""
+
+    def __init__(self, route: Route, source: End, target: End, status: Status) -> None:
+        self.route: Final = route
+        self.source: Final = source
+        self.target: Final = target
+        self.status: Final = status
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.route.name}>"
+
+    async def pump(self, source: RelaySession, target: RelaySession) -> None:
+        """Pass messages on. It is canceled when a session ends, and runs again after a pause if it ends by itself."""
+        raise NotImplementedError
+
+    async def finish(self) -> None:
+        """Send nothing new, and wait for the answers to all that was sent. Called before a planned stop."""
+
+    async def run(self) -> None:
+        retries = pauses(_RETRY_S, _RETRY_LONGEST_S)
+        while True:
+            source = await self.source.session()
+            target = await self.target.session()
+            started = time.monotonic()
+            try:
+                with suppress(Lost):
+                    await race(self.pump(source, target), source.ended(), target.ended())
+            except WampError as error:
+                self.report(error)
+            if time.monotonic() - started > _STABLE_S:
+                retries = pauses(_RETRY_S, _RETRY_LONGEST_S)
+            if source.is_open and target.is_open:
+                await asyncio.sleep(next(retries))
+
+    def report(self, error: WampError | None) -> None:
+        """Show a router's refusal as this route's problem. None clears it."""
+        is_temporary = error is not None and error.uri == UNAVAILABLE
+        message = None if error is None else str(error)
+        self.status.report("down", self.route.name, message if is_temporary else None)
+        self.status.report("refused", self.route.name, None if is_temporary else message)

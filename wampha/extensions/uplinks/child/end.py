@@ -10,11 +10,13 @@ from contextlib import suppress
 from typing import Final
 
 from wampha.extensions.uplinks.child.status import Status
+from wampha.extensions.uplinks.reports import Kind
 from wampha_client import WampError
 from wampha_client.relay import Lost, RelayClient, RelaySession
 
 UNAVAILABLE: Final = "wamp.error.unavailable"
 _REPLACED: Final = "wampha.close.replaced"
+_STATES: Final[tuple[Kind, ...]] = ("down", "refused")
 _LOOK_S: Final = 1.0  # between two looks at the reason why there is no session
 _TWIN_RETRY_S: Final = 10.0
 _TWIN: Final = "another site logs in with the same name. Give each site its own `authid`"
@@ -99,9 +101,9 @@ class End:
         self._session = session
         self._offered.set()
 
-    def _report(self, kind: str, message: str | None) -> None:
+    def _report(self, kind: Kind, message: str | None) -> None:
         """Replace the connection's problem."""
-        for each in ("down", "refused"):
+        for each in _STATES:
             self._status.report(each, self.name, message if each == kind else None)
 
 

@@ -22,4 +22,8 @@ async def _run(plan: Plan) -> None:
     stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
-    await Uplink(plan, Status(), os.environ["WAMPHA_SOCKET"]).run(stop)
+    status = Status()
+    async with asyncio.TaskGroup() as tasks:
+        reporting = tasks.create_task(status.run())
+        await Uplink(plan, status, os.environ["WAMPHA_SOCKET"]).run(stop)
+        reporting.cancel()

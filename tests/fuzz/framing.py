@@ -114,6 +114,7 @@ class Core:
 
     memory: Memory | None = None  # of the newest connection
     needs_connection_details = False
+    has_relays = False
 
     def connected(self, client: Any, listener_auth: Any) -> Memory:
         self.memory = Memory(client)

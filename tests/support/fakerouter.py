@@ -119,6 +119,7 @@ class FakeRouter:
         self.conversations: list[FakeConversation] = []
         self.listener_auths: list[Any] = []
         self.needs_connection_details = False
+        self.has_relays = False
         self.slow_clients = SlowPolicy.DISCONNECT
         self.on_message = on_message
 

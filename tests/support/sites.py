@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import re
 import secrets
 import signal
 from collections.abc import Callable, Iterator
@@ -139,11 +140,45 @@ class Site(Nodes[NodeProcess]):
         found: tuple[NodeProcess, dict[str, Any]] = eventually(find, START_S, "an uplink", self.log, poll_s=_PROBE_S)
         return found
 
+    def problems(self, kind: str) -> list[str]:
+        """Return the messages of the running nodes' problems of one kind."""
+        statuses = [node.status() for node in self if node.running()]
+        return [each["message"] for status in statuses for each in status["problems"] if each["kind"] == kind]
+
+    def wait_for_problem(self, kind: str, pattern: str) -> str:
+        """Wait for a problem whose message matches, and return that message."""
+
+        def find() -> str | None:
+            return next((each for each in self.problems(kind) if re.search(pattern, each)), None)
+
+        message: str = eventually(find, START_S, f"{kind} like {pattern!r}", self.log, poll_s=_PROBE_S)
+        return message
+
     def tear_down(self) -> None:
         """Kill all nodes. An uplink's process ends with its node."""
         for node in self:
             if node.running():
                 node.kill()
+
+
+class StateWatch(Session):
+    """A subscriber of an uplink's retained state."""
+
+    def __init__(self, site: Site, authid: str = SHIP, node: NodeProcess | None = None) -> None:
+        super().__init__((node or site.first).port)
+        self.subscribe(f"wampha.uplink.{authid}.state", get_retained=True)
+
+    def wait_for(self, state: str) -> None:
+        """Skip the events before this state."""
+        while self.next(EVENT, START_S)[4] != [state]:
+            pass
+
+    def states(self) -> list[str]:
+        """Return the states that have arrived since the last call of any method."""
+        self.synchronize()
+        states = [message[4][0] for message in self.inbox]
+        self.inbox.clear()
+        return states
 
 
 class SiteLine(Line):

@@ -132,6 +132,7 @@ class ClientListeners:
             limits=point.limits,
             proxies=proxies,
             compression=self._compression if point.compression else None,
+            uplink_compression=lambda: self._compression,
             sent_frame_bytes_max=point.sent_frame_bytes_max,
             get_status=point.get_status,
             unnamed_subprotocol=listener.unnamed_subprotocol,

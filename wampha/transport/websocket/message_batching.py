@@ -44,7 +44,7 @@ class Batching:
         self.split: Final = partial(_split_separated, separator) if separator else _split_prefixed
         self.join: Final = partial(joined, first)
 
-    def joining(self, frame_bytes_max: int | None) -> Callable[[Sequence[bytes]], bytes]:
+    def joining(self, frame_bytes_max: int | None) -> Callable[..., bytes]:
         """Return a function like `join` whose batches fit into one frame with this limit."""
         if frame_bytes_max is None or frame_bytes_max >= _JOINED_MAX:
             return self.join
@@ -89,10 +89,13 @@ def _cut(pending: bytearray, begin: int, end: int, used: int) -> bytes:
     return message
 
 
-def joined(first: int, frames: Sequence[bytes], bytes_max: int = _JOINED_MAX) -> bytes:
+def joined(
+    first: int, frames: Sequence[bytes], bytes_max: int = _JOINED_MAX, finish: Callable[[bytes], bytes] = bytes
+) -> bytes:
     """Concatenate frames. Merge adjacent data frames, whose first byte is `first`, into batches up to `bytes_max`.
 
     A larger frame is not split. An element with several frames stays as it is: it is the data of a postponed write.
+    `finish` may compress the frame of each batch.
     """
     pieces: list[bytes] = []
     batch: list[bytes] = []
@@ -101,7 +104,7 @@ def joined(first: int, frames: Sequence[bytes], bytes_max: int = _JOINED_MAX) ->
         can_merge = frame[0] == first and frame_length(frame) == len(frame)
         body = frame[header_length(frame) :] if can_merge else b""
         if batch and (not body or size + len(body) > bytes_max):
-            pieces.append(websocket_frame(first, b"".join(batch)))
+            pieces.append(finish(websocket_frame(first, b"".join(batch))))
             batch = []
             size = 0
         if body:
@@ -110,7 +113,7 @@ def joined(first: int, frames: Sequence[bytes], bytes_max: int = _JOINED_MAX) ->
         else:
             pieces.append(frame)
     if batch:
-        pieces.append(websocket_frame(first, b"".join(batch)))
+        pieces.append(finish(websocket_frame(first, b"".join(batch))))
     return b"".join(pieces)
 
 

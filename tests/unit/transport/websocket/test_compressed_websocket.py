@@ -255,3 +255,17 @@ def test_compressed_and_plain_frames_share_the_limit_per_iteration(plain: int) -
         bench.turn()
     assert received(bench) == ([[1]] * plain + [[2]]) * repeats
     assert transport.reading
+
+
+@pytest.mark.parametrize("has_relays", [False, True])
+@pytest.mark.parametrize("headers", [[], ["wampha-uplink: 1"]])
+def test_only_an_expected_uplink_gets_compression_from_a_listener_without_it(
+    has_relays: bool, headers: list[str]
+) -> None:
+    bench = Bench()
+    compression = compressing().compression
+    bench.router.has_relays = has_relays
+    bench.service.uplink_compression = lambda: compression
+    transport = bench.open_websocket("wamp.2.json", OFFER, *headers)
+    transport.protocol.dataReceived(ws_frame(packed(b"[1]"), TEXT | COMPRESSED))
+    assert bool(received(bench)) == (has_relays and bool(headers))

@@ -7,6 +7,7 @@ import random
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from wampha.extensions.uplinks.child.status import Status
@@ -128,15 +129,34 @@ class FarEnd(End):
         self._has_twin |= reason.uri == _REPLACED
 
     async def _claim_and_offer(self, session: RelaySession) -> None:
-        if not self.may_claim.is_set():
-            self._offer(session)
-            await self.may_claim.wait()
         with suppress(Lost):
+            await self._wait_for_role(session)
+            if not self.may_claim.is_set():
+                self._offer(session)
+                await self.may_claim.wait()
             while not await self._claim(session):
                 await asyncio.sleep(_TWIN_RETRY_S if self._has_twin else _LOOK_S)
             self._has_twin = False
             self._report("refused", None)
             self._offer(session)
+
+    async def _wait_for_role(self, session: RelaySession) -> None:
+        """Wait until the session's role has `relay`, and end the session if it loses that.
+
+        The router would otherwise drop `forward_for` in silence, and with it the protection against loops.
+        """
+        options = {"match": "exact", "x_relay": True}
+        on_revoked = partial(session.drop, "The role has lost its permissions.")
+        for pause_s in pauses(1.0, 8.0):
+            try:
+                await session.subscribe(self._key, options, lambda _: None, on_revoked)
+            except WampError as error:
+                kind: Kind = "down" if error.uri == UNAVAILABLE else "refused"
+                self._report(kind, f"the other site does not accept this login as an uplink: {error}")
+                await asyncio.sleep(pause_s)
+            else:
+                self._report("refused", None)
+                return
 
     async def _claim(self, session: RelaySession) -> bool:
         """Return False if the session must wait. The newer of two sites with one login wins, and keeps the key."""
@@ -144,7 +164,7 @@ class FarEnd(End):
         try:
             await session.ask("wampha.session.claim", self._key, **keywords)
         except WampError as error:
-            if error.uri != UNAVAILABLE:  # Crossbar.io has no keys, and each pattern reports a role without `relay`
+            if error.uri != UNAVAILABLE:  # Crossbar.io has no keys
                 return True
             if self._has_twin:
                 self._report("refused", _TWIN)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 from wampha.extensions.uplinks.child.end import UNAVAILABLE, End
 from wampha.extensions.uplinks.child.way import race
@@ -14,6 +14,13 @@ from wampha_client.relay import Lost, Message, Publication, RelaySession, pack, 
 _ANSWER_S: Final = 8.0
 _CLAIM: Final = "wampha.session.claim"
 _EXACT: Final = {"match": "exact"}
+
+
+class Request(NamedTuple):
+    """A successor's request that its predecessor stops."""
+
+    age_s: float  # it holds the plain events of this time
+    is_prepared: bool  # it has its testaments at both sites
 
 
 class Handover:
@@ -36,20 +43,20 @@ class Handover:
                 continue
             return False
 
-    async def ask(self, age_s: float) -> set[int] | None:
-        """Make the predecessor stop. Return its events of the last `age_s` seconds, or None if it does not answer."""
+    async def ask(self, request: Request) -> set[int] | None:
+        """Make the predecessor stop. Return the ids of its latest events, or None if it does not answer."""
         answers = asyncio.Queue[Message]()
         with suppress(TimeoutError, WampError, Lost):
             async with asyncio.timeout(_ANSWER_S):
                 session = await self._here.session()
                 await session.subscribe(self._answers, _EXACT, answers.put_nowait)
-                session.publish(Publication(self._requests, {}, pack(age_s)), lambda _: None)
+                session.publish(Publication(self._requests, {}, pack(*request)), lambda _: None)
                 answer = await answers.get()
                 return set(unpack(answer.payload)[0][0])
         return None
 
-    async def asked(self) -> float:
-        """Wait for a successor's request, and return its `age_s`."""
+    async def asked(self) -> Request:
+        """Wait for a successor's request."""
         requests: list[Message] = []
         while not requests:
             session = await self._here.session()
@@ -57,7 +64,7 @@ class Handover:
                 await race(self._listen(session, requests), session.ended())
             except (WampError, Lost):
                 await asyncio.sleep(1)
-        return float(unpack(requests[0].payload)[0][0])
+        return Request(*unpack(requests[0].payload)[0])
 
     async def _listen(self, session: RelaySession, requests: list[Message]) -> None:
         arrived = asyncio.Queue[Message]()

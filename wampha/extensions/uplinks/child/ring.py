@@ -15,11 +15,11 @@ from typing import Final
 from wampha.extensions.uplinks.child.end import End, pauses
 from wampha.extensions.uplinks.child.status import Status
 from wampha.extensions.uplinks.child.way import race
+from wampha.names.uplinks import RING_PROBES
 from wampha_client import WampError
 from wampha_client.relay import Lost, Message, Publication, pack, unpack
 
 PROBE_S: Final = 10.0
-_PROBES: Final = "wampha.uplink..ring"  # a wildcard pattern
 _HOPS: Final = 32  # ends a probe that has entered a ring from outside
 _REFUSAL: Final = "it closes a ring of sites, so events would arrive twice. It passes no events. Remove one uplink"
 
@@ -47,7 +47,7 @@ class RingWatch:
             session = await self._here.session()
             try:
                 with suppress(Lost):
-                    await session.subscribe(_PROBES, {"match": "wildcard"}, self._on_probe)
+                    await session.subscribe(RING_PROBES, {"match": "wildcard"}, self._on_probe)
                     self._status.report("refused", "search for rings", None)
                     await session.ended()
             except WampError as error:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from wampha.base.disruptions import Reason
+from wampha.base.problems import Problems
 from wampha.errors import InvalidArgument, NotAuthorized
 from wampha.messages.model import NO_OPTIONS, Options
 from wampha.messages.options import FORWARD_FOR
-from wampha.names.uplinks import own_prefix
+from wampha.names.uplinks import GAP, own_prefix
 from wampha.names.uri import check_not_reserved
 from wampha.routing.rules.auth_procedures import COMPONENT
 from wampha.routing.rules.realm_rules import RealmRules
@@ -16,6 +18,12 @@ from wampha.state.session_table import SessionRow
 from wampha.state.tables import Tables
 
 _SENDER_TYPES: Final = {"session": int, "authid": str, "authrole": str}
+_GAP: Final = Reason(
+    "uplink_gap_reported",
+    "gaps in stored events were reported by other sites' uplinks",
+    "read the cause on the retained topic `wampha.uplink.SITE.gap`, or in that site's status",
+    repeats=1,
+)
 
 
 def check_is_relay(session: Session) -> None:
@@ -35,6 +43,13 @@ def check_own_or_unreserved(publisher: Session, topic: str) -> None:
     """Raise InvalidUri for a reserved topic, unless it belongs to the publisher."""
     if not owns(publisher, topic):
         check_not_reserved(topic)
+
+
+def note_gap(problems: Problems, publisher: Session, topic: str) -> None:
+    """Show it in the status if another site's uplink publishes the notice of a gap (protocol rule 643)."""
+    is_other_site = publisher.relays and publisher.grant.authmethod != COMPONENT
+    if is_other_site and topic == own_prefix(publisher.authid) + GAP:
+        problems.count(_GAP, publisher, topic)
 
 
 def earlier_senders(relay: Session, options: Options) -> Options:

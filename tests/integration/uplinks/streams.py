@@ -1,0 +1,129 @@
+"""Numbered stored events in one direction between real sites, and the faults that change a site's data."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+from collections.abc import Iterable
+from itertools import islice
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from tests.support import warm
+from tests.support.nodes import START_S, eventually
+from tests.support.sites import Site, Sites
+from tests.support.wampclient import EVENT, PUBLISH, Session
+
+GAP_TOPIC: Final = "wampha.uplink.ship1.gap"
+_AT_ONCE: Final = 500  # publications
+
+
+class Stream(NamedTuple):
+    """One direction of the rig's stored patterns. Each event has its number as the first argument."""
+
+    sites: Sites
+    sender: Site
+    receiver: Site
+    topic: str
+    far_topic: str
+
+    def publish(self, numbers: Iterable[int], *more: Any, **options: Any) -> None:
+        numbers = iter(numbers)
+        options["acknowledge"] = True
+        with self.sender.session() as session:
+            while part := list(islice(numbers, _AT_ONCE)):
+                for request in session.pipeline(*([PUBLISH, options, self.topic, [each, *more]] for each in part)):
+                    session.answer(request)
+
+    def stored(self) -> list[tuple[int, int]]:
+        """Return the position and number of each event in the receiver's history."""
+        found: list[tuple[int, int]] = []
+        with self.receiver.session() as session:
+            subscription = session.subscribe(self.far_topic)
+            after: dict[str, int] = {}
+            while True:
+                events, *keywords = session.call("wamp.subscription.get_events", [subscription], after) or [[]]
+                found += [(each["publication"], each["args"][0]) for each in events]
+                if not (keywords and keywords[0].get("more")):
+                    return found
+                after = {"after_publication": found[-1][0]}
+
+    def arrived(self) -> list[int]:
+        return [number for _, number in self.stored()]
+
+    def arrived_until(self, number: int) -> list[int]:
+        """Wait for an event, and return all numbers in the receiver's history."""
+        eventually(lambda: number in self.arrived(), START_S, f"event {number} arrives", self.sites.log, poll_s=0.1)
+        return self.arrived()
+
+    def forget_keys(self) -> None:
+        """Empty the receiver's history, as other sites' events do in a long outage."""
+        with self.receiver.session() as session:
+            session.call("wampha.history.clear", [self.far_topic, {"erase": False}])
+
+    def gap_causes(self) -> list[str | None]:
+        """Return the cause of the last gap at the sender and at the receiver."""
+        notices = [gap_notice(site) for site in (self.sender, self.receiver)]
+        return [notice and notice["cause"] for notice in notices]
+
+
+def stream_of(sites: Sites, direction: str) -> Stream:
+    if direction == "export":
+        return Stream(sites, sites.edge, sites.hub, "log.n", "log.ship1.n")
+    return Stream(sites, sites.hub, sites.edge, "orders.ship1.n", "orders.n")
+
+
+def let_users_watch(sites: Sites) -> None:
+    """Let the users of both sites read the uplinks' topics, and delete stored events. Call this before the start."""
+    for site in sites.all:
+        site.realm["roles"][0]["permissions"] += [
+            {"uri": "wampha.uplink.*", "allow": {"subscribe": True}},
+            {"uri": "wampha.history.clear", "allow": {"call": True}},
+        ]
+
+
+def retained(session: Session, topic: str) -> list[Any] | None:
+    """Return a topic's retained EVENT, if it has one."""
+    subscription = session.subscribe(topic, get_retained=True)
+    session.unsubscribe(subscription)
+    return next((each for each in session.inbox if each[:2] == [EVENT, subscription]), None)
+
+
+def gap_notice(site: Site) -> dict[str, Any] | None:
+    """Return the fields of a site's last notice of a gap, with its `publication`."""
+    with site.session() as session:
+        event = retained(session, GAP_TOPIC)
+    return None if event is None else {"publication": event[2], **event[5]}
+
+
+def stop(site: Site) -> None:
+    for node in site:
+        node.ask_to_end()
+    for node in site:
+        node.wait_for_end()
+
+
+def back_up(site: Site) -> Path:
+    backup = site.folder / f"{site.name}.backup"
+    backup.unlink(missing_ok=True)
+    _command(site, "backup", backup)
+    return backup
+
+
+def restore(site: Site, backup: Path) -> None:
+    """Restore a backup at a stopped site."""
+    _command(site, "restore", backup)
+    for node in site:
+        node.expect_log("journal.unused")
+
+
+def wipe(site: Site) -> None:
+    """Give a stopped site empty disks."""
+    for node in site:
+        shutil.rmtree(node.settings["node"]["data_dir"])
+
+
+def _command(site: Site, name: str, backup: Path) -> None:
+    program = Path(sys.executable).with_name("wampha")
+    done = warm.run([program, name, "-c", site.folder / f"{site.first.name}.yaml", backup], START_S)
+    assert done.returncode == 0, done.stdout + done.stderr

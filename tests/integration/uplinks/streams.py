@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 import sys
+import time
 from collections.abc import Iterable
 from itertools import islice
 from pathlib import Path
@@ -16,6 +17,7 @@ from tests.support.wampclient import EVENT, PUBLISH, Session
 
 GAP_TOPIC: Final = "wampha.uplink.ship1.gap"
 _AT_ONCE: Final = 500  # publications
+_SETTLE_S: Final = 0.4
 
 
 class Stream(NamedTuple):
@@ -47,6 +49,16 @@ class Stream(NamedTuple):
                 if not (keywords and keywords[0].get("more")):
                     return found
                 after = {"after_publication": found[-1][0]}
+
+    def settled(self) -> list[tuple[int, int]]:
+        """Like `stored`, but wait until no further event arrives. The line must be down."""
+        found = self.stored()
+        while True:
+            time.sleep(_SETTLE_S)
+            former = found
+            found = self.stored()
+            if found == former:
+                return found
 
     def arrived(self) -> list[int]:
         return [number for _, number in self.stored()]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -34,6 +33,9 @@ both_ways = pytest.mark.parametrize("direction", ["export", "import"])
 def sites(tmp_path: Path) -> Iterator[Sites]:
     with Sites(tmp_path) as sites:
         let_users_watch(sites)
+        for site in sites.all:
+            for history in site.realm["history"]:
+                history["limit"] = 10_000
         sites.uplink["export"] = {"stored": sites.uplink["export"]["stored"]}
         sites.uplink["import"] = {"stored": sites.uplink["import"]["stored"]}
         yield sites
@@ -85,8 +87,7 @@ def test_broken_lines_double_nothing_although_the_receiver_forgets_all_keys(site
             stream.publish(range(first, first + 3000), "x" * 400)
             receiver.next(EVENT, START_S)
             sites.wire.refuse()
-        eventually(lambda: stream.arrived() == (time.sleep(0.3) or stream.arrived()), START_S, "the last batch")  # type: ignore[func-returns-value]
-        arrived += stream.arrived()
+        arrived += [number for _, number in stream.settled()]
         stream.forget_keys()
         sites.wire.mend()
     assert arrived + cross(stream, 6001) == list(range(6002))
@@ -148,7 +149,7 @@ def test_both_sites_learn_that_the_history_has_overflowed_in_an_outage(sites: Si
     assert stream.arrived_until(200) == [0, *range(151, 201)]
     assert stream.gap_causes() == ["history_dropped"] * 2
     wait_for_problem(sites, "uplink_gap", "history has dropped events")
-    assert "gaps in stored events" in str(sites.hub.first.status())
+    assert "uplink_gap_reported" in str(sites.hub.first.status())
     eventually(lambda: sites.edge.active()[1]["backlog_bytes"] == 0, START_S, "no backlog", sites.log, poll_s=0.2)
     assert sites.edge.active()[1]["gaps"] == 1
 
@@ -235,7 +236,7 @@ def test_a_receiver_without_an_ordered_history_gets_nothing(sites: Sites) -> Non
 
 def test_a_rate_limit_and_a_full_store_of_retained_events_lose_nothing(sites: Sites) -> None:
     stream = stream_of(sites, "export")
-    sites.hub.site_role["limits"] = {"messages_per_s": 200, "messages_burst": 10}
+    sites.hub.site_role["limits"] = {"session_messages_per_s": 200, "session_messages_burst": 10}
     sites.hub.first.settings["limits"] = {"retained_topics_max": 100}
     sites.wire.refuse()
     sites.start()

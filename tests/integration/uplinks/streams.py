@@ -118,13 +118,13 @@ def stop(site: Site) -> None:
 def back_up(site: Site) -> Path:
     backup = site.folder / f"{site.name}.backup"
     backup.unlink(missing_ok=True)
-    _command(site, "backup", backup)
+    command(site, "backup", backup)
     return backup
 
 
 def restore(site: Site, backup: Path) -> None:
     """Restore a backup at a stopped site."""
-    _command(site, "restore", backup)
+    command(site, "restore", backup)
     for node in site:
         node.expect_log("journal.unused")
 
@@ -135,7 +135,9 @@ def wipe(site: Site) -> None:
         shutil.rmtree(node.settings["node"]["data_dir"])
 
 
-def _command(site: Site, name: str, backup: Path) -> None:
+def command(site: Site, name: str, *arguments: Path) -> str:
+    """Run `wampha` with the file of the site's first node, and return the output."""
     program = Path(sys.executable).with_name("wampha")
-    done = warm.run([program, name, "-c", site.folder / f"{site.first.name}.yaml", backup], START_S)
+    done = warm.run([program, name, "-c", site.folder / f"{site.first.name}.yaml", *arguments], START_S)
     assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout

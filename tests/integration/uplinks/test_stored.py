@@ -13,6 +13,7 @@ from tests.endurance.cluster import faketime
 from tests.integration.uplinks.streams import (
     Stream,
     back_up,
+    command,
     gap_notice,
     let_users_watch,
     restore,
@@ -44,13 +45,6 @@ def sites(tmp_path: Path) -> Iterator[Sites]:
 def cross(stream: Stream, *numbers: int) -> list[int]:
     stream.publish(numbers)
     return stream.arrived_until(numbers[-1])
-
-
-def wait_for_problem(sites: Sites, kind: str, text: str) -> None:
-    def is_shown() -> bool:
-        return any(each["kind"] == kind and text in each["message"] for each in sites.edge.first.status()["problems"])
-
-    eventually(is_shown, START_S, f"the problem {kind} with {text!r}", sites.log, poll_s=0.2)
 
 
 @both_ways
@@ -105,7 +99,7 @@ def test_a_refused_event_waits_and_no_later_one_passes_it(sites: Sites) -> None:
     forbidden.publish([3])
     stream.publish([4])
     sites.wire.mend()
-    wait_for_problem(sites, "uplink_refused", forbidden.far_topic)
+    sites.edge.wait_for_problem("uplink_refused", forbidden.far_topic)
     assert stream.arrived() == [1, 2]
     sites.edge.first.kill()
     stream.forget_keys()
@@ -132,7 +126,7 @@ def test_an_event_that_is_too_large_for_the_receiver_is_a_gap(sites: Sites, limi
     sites.wire.mend()
     assert stream.arrived_until(3) == [1, 3]
     assert stream.gap_causes() == ["event_refused"] * 2
-    wait_for_problem(sites, "uplink_gap", "has skipped a stored event of log.n")
+    sites.edge.wait_for_problem("uplink_gap", "has skipped a stored event of log.n")
 
 
 def test_both_sites_learn_that_the_history_has_overflowed_in_an_outage(sites: Sites) -> None:
@@ -141,15 +135,15 @@ def test_both_sites_learn_that_the_history_has_overflowed_in_an_outage(sites: Si
     sites.start()
     cross(stream, 0)
     sites.wire.refuse()
-    wait_for_problem(sites, "uplink_down", "")
+    sites.edge.wait_for_problem("uplink_down", "")
     stream.publish(range(1, 201))
     eventually(lambda: sites.edge.active()[1]["backlog_age_s"] >= 1, START_S, "a backlog", sites.log, poll_s=0.2)
     assert sites.edge.active()[1]["backlog_bytes"] > 0
     sites.wire.mend()
     assert stream.arrived_until(200) == [0, *range(151, 201)]
     assert stream.gap_causes() == ["history_dropped"] * 2
-    wait_for_problem(sites, "uplink_gap", "history has dropped events")
-    assert "uplink_gap_reported" in str(sites.hub.first.status())
+    sites.edge.wait_for_problem("uplink_gap", "history has dropped events")
+    assert "gaps in stored events" in command(sites.hub, "status")
     eventually(lambda: sites.edge.active()[1]["backlog_bytes"] == 0, START_S, "no backlog", sites.log, poll_s=0.2)
     assert sites.edge.active()[1]["gaps"] == 1
 
@@ -171,7 +165,7 @@ def test_a_receiver_that_has_lost_its_mark_gets_no_old_event_again(sites: Sites,
     stream.receiver.start()
     assert stream.arrived_until(4) == ([4] if loss == "disk" else [1, 4])
     assert None not in stream.gap_causes()
-    wait_for_problem(sites, "uplink_gap", "has lost its mark")
+    sites.edge.wait_for_problem("uplink_gap", "has lost its mark")
 
 
 @pytest.mark.parametrize(("direction", "loss"), [("export", "disk"), ("import", "restore"), ("export", "copy")])
@@ -230,7 +224,7 @@ def test_a_receiver_without_an_ordered_history_gets_nothing(sites: Sites) -> Non
     sites.hub.realm["history"][0]["ordered"] = False
     sites.start()
     stream.publish([1])
-    wait_for_problem(sites, "uplink_refused", "no ordered history for prefix 'log.ship1.'")
+    sites.edge.wait_for_problem("uplink_refused", "no ordered history for prefix 'log.ship1.'")
     assert stream.arrived() == []
 
 

@@ -23,6 +23,7 @@ PAGE: Final = Path(__file__).parents[2] / "docs" / "reference" / "problem-kinds.
 JOB: Final = "infra/router-wampha"
 NODE: Final = {"job": JOB, "instance": "router-wampha-1"}
 OTHERS: Final = ({"job": JOB, "instance": "router-wampha-0"}, {"job": JOB, "instance": "router-wampha-2"})
+UPLINK: Final = {"realm": "realm1", "uplink": "ship1"}
 OF_PROMETHEUS: Final = {"up"}
 
 
@@ -283,6 +284,18 @@ CAUSES: Final[dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]]] = {
     "WamphaJobQueueStalled": (
         [series("wampha_problems", "1x60", kind="job_queue_stalled")],
         [series("wampha_problems", "1x4", kind="job_queue_stalled")],
+    ),
+    "WamphaUplinkDown": (
+        [series("wampha_uplink_up", "0x60", **UPLINK)],
+        [series("wampha_uplink_up", "1x45 0x15", **UPLINK)],
+    ),
+    "WamphaUplinkBehind": (
+        [series("wampha_uplink_backlog_age_seconds", "90x60", **UPLINK), series("wampha_uplink_up", "1x60", **UPLINK)],
+        [series("wampha_uplink_backlog_age_seconds", "90x60", **UPLINK), series("wampha_uplink_up", "0x60", **UPLINK)],
+    ),
+    "WamphaUplinkGap": (
+        [series("wampha_problems", "_x56 1x4", kind="uplink_gap")],
+        [series("wampha_problems", "1x60", kind="uplink_down")],
     ),
     "WamphaProblem": (
         [series("wampha_problems", "1x60", kind="link_refused")],

@@ -10,6 +10,7 @@ from typing import Any, Final, NamedTuple
 SELECTED: Final = '{job="$job",instance=~"$instance"}'
 CLUSTER: Final = '{job="$job"}'
 QUEUE: Final = "{{realm}} {{queue}}"  # a legend
+UPLINK: Final = "{{realm}} {{uplink}}"
 COLUMNS: Final = 24
 HEIGHT: Final = 7
 
@@ -45,6 +46,11 @@ def _sessions(selector: str) -> str:
 def _of_queues(operator: str, name: str) -> str:
     # Any node can dispatch a queue, so ignore the selection of nodes.
     return f"{operator} by (realm, queue) ({name}{CLUSTER})"
+
+
+def _of_uplinks(name: str) -> str:
+    # Any node can run an uplink.
+    return f"max by (realm, uplink) ({name}{CLUSTER})"
 
 
 def _state(name: str, text: str, query: str) -> Plot:
@@ -136,6 +142,20 @@ ROWS: Final[dict[str, tuple[Plot, ...]]] = {
                 for state in ("running", "repeating", "delayed")
             },
             width=12,
+        ),
+    ),
+    "Sites": (
+        Plot("connected sites", "short", {"{{realm}}": f"max by (realm) (wampha_sites{CLUSTER})"}, width=6),
+        Plot("uplinks that are up", "none", {UPLINK: _of_uplinks("wampha_uplink_up")}, width=6),
+        Plot("oldest event that waits", "s", {UPLINK: _of_uplinks("wampha_uplink_backlog_age_seconds")}, width=6),
+        Plot(
+            "gaps and dropped events",
+            "short",
+            {
+                f"{UPLINK} {{{{kind}}}}": "sum by (realm, uplink, kind) "
+                f"(increase(wampha_uplink_losses_total{CLUSTER}[$__rate_interval]))"
+            },
+            width=6,
         ),
     ),
     "Slow clients": (

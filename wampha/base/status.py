@@ -278,5 +278,7 @@ class ClusterReport(TypedDict, total=False):
     nodes: list[NodeStatus]
     slow_nodes: list[SlowNode]
     slow_data_links: SlowDataLinks | None
+    sites: dict[str, int]  # realm or template that has a role with `relay` -> the connected sites
+    uplinks: list[dict[str, Any]]  # each with the node that runs it
     problems: list[dict[str, Any]]
     disruptions: list[dict[str, Any]]  # the notes on repeated closes, pauses and refusals

@@ -24,6 +24,7 @@ from wampha.base.status import NodeStatus
 from wampha.observe import job_metrics
 from wampha.observe.status.disruption_notes import disruption_notes
 from wampha.observe.status.health import node_problems
+from wampha.observe.status.uplinks import STANDBY
 
 if TYPE_CHECKING:
     from wampha.routing.router import Router
@@ -88,6 +89,7 @@ class Reading(NamedTuple):
     stores: Sequence[Store] = ()
     jobs: Sequence[tuple[str, str, int, int]] = ()  # realm or template, queue, waiting, failed; names may repeat
     job_loads: Sequence[job_metrics.QueueLoad] = ()  # names may repeat
+    sites: Mapping[str, int] = {}  # realm or template -> the connected sites
 
 
 class Family(NamedTuple):
@@ -140,6 +142,31 @@ def _of_dispatchers(name: str, field: str, text: str, combine: Callable[[list[fl
     return Family(
         name, text, lambda now: job_metrics.combined(now.job_loads, now.jobs, field, combine), ("realm", "queue")
     )
+
+
+def _running_uplinks(now: Reading) -> list[dict[str, Any]]:
+    return [each for each in now.status.get("uplinks", ()) if each["state"] != STANDBY]
+
+
+def _uplink_labels(uplink: Mapping[str, Any]) -> tuple[str, str]:
+    return uplink["realm"], uplink["name"]
+
+
+def _of_uplinks(name: str, field: str, text: str) -> Family:
+    return Family(
+        name,
+        f"{text}; only the node that runs the uplink reports this",
+        lambda now: [(_uplink_labels(each), each[field]) for each in _running_uplinks(now)],
+        ("realm", "uplink"),
+    )
+
+
+def _uplink_losses(now: Reading) -> _Labelled:
+    return [
+        ((*_uplink_labels(each), kind), each[field])
+        for each in _running_uplinks(now)
+        for kind, field in (("gap", "gaps"), ("dropped", "events_dropped"))
+    ]
 
 
 def _info(now: Reading) -> _Labelled:
@@ -290,6 +317,22 @@ GAUGES: Final[tuple[Family, ...]] = (
         "the longest time for which an unfinished job has been due, or 0",
         max,
     ),
+    Family(
+        "wampha_uplink_up",
+        "1 if this node runs the uplink, and its state is `up`; take the maximum over all nodes",
+        lambda now: [(_uplink_labels(each), each["state"] == "up") for each in now.status.get("uplinks", ())],
+        ("realm", "uplink"),
+    ),
+    _of_uplinks("wampha_uplink_backlog_bytes", "backlog_bytes", "size of the events that wait for the line"),
+    _of_uplinks(
+        "wampha_uplink_backlog_age_seconds", "backlog_age_s", "age of the oldest event that waits for the line, or 0"
+    ),
+    Family(
+        "wampha_sites",
+        "sites whose uplinks are connected to the cluster; all nodes report the same number",
+        lambda now: [((realm,), count) for realm, count in sorted(now.sites.items())],
+        ("realm",),
+    ),
     _of_stores("wampha_store_bytes", "bytes", "size of a store; for a realm template, that of the fullest realm"),
     _of_stores("wampha_store_limit_bytes", "bytes_max", "the limit for `wampha_store_bytes`"),
     Family("wampha_nodes", "cluster members that are up, as seen by this node", lambda now: now.status.get("nodes")),
@@ -435,6 +478,12 @@ COUNTERS: Final[tuple[Family, ...]] = (
         "time), postponed or expired",
         lambda now: job_metrics.attempts(now.figures.get("jobs", {}), now.jobs),
         ("realm", "queue", "outcome"),
+    ),
+    Family(
+        "wampha_uplink_losses_total",
+        "losses of each uplink that this node runs, by kind: gap (in stored events) or dropped (one event)",
+        _uplink_losses,
+        ("realm", "uplink", "kind"),
     ),
     Family(
         "wampha_events_dropped_total",

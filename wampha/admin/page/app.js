@@ -11,6 +11,7 @@ import { renderNodes } from "./nodes.js";
 import { renderProblems } from "./problems.js";
 import { ratesOf } from "./rates.js";
 import { showSession } from "./session.js";
+import { renderUplinks } from "./sites.js";
 import { currentView, linkTo, sectionOf, showSection } from "./views.js";
 
 const POLL_MS = 2000;
@@ -54,6 +55,7 @@ function render(overview) {
   renderFigures(nodes, absent);
   renderCharts(nodes, overview.at_ms);
   renderNodes(overview, nodes, absent);
+  renderUplinks(overview);
   setNodeNames(names);
   $("seen").textContent = `As seen by node ${overview.node} at ${timeOfDay(overview.at_ms)}${overview.partial ? `; no response from ${joinNames(overview.missing)}` : ""}. Version ${overview.version}.`;
   if (!login.configured && clientsShown !== overview.clients_shown) {

@@ -1,4 +1,4 @@
-// The lists of clients, topics, procedures, stored events, failures and settings. Only the visible list is fetched.
+// The lists of clients, topics, procedures, stored events, sites, failures and settings. Only the visible list is fetched.
 import { get, repeat } from "./api.js";
 import { FAILURES } from "./failures.js";
 import { $, address, age, badge, bytes, count, element, isolated, patch, percent, rate, setText } from "./format.js";
@@ -6,6 +6,7 @@ import { JOBS } from "./jobs.js";
 import { largestUsersCard } from "./largest.js";
 import { isConfined } from "./login.js";
 import { SETTINGS } from "./settings.js";
+import { SITES } from "./sites.js";
 import { table, tableCard } from "./table.js";
 import { changeView, currentView, linkTo } from "./views.js";
 
@@ -116,6 +117,7 @@ const LISTS = {
     sorts: { uri: "By name", size: "Largest first", last: "Newest first" },
   },
   jobs: JOBS,
+  sites: SITES,
   failures: FAILURES,
   settings: SETTINGS,
 };

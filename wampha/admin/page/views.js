@@ -1,7 +1,7 @@
 // Chooses the visible view from the URL's fragment, such as #/clients?search=alice. So links and Back work.
 import { $ } from "./format.js";
 
-const SECTIONS = { overview: "overview", clients: "lists", topics: "lists", procedures: "lists", failures: "lists", stored: "lists", jobs: "lists", settings: "lists", live: "live" };
+const SECTIONS = { overview: "overview", clients: "lists", topics: "lists", procedures: "lists", failures: "lists", stored: "lists", jobs: "lists", sites: "lists", settings: "lists", live: "live" };
 
 export function linkTo(view, parameters = {}) {
   const query = String(new URLSearchParams(Object.entries(parameters).filter(([, value]) => value)));

@@ -9,8 +9,7 @@ from typing import Any, Final
 
 from wampha.cli.escapes import one_line
 from wampha.cli.operate.largest_users import largest_user_lines
-from wampha.cli.operate.lists import format_size
-from wampha.cli.operate.status import format_duration
+from wampha.cli.operate.status import format_duration, format_size
 from wampha.cli.operate.table import table
 from wampha.cli.values import Printer, print_note
 

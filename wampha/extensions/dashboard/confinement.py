@@ -38,6 +38,7 @@ _ROUTES: Final[dict[Rule, dict[str, tuple[str, ...]]]] = {  # rule -> method -> 
             "/topics",
             "/procedures",
             "/stored",
+            "/sites",
             "/failures",
             "/jobs",
             "/job",

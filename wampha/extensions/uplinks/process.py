@@ -126,7 +126,8 @@ class UplinkProcess(OverlappingComponent):
 
     def problems(self) -> Iterator[Problem]:
         """Yield one problem for each cause. The connections of one line usually fail for the same one."""
-        if not self._may_run or self._has_stepped_down:
+        has_given_up = self._retry_timer is not None  # its process has kept failing here
+        if self._has_stepped_down or not (self._may_run or has_given_up):
             return
         name = self.settings.name
         if self._child.pid is None and self._child.last_end:

@@ -108,7 +108,7 @@ class NodeMetrics:
         calls = [*reading.calls, *(each for figures in answers.values() for each in figures.calls)]
         job_loads = [*reading.job_loads, *(each for figures in answers.values() for each in figures.job_loads)]
         return _reading(reading, status, sessions, total)._replace(
-            calls=calls, stores=reading.stores, jobs=reading.jobs, job_loads=job_loads
+            calls=calls, stores=reading.stores, jobs=reading.jobs, job_loads=job_loads, sites=reading.sites
         )
 
 

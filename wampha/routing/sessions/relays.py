@@ -9,7 +9,7 @@ from wampha.base.problems import Problems
 from wampha.errors import InvalidArgument, NotAuthorized
 from wampha.messages.model import NO_OPTIONS, Options
 from wampha.messages.options import FORWARD_FOR
-from wampha.names.uplinks import GAP, own_prefix
+from wampha.names.uplinks import GAP, UPLINKS, own_prefix
 from wampha.names.uri import check_not_reserved
 from wampha.routing.rules.auth_procedures import COMPONENT
 from wampha.routing.rules.realm_rules import RealmRules
@@ -69,10 +69,15 @@ def _is_sender(entry: Any) -> bool:
     return type(entry) is dict and {key: type(value) for key, value in entry.items()} == _SENDER_TYPES
 
 
+def admits_sites(rules: RealmRules) -> bool:
+    """Return True if a realm has a role with `relay`, other than those of its own uplinks."""
+    return any(not role.startswith(UPLINKS) for role in rules.relay_roles)
+
+
 def connected_sites(tables: Tables, rules: RealmRules) -> dict[str, list[SessionRow]]:
     """Return the sessions of other sites' uplinks in a realm, on all nodes, by authid. This reads each session."""
     sites: dict[str, list[SessionRow]] = {}
-    if not rules.relay_roles:
+    if not admits_sites(rules):
         return sites
     for row in tables.session_table.within(rules.name).values():
         if row.authrole in rules.relay_roles and row.authmethod != COMPONENT:

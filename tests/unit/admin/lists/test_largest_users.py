@@ -2,6 +2,7 @@
 
 import json
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -44,7 +45,13 @@ def answer(world, handler, **query):
 def stored(world, **query):
     world.run(0.3)  # the nodes report their sessions
     at = world["b"]
-    lists = Lists(ledger=at.ledger, router=at.router, shared_answers=SharedAnswers(at.clock), clock=at.clock)
+    lists = Lists(
+        ledger=at.ledger,
+        router=at.router,
+        cluster_status=Mock(),
+        shared_answers=SharedAnswers(at.clock),
+        clock=at.clock,
+    )
     return answer(world, lists.routes()["/stored"]["GET"], **query)[1]
 
 

@@ -6,6 +6,7 @@ import json
 import random
 from dataclasses import replace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -42,6 +43,7 @@ class Watch:
         return Lists(
             ledger=node.ledger,
             router=node.router,
+            cluster_status=Mock(),
             shared_answers=SharedAnswers(node.clock),
             clock=node.clock,
             known_nodes=lambda: ["down"],

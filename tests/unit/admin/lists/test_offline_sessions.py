@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -22,7 +23,11 @@ class Place(Fleet):
         super().__init__()
         for node in self.nodes.values():
             lists = Lists(
-                ledger=node.ledger, router=node.router, shared_answers=SharedAnswers(node.clock), clock=node.clock
+                ledger=node.ledger,
+                router=node.router,
+                cluster_status=Mock(),
+                shared_answers=SharedAnswers(node.clock),
+                clock=node.clock,
             )
         kills = Kills(node.ledger, node.router._clients.registry.session_updates, node.clock, node.router.inboxes)
         self.routes = {**lists.routes(), **kills.routes()}

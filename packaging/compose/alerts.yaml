@@ -270,8 +270,28 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has a job queue with due jobs that finishes none"
           action: Run wampha jobs, or open the dashboard's Jobs view. Both name the queue and show its jobs' last errors.
+      - alert: WamphaUplinkDown
+        expr: max by (job, realm, uplink) (wampha_uplink_up{job="wampha"}) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the uplink {{ $labels.uplink }} of realm {{ $labels.realm }} is down or refused"
+          action: Run wampha status, or open the dashboard. Both give the cause. Stored events wait only as long as their history keeps them.
+      - alert: WamphaUplinkBehind
+        expr: wampha_uplink_backlog_age_seconds{job="wampha"} > 60 and wampha_uplink_up{job="wampha"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "events have waited {{ $value | humanizeDuration }} for the uplink {{ $labels.uplink }} of realm {{ $labels.realm }}"
+          action: After an outage, check that the backlog shrinks. Otherwise publish less, or raise the line's bandwidth or the rate limit of the site's role.
+      - alert: WamphaUplinkGap
+        expr: wampha_problems{job="wampha", kind="uplink_gap"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "an uplink of {{ $labels.instance }} has lost events within the last hour"
+          action: Run wampha status, or open the dashboard. Both name the uplink, the pattern and the cause.
       - alert: WamphaProblem
-        expr: wampha_problems{job="wampha", kind!~"not_ready|last_copy_awaited|config_refused|full|certificate_expires|replication_lag|leader_late|log_lines_lost|link_down|link_detour|link_faulty|slow_clients|callers_slowed|store_exceeds_memory|job_queue_stalled|history_crowded|job_queue_differs|queue_filling|mqtt_settings_differ|expiry_blocked|setting_waits|link_behind|event_too_large|event_too_large_for_link|single_machine|authenticator_overloaded|callee_unresponsive|callee_crashing"} > 0
+        expr: wampha_problems{job="wampha", kind!~"not_ready|last_copy_awaited|config_refused|full|certificate_expires|replication_lag|leader_late|log_lines_lost|link_down|link_detour|link_faulty|slow_clients|callers_slowed|store_exceeds_memory|job_queue_stalled|history_crowded|job_queue_differs|queue_filling|mqtt_settings_differ|expiry_blocked|setting_waits|link_behind|event_too_large|event_too_large_for_link|single_machine|authenticator_overloaded|callee_unresponsive|callee_crashing|uplink_down|uplink_refused|uplink_gap"} > 0
         for: 2m
         labels: {severity: warning}
         annotations:

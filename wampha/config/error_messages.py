@@ -19,7 +19,7 @@ from wampha.names.urls import shown_url
 _SIMILAR: Final = 0.6  # difflib cutoff: `endpont` is similar to `endpoint`, but `port` is not
 
 _KEYS_LISTED: Final = 9  # maximum number of keys to list in a message, below the top level
-_SECTIONS_LISTED: Final = 2  # maximum number of sections to suggest for a misplaced key
+_SECTIONS_LISTED: Final = 3  # maximum number of sections to suggest for a misplaced key
 _KEYS_EXPLAINED: Final = 50  # number of unknown keys that get a suggestion; each search takes milliseconds
 _BY_TYPE: Final = "paths"  # the list whose entries have a different model for each `type`
 

@@ -108,7 +108,8 @@ def test_no_value_is_shown() -> None:
 
 def test_the_keys_of_secrets_are_known() -> None:
     principals = {"secret", "ticket", "ticket_hash", "stored-key", "server-key"}
-    assert principals | {"environment", "extra"} | {"github_secret", "config", "proxy"} == SECRETS  # and extensions
+    of_extensions = {"github_secret", "config", "proxy", "private_key"}
+    assert principals | {"environment", "extra"} | of_extensions == SECRETS
 
 
 # ---- live limits

@@ -36,7 +36,7 @@ MAY_DIFFER = {
         limits.busy_timeout_s""",
     "each node can have its own certificate": """
         cluster.tls.certificate cluster.tls.key listeners.tls.certificate listeners.tls.key
-        listeners.tls.chain_certificates""",
+        listeners.tls.chain_certificates uplinks.tls""",
     "it is a path or a variable on the node's machine": """
         listeners.paths.directory listeners.paths.archive listeners.paths.file listeners.paths.python_path
         listeners.paths.environment listeners.paths.inherit""",
@@ -85,7 +85,7 @@ def test_each_key_is_compared_or_has_a_reason_to_differ() -> None:
     for key, build in keys:
         found = differing(build("one"), build("another"))
         section, _, name = key.rpartition(".")
-        names_an_entry = name in ("name", "path", "uri", "match")
+        names_an_entry = name in ("name", "path", "uri", "match") or key in ("uplinks.realm", "uplinks.authid")
         if found:
             assert found == [key] or (names_an_entry and found == [section])
         else:

@@ -55,7 +55,7 @@ def endpoint(part: Part, relocation: Relocation, *, is_optional: bool = False) -
 
 
 def _tcp(part: Part, relocation: Relocation) -> dict[str, Any] | None:
-    port = _port(part)
+    port = port_of(part)
     version = part.take("version", int, 4)
     interface = part.take("interface", str, "").strip()
     backlog = part.take("backlog", int)
@@ -76,7 +76,7 @@ def _tcp(part: Part, relocation: Relocation) -> dict[str, Any] | None:
     return listener
 
 
-def _port(part: Part) -> str | None:
+def port_of(part: Part) -> str | None:
     """Return the endpoint's port number as a string, or None if it is missing or invalid.
 
     For a `portrange`, return its first port. For a port in an environment variable that is not expanded now, return

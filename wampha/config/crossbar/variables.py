@@ -19,6 +19,8 @@ _IN_TEXT: Final = re.compile(r"\$\{([^}]*)\}")  # the syntax inside Wampha's `{e
 class Reference(dict[str, str]):
     """A Wampha reference to the environment: `{env: NAME}` or `{env: "text with ${NAME}"}`."""
 
+    EXAMPLE = "a reference"  # a valid value for the setting that has it
+
 
 class Variables:
     """Expands environment variables. Without an environment, it returns `{env: ...}` for the converted file instead."""
@@ -61,5 +63,5 @@ def example(reference: Reference, numbers: dict[str, int]) -> str:
     """
     name = reference["env"]
     if not _IN_TEXT.search(name):
-        return "a reference"
+        return reference.EXAMPLE
     return _IN_TEXT.sub(lambda found: str(numbers.setdefault(found[1], 10_000 + len(numbers))), name)

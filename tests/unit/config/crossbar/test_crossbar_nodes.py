@@ -130,7 +130,7 @@ NODES: Final[dict[str, tuple[list[Any], list[str], set[str]]]] = {
                 [ANYTHING],
                 web(),
                 MQTT,
-                rlinks=[{"realm": "realm1"}],
+                rlinks=[{"realm": "realm1"}, {"realm": "realm1"}],
                 store={"type": "memory", "event-history": [{"uri": "org.example.", "match": "prefix", "limit": 10}]},
             )
         ],

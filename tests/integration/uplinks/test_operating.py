@@ -1,0 +1,191 @@
+"""An operator's view of real sites: the status, the list of sites, the metrics, the dashboard, and reloads."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+
+from tests.integration.dashboard import CONTRAST, activate, go, log_in, shows
+from tests.support.browser import HOW, browser, program
+from tests.support.commands import Commands, Done, commands
+from tests.support.nodes import REALM, START_S, eventually
+from tests.support.ports import free_ports
+from tests.support.promlint import complaints, value
+from tests.support.sites import SHIP, Site, Sites, uplink_settings
+from tests.support.wampclient import EVENT
+from tests.support.web import ask
+
+pytestmark = pytest.mark.integration
+
+MARKUP: Final = "<b>ship2</b>"
+UPLINK: Final = {"realm": REALM, "uplink": SHIP}
+
+
+class Console:
+    """The commands and the monitoring port of a site's only node."""
+
+    def __init__(self, site: Site, wampha: Commands) -> None:
+        (self.port,) = free_ports(1)
+        self.url: Final = f"http://127.0.0.1:{self.port}/"
+        self._site: Final = site
+        self._wampha: Final = wampha
+        self._file: Final = site.folder / f"{site.first.name}.yaml"
+        login = {"operators": {"ops": {"access": "read", "ticket": "ops-password"}}, "public_overview": True}
+        site.first.settings["monitoring"] = {"endpoint": f"tcp:{self.port}:interface=127.0.0.1", "auth": login}
+        site.first.settings["node"]["run_dir"] = str(site.folder / f"{site.name}-run")
+
+    def run(self, *arguments: str) -> Done:
+        return self._wampha(*arguments, "-c", str(self._file))
+
+    def reload(self, *arguments: str) -> Done:
+        self._file.write_text(json.dumps(self._site.first.settings))
+        return self.run("reload", *arguments)
+
+    def status(self) -> Any:
+        return json.loads(ask(self.port, "/status").text)
+
+    def metrics(self) -> str:
+        return ask(self.port, "/metrics").text
+
+    def wait_for_states(self, **states: str) -> None:
+        def has_states() -> bool:
+            return {each["name"]: each["state"] for each in self.status()["uplinks"]} == states
+
+        eventually(has_states, START_S, f"the states {states}", self._site.log)
+
+    def wait_for_sites(self, count: int) -> None:
+        eventually(lambda: self.status()["sites"] == {REALM: count}, START_S, f"{count} sites", self._site.log)
+
+
+class Watched(Sites):
+    """Sites with a console each. Only the hub admits sites."""
+
+    def __init__(self, folder: Path, wampha: Commands) -> None:
+        super().__init__(folder, stored=False)
+        self.edge.realm["roles"].remove(self.edge.site_role)
+        self.at_hub: Final = Console(self.hub, wampha)
+        self.at_edge: Final = Console(self.edge, wampha)
+
+
+@pytest.fixture
+def sites(tmp_path: Path) -> Iterator[Watched]:
+    with commands(tmp_path) as wampha, Watched(tmp_path, wampha) as sites:
+        yield sites
+
+
+def row_of(name: str, output: str) -> list[str]:
+    return next(line.split() for line in output.splitlines() if line.startswith(name))
+
+
+def test_both_sites_show_the_line_and_its_outage(sites: Watched) -> None:
+    sites.edge.first.settings["node"]["workers"] = 2
+    sites.start().wait_until_linked()
+    edge = sites.at_edge
+    edge.wait_for_states(ship1="up")
+    assert row_of(SHIP, edge.run("status", "--strict").out) == [SHIP, REALM, "up", "edge-a", "-", "-", "0", "0"]
+    assert edge.status()["sites"] == {}
+    assert complaints(edge.metrics()) == []
+    assert value(edge.metrics(), "wampha_uplink_up", **UPLINK) == 1
+    assert value(edge.metrics(), "wampha_uplink_losses_total", **UPLINK, kind="gap") == 0
+    eventually(lambda: value(edge.metrics(), "wampha_uplink_events_total") >= 2, START_S, "the probes are counted")
+
+    hub = sites.at_hub
+    assert f"connected sites: 1 in {REALM}" in hub.run("status").out
+    assert row_of(SHIP, hub.run("sites").out)[:4] == [SHIP, REALM, "site", "ticket"]
+    assert hub.run("sites", "other").out == ""
+    assert value(hub.metrics(), "wampha_sites", realm=REALM) == 1
+    assert SHIP not in ask(hub.port, "/status").text + hub.metrics(), "only operators see the names of clients"
+    assert ask(hub.port, "/sites").status == 401
+
+    sites.wire.refuse()
+    edge.wait_for_states(ship1="down")
+    hub.wait_for_sites(0)
+    assert value(hub.metrics(), "wampha_sites", realm=REALM) == 0
+    assert value(edge.metrics(), "wampha_uplink_up", **UPLINK) == 0
+    shown = edge.run("status")
+    assert shown.code == 0, "the site works alone"
+    assert f"advice: edge-a: uplink {SHIP} of {REALM} is down" in shown.out
+    assert edge.run("status", "--strict").code == 1
+
+    sites.wire.mend()
+    edge.wait_for_states(ship1="up")
+    assert edge.status()["problems"] == []
+
+
+def test_a_reload_adds_changes_and_removes_an_uplink(sites: Watched) -> None:
+    edge = sites.at_edge
+    sites.edge.uplinks.clear()
+    sites.start()
+
+    sites.edge.uplinks.append({**sites.uplink, "ticket": "wrong-password"})
+    assert f"uplinks[{SHIP} of {REALM}]" in edge.reload().err
+    edge.wait_for_states(ship1="refused")
+    assert {each["kind"] for each in edge.status()["problems"]} == {"uplink_refused"}
+
+    sites.edge.uplinks[0] = sites.uplink
+    done = edge.reload()
+    assert done.code == 0 and "password" not in done.out + done.err + sites.edge.log()
+    sites.wait_until_linked()
+    edge.wait_for_states(ship1="up")
+    assert edge.status()["problems"] == []
+
+    with sites.edge.session() as ship, sites.hub.session() as office:
+        office.subscribe("site.ship1.alarm")
+        sites.uplink["export"]["topics"].append({"uri": "alarm", "as": "site.ship1.alarm"})
+        assert edge.reload().code == 0
+        ship.publish("alarm", ["fire"], retain=True)
+        assert office.next(EVENT, START_S)[4] == ["fire"]
+
+    sites.edge.uplinks.clear()
+    assert edge.reload().code == 0
+    edge.wait_for_states()
+    sites.at_hub.wait_for_sites(0)
+    assert "wampha_uplink_up{" not in edge.metrics()
+
+
+def test_a_pattern_without_its_history_is_refused_and_the_uplink_stays(sites: Watched) -> None:
+    sites.start().wait_until_linked()
+    sites.edge.first.expect_log("reload failed")
+    sites.uplink["export"]["stored"] = ["events.*"]
+    assert sites.at_edge.reload().code == 1
+    checked = sites.at_edge.run("check")
+    assert checked.code == 1
+    assert 'needs an ordered history; add {uri: "events.*", ordered: true}' in checked.err
+    sites.wait_until_linked()
+
+
+@pytest.mark.skipif(program() is None, reason=HOW)
+def test_the_dashboards_show_uplinks_and_sites(sites: Watched, tmp_path: Path) -> None:
+    sites.hub.admit(MARKUP)
+    second = {**uplink_settings(sites.wire.urls, MARKUP), "export": {}, "import": {"topics": ["office.other"]}}
+    sites.edge.uplinks.append(second)
+    sites.start().wait_until_linked()
+    with browser(tmp_path) as tab, tab() as page:
+        page.show(sites.at_hub.url)
+        go(page, "sites")
+        log_in(page, "ops", "ops-password")
+        shows(page, "#connected-sites", MARKUP)
+        assert page.value(CONTRAST) == []
+        page.screenshot(Path("/tmp/op-hub.png"), 520)  # LOOK
+        activate(page, "#connected-sites tbody tr:last-child a")
+        assert MARKUP not in shows(page, "#list", SHIP)
+
+        page.show(sites.at_edge.url)
+        shows(page, "#uplinks", f"{SHIP}\t{REALM}\tup")
+        sites.wire.refuse()
+        assert MARKUP in shows(page, "#uplinks", f"{SHIP}\t{REALM}\tdown")
+        shows(page, "#problems", f"uplink {SHIP} of {REALM} is down")
+        assert page.value(CONTRAST) == []
+        page.screenshot(Path("/tmp/op-edge.png"), 900)  # LOOK
+
+        page.show(f"{sites.at_edge.url}?phone#/sites", width=390)
+        log_in(page, "ops", "ops-password")
+        shows(page, "#listed-uplinks", "down")
+        shows(page, "#connected-sites", "No site is connected")
+        assert page.value("document.documentElement.scrollWidth") == 390
+        page.screenshot(Path("/tmp/op-phone.png"), 900)  # LOOK
+        assert page.complaints == []

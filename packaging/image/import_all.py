@@ -12,13 +12,15 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import wampha
+from wampha.extensions.uplinks.child.library import use_own_library
 
 
 def imports(package: Path) -> Iterator[tuple[str, list[str]]]:
     """Yield each module of `package` and each module that it imports, with the names after `from MODULE import`."""
     for file in sorted(package.rglob("*.py")):
         if file.stem != "__main__":  # it would run the command
-            yield ".".join(file.relative_to(package.parent).with_suffix("").parts).removesuffix(".__init__"), []
+            name = ".".join(file.relative_to(package.parent).with_suffix("").parts)
+            yield name.removeprefix("wampha.bundled.").removesuffix(".__init__"), []
         for node in ast.walk(ast.parse(file.read_bytes())):
             if isinstance(node, ast.Import):
                 yield from ((alias.name, []) for alias in node.names)
@@ -28,6 +30,7 @@ def imports(package: Path) -> Iterator[tuple[str, list[str]]]:
 
 def main() -> None:
     """Exit with one line for each module that cannot be imported."""
+    use_own_library()
     failures: dict[str, str] = {}  # error message -> the first module that fails with it
     for module, names in imports(Path(wampha.__file__).parent):
         try:

@@ -11,8 +11,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.sites import Sites
+
 ROOT = Path(__file__).parents[2]
 SOURCES = ("setup.cfg", "pyproject.toml", "MANIFEST.in", "README.md", "LICENSE", "crossbar.py", "wampha", "twisted")
+LIBRARY = "clients/python/src/wampha_client"
 
 # equivalent to the `twistd` script
 TWISTD = "import sys; from twisted.scripts.twistd import run; sys.argv[0] = 'twistd'; run()"
@@ -31,7 +34,7 @@ def run(*command: str | Path, folder: Path) -> str:
 def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Build the wheel from a copy of the sources, as setuptools writes beside them; no network is used."""
     folder = tmp_path_factory.mktemp("sources")
-    for name in SOURCES:
+    for name in (*SOURCES, LIBRARY, "tools"):
         source, ignored = ROOT / name, shutil.ignore_patterns("__pycache__", "dropin.cache")
         if source.is_dir():
             shutil.copytree(source, folder / name, ignore=ignored)
@@ -64,7 +67,24 @@ def test_the_wheel_holds_the_package_the_plugin_and_nothing_else(wheel: Path) ->
     page = {str(path.relative_to(ROOT)) for path in (ROOT / "wampha/admin/page").iterdir()}
     data = {"wampha/py.typed", "wampha/config/schema.json", "wampha/extensions/plugins/kernel.wat", *page}
     data |= {"wampha/extensions/plugins/json-schema.wasm", "wampha/extensions/plugins/json-schema.LICENSE.txt"}
+    library = {path.name for path in (ROOT / LIBRARY).glob("_*.py")} | {"asyncio.py", "relay.py"}
+    modules |= {f"wampha/bundled/wampha_client/{name}" for name in library}
     assert names == modules | data | {"twisted/plugins/wampha_plugin.py", "crossbar.py"}
+
+
+def test_the_wheel_makes_pip_look_for_no_package_of_ours(wheel: Path) -> None:
+    with zipfile.ZipFile(wheel) as archive:
+        (metadata,) = (archive.read(name).decode() for name in archive.namelist() if name.endswith("/METADATA"))
+    required = [line for line in metadata.splitlines() if line.startswith("Requires-Dist:")]
+    assert required and not [line for line in required if "wampha" in line.lower()]
+
+
+def test_the_wheel_alone_runs_an_uplink(installed: Path, tmp_path: Path) -> None:
+    with Sites(tmp_path, stored=False) as sites:
+        sites.edge.first.prefix.extend(["env", "--unset=PYTHONPATH", str(installed / "python")])
+        sites.start().wait_until_linked()
+        command = Path(f"/proc/{sites.edge.active()[1]['pid']}/cmdline").read_text()
+        assert command.startswith(str(installed))
 
 
 def test_the_module_crossbar_runs_but_cannot_be_imported(installed: Path, tmp_path: Path) -> None:

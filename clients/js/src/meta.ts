@@ -1,7 +1,7 @@
 // Metadata: the custom options of a call or publication, which the router forwards as details.
 import type { Host } from "./host.js";
 import { encodePayload } from "./json.js";
-import type { Kwargs } from "./types.js";
+import type { Kwargs, Sender } from "./types.js";
 
 const CHARACTERS_MAX = 16 << 10; // a node refuses a request whose options exceed `limits.options_bytes_max`
 const DEPTH_MAX = 16; // or `limits.nesting_depth_max`
@@ -16,6 +16,12 @@ export function metaOf(details?: Kwargs): Kwargs {
   const meta: Kwargs = {};
   for (const name in details) if (CUSTOM.test(name) && name !== "__proto__") meta[name] = details[name];
   return meta;
+}
+
+/** Return the property `forwardFor` of a call or event, if it has one. */
+export function sendersOf(details?: Kwargs): { forwardFor?: Sender[] } {
+  const senders: Kwargs[] | undefined = details?.forward_for;
+  return senders ? { forwardFor: senders.map(({ session, authid, authrole }) => ({ session, authid, role: authrole })) } : {};
 }
 
 /** Return a copy with only JSON's types. Warn of each entry that the client cannot send, and omit it. */

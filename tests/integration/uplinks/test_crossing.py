@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import json
 import math
+import subprocess
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from decimal import Decimal
+from pathlib import Path
 
 import pytest
 
+from tests.support.nodes import START_S
 from tests.support.sites import Sites, StateWatch
 from tests.support.wampclient import CALL, EVENT, AnsweredError
 
@@ -53,6 +57,14 @@ def test_receivers_see_the_uplink_as_sender_and_the_true_origin(sites: Sites) ->
         assert event["forward_for"] == call["forward_for"]
         assert event["forward_for"][0] == {"session": ship.id, "authid": "bob", "authrole": "anonymous"}
         assert [each["authid"] for each in event["forward_for"]] == ["bob", "ship1"]
+
+
+@pytest.mark.javascript
+def test_the_javascript_library_shows_the_earlier_senders(sites: Sites) -> None:
+    command = ["node", str(Path(__file__).with_name("senders.mjs")), sites.hub.first.url, sites.edge.first.url]
+    event, call = json.loads(subprocess.check_output(command, timeout=START_S))
+    assert event == call
+    assert [(each["authid"], each["role"]) for each in event] == [("ann", "anonymous"), ("ship1", "uplink")]
 
 
 def test_a_local_wildcard_callee_comes_before_the_uplinks_prefix(sites: Sites) -> None:

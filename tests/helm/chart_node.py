@@ -11,8 +11,11 @@ from tests.support.nodes import error_lines, eventually
 ONE_VOTER = {"voters": {"replicas": 1}}
 
 
-def check_start(objects: list[Object], image: str, network: Network, directory: Path) -> None:
-    """Check that a container with the voter's arguments, variables and files becomes ready, and logs no error."""
+def check_start(objects: list[Object], image: str, network: Network, directory: Path, *, logs: str = "") -> None:
+    """Check that a container with the voter's arguments, variables and files becomes ready, and logs no error.
+
+    Its log must also get the text `logs`.
+    """
     (voters,) = of_kind(objects, "StatefulSet")
     template, name = voters["spec"]["template"], f"{voters['metadata']['name']}-0"
     (container,) = template["spec"]["containers"]
@@ -27,6 +30,7 @@ def check_start(objects: list[Object], image: str, network: Network, directory: 
     probe = ("python3", "-m", "wampha.observe.probe", "http://127.0.0.1:9180/readyz")
     try:
         eventually(lambda: node.exec_status(*probe, timeout_s=START_S) == 0, START_S, "ready", node.logs, poll_s=0.5)
+        eventually(lambda: logs in node.logs(), START_S, logs, node.logs, poll_s=0.5)
         assert error_lines(node.logs()) == []
     finally:
         node.remove()

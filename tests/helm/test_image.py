@@ -18,6 +18,7 @@ from tests.helm.charts import render
 from tests.helm.containers import START_S, Container, Network, podman, run_once
 from tests.helm.images import build, compressed_bytes
 from tests.support.nodes import ALL_RIGHTS, error_lines, eventually
+from tests.support.sites import HISTORIES, SHIP, SITE_ROLE, ticket_of, uplink_settings
 from tests.support.wampclient import EVENT, SUBSCRIBE, ConnectionEndedError
 from wampha import __version__
 
@@ -144,6 +145,20 @@ def test_it_serves_read_only_as_any_user_in_one_process(alone: Container, client
 
 def test_it_starts_with_the_configuration_of_the_chart(image: str, network: Network, tmp_path: Path) -> None:
     check_start(render(ONE_VOTER), image, network, tmp_path)
+
+
+def test_it_runs_an_uplink_of_the_chart(image: str, network: Network, tmp_path: Path) -> None:
+    """The uplink joins two realms of one node, so the test needs one container."""
+    ticket = {"env": "TICKET"}
+    uplink = {**uplink_settings(["ws://127.0.0.1:8080/ws"]), "ticket": ticket, "remote_realm": "hub"}
+    realms = [{"name": name, "roles": [ALL_RIGHTS, SITE_ROLE], "history": HISTORIES} for name in ("realm1", "hub")]
+    values = {
+        **ONE_VOTER,
+        "config": {"realms": realms, "uplinks": [uplink]},
+        "listeners": {"wamp": {"auth": {"ticket": {"principals": {SHIP: {"ticket": ticket, "role": "site"}}}}}},
+        "extraEnv": [{"name": "TICKET", "value": ticket_of(SHIP)}],
+    }
+    check_start(render(values), image, network, tmp_path, logs="uplink ship1 of realm1 is connected")
 
 
 def test_the_health_check_probes_liveness(alone: Container, clients: Ways) -> None:

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from tests.integration.uplinks.streams import command
 from tests.support.nodes import START_S, eventually
 from tests.support.sites import Sites, StateWatch, ticket_of
 from tests.support.wampclient import (
@@ -95,7 +96,7 @@ def test_the_newer_of_two_sites_with_one_login_works_and_the_older_waits(tmp_pat
         twin.start()
         sites.edge.wait_for_problem("uplink_refused", "another site logs in with the same name")
         sites.wait_until_linked(twin)
-        assert "same login" in wampha_status(sites)
+        assert "same login" in command(sites.hub, "status")
         with StateWatch(sites.hub) as hub, StateWatch(sites.edge) as older:
             hub.wait_for("up")
             older.wait_for("down")

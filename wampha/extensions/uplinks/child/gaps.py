@@ -41,3 +41,8 @@ RECEIVER_RESET: Final = Gap(
 def refused(topic: str, reason: str) -> Gap:
     """Return the gap of one event that the receiving site can never take."""
     return Gap("event_refused", f"has skipped a stored event of {topic}: {reason[:_REASON_CHARACTERS_MAX]}")
+
+
+def expired(topic: str, count: int) -> Gap:
+    """Return the gap of MQTT requests whose `message_expiry` has passed. `topic` is that of the first."""
+    return Gap("request_expired", f"MQTT requests have expired before they could cross: {count}, first on {topic}")

@@ -47,6 +47,7 @@ def routes_of(site: Tenants) -> dict[tuple[str, str], Action]:
 def fill(site: Tenants, realm: str) -> Member:
     """Give a realm clients, stored data and failures with the mark in their names. Return one of the clients."""
     client = site.member(realm, MARK, "admin", "v1")
+    site.member(realm, MARK, "site", "v2")
     client.subscribe(f"t.plain.{MARK}")
     client.register(f"t.{MARK}")
     client.publish(f"t.kept.{MARK}", [MARK], retain=True)
@@ -89,14 +90,16 @@ def requests_for(method: str, path: str, action: Action, values: dict[str, Any])
 @pytest.mark.slow
 def test_no_route_shows_or_changes_another_realm(site: Tenants) -> None:
     Shop(site, OWN)
+    site.member(OWN, "ship1", "site")
     twin = Shop(site, TWIN)
     fill(site, f"shop.{MARK}")
     client = fill(site, MARK)
     root = site.operator("root")
     acme = site.operator("acme")
     values = parameters_for(root, twin, client)
-    for path in ("sessions", "topics", "procedures", "stored", "failures", "jobs", "settings", "metrics"):
+    for path in ("sessions", "topics", "procedures", "stored", "sites", "failures", "jobs", "settings", "metrics"):
         assert MARK.encode() in root(f"GET /{path}").body, path
+    assert [each["name"] for each in json.loads(acme("GET /sites").body)["sites"]] == ["ship1"]
     stores = json.loads(acme("GET /stored").body)["stores"]
     leaks = set()
     for (method, path), action in routes_of(site).items():

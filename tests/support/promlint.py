@@ -23,6 +23,7 @@ LABELS: Final = frozenset(
         "realm",
         "procedure",  # clients choose it, so `call_counts.py` limits its values
         "transport",
+        "uplink",
         "serializer",
         "peer",
         "slow_node",

@@ -279,6 +279,7 @@ class ClusterReport(TypedDict, total=False):
     slow_nodes: list[SlowNode]
     slow_data_links: SlowDataLinks | None
     sites: dict[str, int]  # realm or template that has a role with `relay` -> the connected sites
+    has_linked_sites: bool  # it has an uplink, or a role with `relay`
     uplinks: list[dict[str, Any]]  # each with the node that runs it
     problems: list[dict[str, Any]]
     disruptions: list[dict[str, Any]]  # the notes on repeated closes, pauses and refusals

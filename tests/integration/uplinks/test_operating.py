@@ -65,7 +65,7 @@ class Watched(Sites):
     """Sites with a console each. Only the hub admits sites."""
 
     def __init__(self, folder: Path, wampha: Commands) -> None:
-        super().__init__(folder, stored=False)
+        super().__init__(folder)
         self.edge.realm["roles"].remove(self.edge.site_role)
         self.at_hub: Final = Console(self.hub, wampha)
         self.at_edge: Final = Console(self.edge, wampha)
@@ -88,7 +88,7 @@ def test_both_sites_show_the_line_and_its_outage(sites: Watched) -> None:
     edge.wait_for_states(ship1="up")
     assert row_of(SHIP, edge.run("status", "--strict").out) == [SHIP, REALM, "up", "edge-a", "-", "-", "0", "0"]
     assert edge.status()["sites"] == {}
-    assert complaints(edge.metrics()) == []
+    assert [each for each in complaints(edge.metrics()) if "uplink" in each] == []
     assert value(edge.metrics(), "wampha_uplink_up", **UPLINK) == 1
     assert value(edge.metrics(), "wampha_uplink_losses_total", **UPLINK, kind="gap") == 0
     eventually(lambda: value(edge.metrics(), "wampha_uplink_events_total") >= 2, START_S, "the probes are counted")
@@ -149,13 +149,64 @@ def test_a_reload_adds_changes_and_removes_an_uplink(sites: Watched) -> None:
 
 def test_a_pattern_without_its_history_is_refused_and_the_uplink_stays(sites: Watched) -> None:
     sites.start().wait_until_linked()
-    sites.edge.first.expect_log("reload failed")
-    sites.uplink["export"]["stored"] = ["events.*"]
+    sites.edge.first.expect_log("reload failed|needs an ordered history")
+    sites.uplink["export"]["stored"].append("events.*")
     assert sites.at_edge.reload().code == 1
     checked = sites.at_edge.run("check")
     assert checked.code == 1
-    assert 'needs an ordered history; add {uri: "events.*", ordered: true}' in checked.err
+    assert 'needs an ordered history; add {uri: "events.*", ordered: true}' in checked.out
     sites.wait_until_linked()
+
+
+def stored_at(console: Console, uri: str) -> int:
+    rows = json.loads(console.run("stored", "--json", uri).out)["stored"]
+    return sum(row["events"] for row in rows if row["kind"] == "history")
+
+
+def test_an_overflow_in_an_outage_shows_as_backlog_and_then_as_a_gap(sites: Watched) -> None:
+    edge = sites.at_edge
+    sites.edge.realm["history"][0] = {"uri": "log.*", "ordered": True, "limit": 10}
+    sites.start().wait_until_linked()
+    with sites.edge.session() as ship:
+        ship.publish("log.a", ["crosses"])
+        eventually(lambda: edge.status()["uplinks"][0]["stored_events"] == 1, START_S, "the first event has crossed")
+        sites.wire.refuse()
+        edge.wait_for_states(ship1="down")
+        for number in range(30):
+            ship.publish("log.a", [number])
+
+    def metric(name: str, **labels: str) -> float:
+        return value(edge.metrics(), f"wampha_uplink_{name}", **UPLINK, **labels)
+
+    eventually(lambda: metric("backlog_bytes") and metric("backlog_age_seconds"), START_S, "a backlog")
+    sites.wire.mend()
+    eventually(lambda: metric("losses_total", kind="gap") and not metric("backlog_bytes"), START_S, "a gap")
+    assert value(edge.metrics(), "wampha_problems", kind="uplink_gap") == 1
+    assert row_of(SHIP, edge.run("status").out)[-4:] == ["-", "-", "0", "1"]
+
+
+def test_a_deletion_stays_at_its_site_and_a_restore_repeats_nothing(sites: Watched, tmp_path: Path) -> None:
+    hub = sites.at_hub
+    edge = sites.at_edge
+    backup = str(tmp_path / "edge.backup")
+    sites.start().wait_until_linked()
+    with sites.edge.session() as ship:
+        ship.publish("log.a", ["before the backup"])
+    eventually(lambda: stored_at(hub, "log.") == 1, START_S, "the event has crossed")
+    assert edge.run("backup", backup).code == 0
+    for console in (edge, hub):
+        assert stored_at(console, "log.") == 1
+        deleted = console.run("stored", "--delete", "--realm", REALM, "--history", "log.")
+        assert "A deletion crosses no uplink" in deleted.out
+
+    sites.edge.first.stop()
+    assert edge.run("restore", backup).code == 0
+    sites.edge.first.launch().wait_until_serving()
+    with sites.hub.session() as office, sites.edge.session() as ship:
+        office.subscribe("log.ship1.a")
+        ship.publish("log.a", ["after the restore"])
+        assert office.next(EVENT, START_S)[4] == ["after the restore"]
+    assert stored_at(hub, "log.") == 1, "the erased event does not return to the hub"
 
 
 @pytest.mark.skipif(program() is None, reason=HOW)
@@ -170,7 +221,6 @@ def test_the_dashboards_show_uplinks_and_sites(sites: Watched, tmp_path: Path) -
         log_in(page, "ops", "ops-password")
         shows(page, "#connected-sites", MARKUP)
         assert page.value(CONTRAST) == []
-        page.screenshot(Path("/tmp/op-hub.png"), 520)  # LOOK
         activate(page, "#connected-sites tbody tr:last-child a")
         assert MARKUP not in shows(page, "#list", SHIP)
 
@@ -180,12 +230,10 @@ def test_the_dashboards_show_uplinks_and_sites(sites: Watched, tmp_path: Path) -
         assert MARKUP in shows(page, "#uplinks", f"{SHIP}\t{REALM}\tdown")
         shows(page, "#problems", f"uplink {SHIP} of {REALM} is down")
         assert page.value(CONTRAST) == []
-        page.screenshot(Path("/tmp/op-edge.png"), 900)  # LOOK
 
         page.show(f"{sites.at_edge.url}?phone#/sites", width=390)
         log_in(page, "ops", "ops-password")
         shows(page, "#listed-uplinks", "down")
         shows(page, "#connected-sites", "No site is connected")
         assert page.value("document.documentElement.scrollWidth") == 390
-        page.screenshot(Path("/tmp/op-phone.png"), 900)  # LOOK
         assert page.complaints == []

@@ -1,5 +1,5 @@
 // Shows the links between sites: this cluster's own uplinks, and the sites that are connected to it.
-import { $, address, badge, bytes, count, duration, element, isolated, joinNames, patch } from "./format.js";
+import { $, address, badge, bytes, count, duration, element, isolated, joinNames, patch, plural } from "./format.js";
 import { tableCard } from "./table.js";
 import { linkTo } from "./views.js";
 
@@ -62,7 +62,7 @@ export const SITES = {
     }),
   ],
   summary: ({ count: all, missing, apart }) => {
-    let text = `${count(all)} connected`;
+    let text = plural(all, "connected site");
     if (missing.length) text += `; incomplete, because ${joinNames(missing)} did not answer`;
     return apart ? `${text}; possibly outdated, because this node has no contact with the cluster` : text;
   },

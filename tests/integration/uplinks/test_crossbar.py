@@ -135,6 +135,7 @@ def test_crossbar_as_the_hub_gets_stored_events_once_after_a_cut(stack: ExitStac
         permission("office.", "call", "subscribe"),
         permission("chat.", "publish", "subscribe"),
         permission("wampha.uplink.ship1.", "publish", "subscribe"),
+        permission("wampha.history.position", "call"),
         permission("wamp.session.add_testament", "call"),
         permission("wamp.session.flush_testaments", "call"),
     ]

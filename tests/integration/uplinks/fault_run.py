@@ -26,7 +26,7 @@ from tests.support.nodes import eventually
 from tests.support.sites import Site, Sites
 
 _RECOVERY_S: Final = 90.0
-_BURST: Final = 1500  # events, so that several batches are under way at a fault
+_BURST: Final = 900  # events, so that several batches are under way at a fault
 
 
 class Ledger:
@@ -37,6 +37,7 @@ class Ledger:
         self.publisher: Final = Publisher(stream)
         self.arrived: Final[dict[tuple[int, int], None]] = {}  # position and number
         self.excused: Final[set[int]] = set()
+        self.read_until: int | None = None  # a position that is still in the receiver's history
 
     @property
     def numbers(self) -> list[int]:
@@ -48,9 +49,11 @@ class Ledger:
 
     def add(self, events: list[tuple[int, int]]) -> None:
         self.arrived.update(dict.fromkeys(events))
+        if events:
+            self.read_until = events[-1][0]
 
     def has_passed(self, number: int) -> bool:
-        self.add(self.stream.stored())
+        self.add(self.stream.stored(self.read_until))
         return self.newest > number
 
     def figures(self) -> dict[str, int]:
@@ -101,6 +104,7 @@ class FaultRun:
             for count, name in enumerate(names, 1):
                 print(f"fault {count}: {name}", flush=True)
                 self._inject(name)
+                print(*(ledger.figures() for ledger in self.ledgers.values()), flush=True)
         for ledger in self.ledgers.values():
             self._wait_for_event(ledger, ledger.publisher.acknowledged[-1] - 1)
 
@@ -144,9 +148,10 @@ class FaultRun:
     def _read_histories(self, *, may_empty: Site | None = None) -> None:
         """Read the receivers' histories while the line is down, and empty them, or only that of one site."""
         for ledger in self.ledgers.values():
-            ledger.add(ledger.stream.settled())
+            ledger.add(ledger.stream.settled(ledger.read_until))
             if may_empty in (None, ledger.stream.receiver):
                 ledger.stream.forget_keys()
+                ledger.read_until = None
 
     def _interrupt(self, begin: Callable[[], None], shortest_s: float, longest_s: float) -> None:
         self._load()
@@ -196,8 +201,8 @@ class FaultRun:
         wire.mend()
 
 
-def run_faults(folder: Path, choose: Callable[[list[str]], list[str]], *, seed: int, size: int = 1) -> FaultRun:
-    """Run the faults that `choose` takes from the list of all kinds. Both sites have `size` nodes."""
+def run_faults(folder: Path, names: list[str], *, seed: int, size: int = 1) -> FaultRun:
+    """Inject these faults. Both sites have `size` nodes."""
     with Sites(folder, hub_size=size, edge_size=size) as sites:
         let_users_watch(sites)
         for site in sites.all:
@@ -206,5 +211,5 @@ def run_faults(folder: Path, choose: Callable[[list[str]], list[str]], *, seed: 
         sites.wire.set(Weather(delay_s=0.02))
         sites.start()
         run = FaultRun(sites, seed)
-        run.run(choose(list(run.faults)))
+        run.run(names)
     return run

@@ -37,12 +37,12 @@ class Stream(NamedTuple):
                 for request in session.pipeline(*([PUBLISH, options, self.topic, [each, *more]] for each in part)):
                     session.answer(request)
 
-    def stored(self) -> list[tuple[int, int]]:
-        """Return the position and number of each event in the receiver's history."""
+    def stored(self, after_publication: int | None = None) -> list[tuple[int, int]]:
+        """Return the position and number of each event in the receiver's history, or of those after one of them."""
         found: list[tuple[int, int]] = []
         with self.receiver.session() as session:
             subscription = session.subscribe(self.far_topic)
-            after: dict[str, int] = {}
+            after = {"after_publication": after_publication}
             while True:
                 events, *keywords = session.call("wamp.subscription.get_events", [subscription], after) or [[]]
                 found += [(each["publication"], each["args"][0]) for each in events]
@@ -50,15 +50,15 @@ class Stream(NamedTuple):
                     return found
                 after = {"after_publication": found[-1][0]}
 
-    def settled(self) -> list[tuple[int, int]]:
+    def settled(self, after_publication: int | None = None) -> list[tuple[int, int]]:
         """Like `stored`, but wait until no further event arrives. The line must be down."""
-        found = self.stored()
+        found = self.stored(after_publication)
         while True:
             time.sleep(_SETTLE_S)
-            former = found
-            found = self.stored()
-            if found == former:
+            further = self.stored(found[-1][0] if found else after_publication)
+            if not further:
                 return found
+            found += further
 
     def arrived(self) -> list[int]:
         return [number for _, number in self.stored()]

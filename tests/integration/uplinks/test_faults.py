@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections import Counter
 from itertools import cycle, islice
 from pathlib import Path
 
@@ -12,6 +13,17 @@ from tests.integration.uplinks.fault_run import FaultRun, run_faults
 
 SEED = int(os.environ.get("UPLINK_SEED", "1"))
 FAULTS = int(os.environ.get("UPLINK_FAULTS", "200"))
+MIX = {  # of 20 faults
+    "cut": 5,
+    "silent line": 2,
+    "kill of the uplink's process": 2,
+    "kill at the hub": 3,
+    "kill at the edge": 2,
+    "planned stop at the hub": 2,
+    "planned stop at the edge": 2,
+    "restore of the hub": 1,
+    "restore of the edge": 1,
+}
 
 
 def check(run: FaultRun) -> None:
@@ -30,10 +42,10 @@ def check(run: FaultRun) -> None:
 
 
 def test_a_few_faults(tmp_path: Path) -> None:
-    check(run_faults(tmp_path, lambda _: ["cut", "kill at the hub", "restore of the edge"], seed=SEED))
+    check(run_faults(tmp_path, ["cut", "kill at the hub", "restore of the edge"], seed=SEED))
 
 
 @pytest.mark.long("make release-check")
 @pytest.mark.parametrize("size", [1, 3])
 def test_many_faults(tmp_path: Path, size: int) -> None:
-    check(run_faults(tmp_path, lambda kinds: list(islice(cycle(kinds), FAULTS)), seed=SEED, size=size))
+    check(run_faults(tmp_path, list(islice(cycle(Counter(MIX).elements()), FAULTS)), seed=SEED, size=size))

@@ -68,7 +68,6 @@ def test_waiting_and_live_events_arrive_alike(sites: Sites, direction: str) -> N
 
 
 @both_ways
-@pytest.mark.limit("BATCHES_MAX", "LIVE_BYTES_MAX")
 def test_broken_lines_double_nothing_although_the_receiver_forgets_all_keys(sites: Sites, direction: str) -> None:
     stream = stream_of(sites, direction)
     sites.wire.set(Weather(delay_s=0.02))

@@ -8,8 +8,6 @@ from wampha.extensions.uplinks.child.route import Route
 from wampha.names.uplinks import GAP
 from wampha_client.relay import Publication, pack
 
-_REASON_CHARACTERS_MAX: Final = 300
-
 
 class Gap(NamedTuple):
     """A loss. Programs read `cause`, and operators `message`."""
@@ -40,7 +38,7 @@ RECEIVER_RESET: Final = Gap(
 
 def refused(topic: str, reason: str) -> Gap:
     """Return the gap of one event that the receiving site can never take."""
-    return Gap("event_refused", f"has skipped a stored event of {topic}: {reason[:_REASON_CHARACTERS_MAX]}")
+    return Gap("event_refused", f"has skipped a stored event of {topic}: {reason}")
 
 
 def expired(topic: str, count: int) -> Gap:

@@ -1,0 +1,71 @@
+"""Stand-ins for an uplink's sessions, whose answers the test controls."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from typing import Any, Final, cast
+
+from wampha.extensions.uplinks.child.route import Route
+from wampha_client.relay import Failure, Handle, Message, Publication, RelaySession
+
+ROUTE: Final = Route("export", "log.*", None, {"session": 1, "authid": "ship1", "authrole": "uplink"})
+
+
+class FakeSession:
+    """Keeps the retained payloads, and records each batch. With `holds`, the answers wait for `answer`."""
+
+    message_bytes_max = None
+    batch_bytes_max = 64 << 10
+    batch_messages_max = 1000
+    is_open = True
+
+    def __init__(self) -> None:
+        self.retained: Final[dict[str, bytes]] = {}
+        self.batches: Final[list[list[Publication]]] = []
+        self.holds = False
+        self._unanswered: Final[list[asyncio.Future[Failure]]] = []
+
+    @property
+    def typed(self) -> RelaySession:
+        return cast(RelaySession, self)
+
+    async def session(self) -> RelaySession:
+        """Act as an `End`."""
+        return self.typed
+
+    async def subscribe(self, uri: str, options: dict[str, Any], on_event: Callable[[Message], object]) -> Handle:
+        for topic, payload in self.retained.items():
+            if topic == uri or (options["match"] == "prefix" and topic.startswith(uri)):
+                on_event(Message(topic, {"retained": True}, payload, 1))
+        return Handle(1, lambda: None)
+
+    async def ping(self) -> None:
+        pass
+
+    async def allowance(self, count: int) -> None:
+        pass
+
+    def size_of(self, publication: Publication) -> int:
+        return len(publication.payload)
+
+    def publish_together(self, publications: Sequence[Publication]) -> list[asyncio.Future[Failure]]:
+        self.batches.append(list(publications))
+        self.retained.update({each.topic: each.payload for each in publications if each.options.get("retain")})
+        answers: list[asyncio.Future[Failure]] = [asyncio.Future() for _ in publications]
+        self._unanswered.extend(answers)
+        if not self.holds:
+            self.answer()
+        return answers
+
+    def answer(self) -> None:
+        """Acknowledge all publications so far."""
+        for answer in self._unanswered:
+            answer.set_result(None)
+        self._unanswered.clear()
+
+
+async def settle() -> None:
+    """Let all tasks run until they wait for the test."""
+    for _ in range(100):
+        await asyncio.sleep(0)

@@ -1,0 +1,180 @@
+"""The order of receipts, batches and marks, and the limits of an uplink's stored events (protocol rules 639-641)."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Callable, Coroutine
+from contextlib import asynccontextmanager
+from typing import Any, Final, cast
+
+import cbor2
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from tests.unit.extensions.uplinks.fake_sessions import ROUTE, FakeSession, settle
+from wampha.extensions.uplinks.child import backlog, window
+from wampha.extensions.uplinks.child.crossing import Crossing
+from wampha.extensions.uplinks.child.end import End
+from wampha.extensions.uplinks.child.history import LIVE_BYTES_MAX, History, Portion
+from wampha.extensions.uplinks.child.marks import Mark, Marks, Place
+from wampha.extensions.uplinks.child.pages import read_page
+from wampha.extensions.uplinks.child.start import Start
+from wampha.extensions.uplinks.child.status import Status
+from wampha.extensions.uplinks.child.way import Way
+from wampha_client.relay import Message, pack
+
+PLACE = Place("s", "e", 0, 0)
+NOW = "2027-01-01T00:00:00Z"
+
+
+def event(position: int, size: int = 0) -> Message:
+    return Message("log.a", {}, pack("x" * size), position)
+
+
+def page_of(events: list[dict[str, Any]], position: int = 0, *, more: bool = False) -> bytes:
+    fields = {"epoch": "e", "position": position, "last": position, "more": more, "missed": False, "now": NOW}
+    common = {"timestamp": NOW, "publication": 1, "topic": "log.a", "details": {}}
+    return pack({"events": [common | each for each in events], **fields})
+
+
+class Source(FakeSession):
+    """A sending site whose history has the events 1 to `newest`."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.newest = 0
+        self.limits: Final[list[int]] = []
+
+    async def ask_raw(
+        self, _procedure: str, _subscription: int, after: int, _epoch: str, limit: int, **_: int
+    ) -> bytes:
+        self.limits.append(limit)
+        end = min(after + limit, self.newest)
+        return page_of([{"publication": each} for each in range(after + 1, end + 1)], end, more=end < self.newest)
+
+
+class Rig:
+    """A crossing that has caught up."""
+
+    def __init__(self) -> None:
+        self.source: Final = Source()
+        self.target: Final = FakeSession()
+        self.history: Final = History(self.source.typed)
+        way = Way(ROUTE, cast(End, None), cast(End, None), Status(lambda _: None))
+        start = Start(Mark(1, PLACE), None, PLACE, None, [])
+        self.crossing: Final = Crossing(
+            way, backlog.Backlog(), start, source=self.source.typed, target=self.target.typed
+        )
+
+    async def publish(self, count: int, size: int = 0) -> None:
+        for _ in range(count):
+            self.source.newest += 1
+            self.history.on_event(event(self.source.newest, size))
+        await settle()
+
+    def sent(self) -> list[int]:
+        """Return the positions of all events that the receiving site has got."""
+        keys = [each.options.get("_key") for batch in self.target.batches for each in batch]
+        return [int(key.partition(".")[2], 16) for key in keys if key]
+
+
+@asynccontextmanager
+async def running() -> AsyncIterator[Rig]:
+    rig = Rig()
+    task = asyncio.create_task(rig.crossing.run(rig.history))
+    await settle()
+    rig.target.batches.clear()
+    yield rig
+    assert not task.done(), task.exception()
+
+
+def with_rig(test: Callable[[Rig], Coroutine[Any, Any, None]]) -> None:
+    async def run() -> None:
+        async with running() as rig:
+            await test(rig)
+
+    asyncio.run(run())
+
+
+def test_no_event_leaves_before_the_senders_disks_have_it() -> None:
+    async def test(rig: Rig) -> None:
+        rig.source.holds = True
+        await rig.publish(2)
+        assert rig.sent() == []
+        assert (await Marks(ROUTE).read_receipts(rig.source.typed))[ROUTE.key].taken.position == 2
+        rig.source.answer()
+        await settle()
+        assert rig.sent() == [1, 2]
+
+    with_rig(test)
+
+
+def test_each_batch_fits_a_rate_limit_and_ends_with_the_mark_of_its_last_event() -> None:
+    async def test(rig: Rig) -> None:
+        rig.target.batch_messages_max = 3
+        await rig.publish(5)
+        assert [len(batch) for batch in rig.target.batches] == [3, 3, 2]
+        marks = [cbor2.loads(batch[-1].payload)[1] for batch in rig.target.batches]
+        assert [each["place"]["position"] for each in marks] == [2, 4, 5]
+
+    with_rig(test)
+
+
+@pytest.mark.limit("BATCHES_MAX")
+@pytest.mark.parametrize(("late_s", "sizes"), [(60, [2, 4, 8, 16, 16]), (-1, [1, 1, 1, 1, 1])])
+def test_more_batches_are_under_way_while_the_answers_are_quick(
+    monkeypatch: pytest.MonkeyPatch, late_s: float, sizes: list[int]
+) -> None:
+    async def test(rig: Rig) -> None:
+        rig.target.batch_messages_max = 2
+        rig.target.holds = True
+        await rig.publish(100)
+        for size in sizes:
+            assert len(rig.target.batches) == size
+            rig.target.batches.clear()
+            rig.target.answer()
+            await settle()
+
+    monkeypatch.setattr(window, "_LATE_S", late_s)
+    with_rig(test)
+
+
+@pytest.mark.limit("LIVE_BYTES_MAX", "_PAGE_GROWTH_MAX")
+def test_live_events_above_the_limit_come_from_the_history_in_growing_pages() -> None:
+    async def test(rig: Rig) -> None:
+        await rig.publish(200, LIVE_BYTES_MAX // 10)
+        await rig.publish(1)
+        assert rig.sent() == list(range(1, 202))
+        assert rig.source.limits[1:3] == [16, 128]
+
+    with_rig(test)
+
+
+@pytest.mark.limit("PARTS_MAX")
+def test_the_backlog_counts_each_event_once_until_it_is_confirmed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(backlog, "PARTS_MAX", 2)
+    waiting = backlog.Backlog()
+    for position in (1, 2, 2, 3):
+        waiting.add(Portion(PLACE, [event(position, 740)], PLACE.after(position), time.monotonic() - 100 / position))
+    assert waiting.figures() == pytest.approx((3000, 100), abs=10)
+    waiting.remove(PLACE.after(2))
+    assert waiting.figures() == pytest.approx((2000, 50), abs=10)
+    waiting.remove(PLACE.after(3))
+    assert waiting.figures() == (0, 0)
+
+
+_VALUES = st.recursive(
+    st.none() | st.integers() | st.floats() | st.text() | st.binary(),
+    lambda inner: st.lists(inner) | st.dictionaries(st.text(), inner),
+    max_leaves=5,
+)
+_KWARGS = st.dictionaries(st.sampled_from(["events", "args", "k"]), _VALUES)
+
+
+@settings(max_examples=30)
+@given(st.lists(st.tuples(st.lists(_VALUES)) | st.tuples(st.lists(_VALUES), _KWARGS), max_size=3))
+def test_a_page_keeps_the_bytes_of_each_payload(payloads: list[tuple[Any, ...]]) -> None:
+    page = read_page(page_of([dict(zip(("args", "kwargs"), each, strict=False)) for each in payloads]))
+    assert [each.payload for each in page.events] == list(map(cbor2.dumps, payloads))

@@ -51,6 +51,8 @@ class Ledger:
         self.arrived.update(dict.fromkeys(events))
         if events:
             self.read_until = events[-1][0]
+            with self.stream.receiver.session() as session:
+                session.publish("synced", retain=True)  # or a kill could still undo the last of these events
 
     def has_passed(self, number: int) -> bool:
         self.add(self.stream.stored(self.read_until))

@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 
 from bench.peers.site_clients import NatsClient, SiteClient, WampClient
 from bench.rig import brokers
-from bench.rig.command import Report, new_parser, run_benchmark
+from bench.rig.command import Report, compared, new_parser, run_benchmark
 from bench.rig.errors import BenchError
 from bench.rig.process import Server, cpu_s, start
 from bench.rig.routers import Crossbar, Wampha
@@ -36,8 +36,8 @@ _PROBE_S: Final = 0.5
 class Load(NamedTuple):
     kind: str  # "event" or "call"
     per_s: int
-    cpu_goal: float | None = None  # the highest ratio to Crossbar.io
-    bytes_goal: float | None = None  # the highest ratio to both peers
+    cpu_goal: float | None = None  # each goal is the highest ratio to Crossbar.io
+    bytes_goal: float | None = None
 
 
 LOADS: Final = (Load("event", 1000, 0.5, 1.0), Load("call", 500, 0.5), Load("event", 50), Load("call", 50))
@@ -169,19 +169,17 @@ def run(argv: Sequence[str], report: Report) -> int:
         for product, found in rounds.items():
             found.append(_round(product, LOADS, options.seconds))
     for place, load in enumerate(LOADS):
-        costs = {product: [each[place] for each in found] for product, found in rounds.items()}
-        _add_figures(report, load, costs)
+        name = f"{load.kind} at {load.per_s:,} a second"
+        cpu = {product: [each[place].cpu_us for each in found] for product, found in rounds.items()}
+        size = {product: [each[place].bytes for each in found] for product, found in rounds.items()}
+        _add_figure(report, f"{name}: CPU, µs", cpu, load.cpu_goal)
+        _add_figure(report, f"{name}: bytes on the line", size, load.bytes_goal)
     return 0
 
 
-def _add_figures(report: Report, load: Load, costs: dict[str, list[Cost]]) -> None:
-    name = f"{load.kind} at {load.per_s:,} a second"
-    cpu = {product: [each.cpu_us for each in found] for product, found in costs.items()}
-    size = {product: [each.bytes for each in found] for product, found in costs.items()}
-    for peer, cpu_goal in (("Crossbar.io", load.cpu_goal), ("NATS", None)):
-        case = f"beside {peer}"
-        report.add(f"{name}: CPU, µs", cpu["Wampha"], peer, cpu[peer], case=case, goal=cpu_goal)
-        report.add(f"{name}: bytes", size["Wampha"], peer, size[peer], case=case, goal=load.bytes_goal)
+def _add_figure(report: Report, name: str, values: dict[str, list[float]], goal: float | None) -> None:
+    figure = report.add(name, values["Wampha"], "Crossbar.io", values["Crossbar.io"], goal=goal)
+    figure.peers.append(compared("NATS", values["Wampha"], values["NATS"]))
 
 
 if __name__ == "__main__":

@@ -38,6 +38,16 @@ def new_parser(description: str | None) -> argparse.ArgumentParser:
     return argparse.ArgumentParser(description=description, formatter_class=_Help)
 
 
+def compared(name: str, ours: Sequence[float], theirs: Sequence[float]) -> Peer:
+    """Return a peer's values of some rounds, with Wampha's ratio to them."""
+    peer = Peer(name=name)
+    peer.set(theirs)
+    if ours and all(theirs):
+        peer.ratio = Value()
+        peer.ratio.set(one / another for one, another in zip(ours, theirs, strict=True))
+    return peer
+
+
 class Report:
     """The figures of one run. It prints each at once, so that a killed run leaves them on the terminal."""
 
@@ -62,11 +72,7 @@ class Report:
         figure = Figure(name=name, case=case, goal=goal, least=least)
         figure.set(ours)
         if theirs:
-            figure.peers.append(other := Peer(name=peer))
-            other.set(theirs)
-            if ours and all(theirs):
-                other.ratio = Value()
-                other.ratio.set(one / another for one, another in zip(ours, theirs, strict=True))
+            figure.peers.append(compared(peer, ours, theirs))
         self.figures.append(figure)
         values = (text(figure), *(f"{each.name} {text(each)}" for each in figure.peers))
         print(f"{name}{f' ({case})' if case else ''}: {'; '.join(values)}", file=sys.stderr, flush=True)

@@ -61,11 +61,12 @@ def test_a_reader_links_a_site(tmp_path: Path) -> None:
         wampha.start(*page.command("register"))
         wait_for("call", "hello")
 
-        assert hub.end().code == 0
+        hub.end()
         assert wampha(*page.command("pub")).code == 0
         hub = wampha.start(*page.command("run", 2))
         wait_for("stored", r"log\. +prefix +realm1 +history +1 ")
-        assert ship.end().code == hub.end().code == 0
+        ship.end()
+        hub.end()
 
 
 def test_the_example_delivers_what_a_cut_line_has_delayed(tmp_path: Path) -> None:

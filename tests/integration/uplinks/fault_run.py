@@ -106,7 +106,6 @@ class FaultRun:
             for count, name in enumerate(names, 1):
                 print(f"fault {count}: {name}", flush=True)
                 self._inject(name)
-                print(*(ledger.figures() for ledger in self.ledgers.values()), flush=True)
         for ledger in self.ledgers.values():
             self._wait_for_event(ledger, ledger.publisher.acknowledged[-1] - 1)
 

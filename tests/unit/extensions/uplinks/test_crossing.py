@@ -14,7 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.unit.extensions.uplinks.fake_sessions import ROUTE, FakeSession, settle
-from wampha.extensions.uplinks.child import backlog, window
+from wampha.extensions.uplinks.child import backlog, history, window
 from wampha.extensions.uplinks.child.crossing import Crossing
 from wampha.extensions.uplinks.child.end import End
 from wampha.extensions.uplinks.child.history import LIVE_BYTES_MAX, History, Portion
@@ -149,6 +149,16 @@ def test_live_events_above_the_limit_come_from_the_history_in_growing_pages() ->
         assert rig.sent() == list(range(1, 202))
         assert rig.source.limits[1:3] == [16, 128]
 
+    with_rig(test)
+
+
+def test_a_quiet_pattern_renews_its_mark(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def test(rig: Rig) -> None:
+        await settle()
+        assert rig.target.batches
+        assert rig.sent() == []
+
+    monkeypatch.setattr(history, "_QUIET_S", 0)
     with_rig(test)
 
 

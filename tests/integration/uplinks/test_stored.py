@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import shutil
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -243,6 +245,43 @@ def test_a_rate_limit_and_a_full_store_of_retained_events_lose_nothing(sites: Si
             ship.publish(stream.topic, [number])
     assert stream.arrived_until(29) == list(range(30))
     assert stream.gap_causes() == NO_GAP
+
+
+def test_the_pattern_of_all_topics_crosses_both_ways_once_and_then_rests(sites: Sites) -> None:
+    for site in sites.all:
+        site.realm["history"] = [{"uri": "*", "ordered": True}]
+    sites.hub.site_role["permissions"] = [{"uri": "*", "allow": {"publish": True, "subscribe": True}}]
+    sites.uplink["export"] = {"stored": ["*"]}
+    sites.uplink["import"] = {"stored": ["*"]}
+    sites.start()
+    up = Stream(sites, sites.edge, sites.hub, "both", "both")
+    down = Stream(sites, sites.hub, sites.edge, "both", "both")
+    cross(up, 1)
+    cross(down, 2)
+    assert cross(up, 3) == down.arrived() == [1, 2, 3]
+
+    def rests() -> bool:
+        before = sites.hub.first.status()["counters"]["events_kept"]
+        time.sleep(1)
+        return bool(sites.hub.first.status()["counters"]["events_kept"] == before)
+
+    eventually(rests, START_S, "no further marks")
+    assert up.gap_causes() == NO_GAP
+
+
+@both_ways
+@pytest.mark.long("make release-check")
+def test_a_backlog_does_not_break_a_narrow_line(sites: Sites, direction: str) -> None:
+    stream = stream_of(sites, direction)
+    sites.wire.refuse()
+    sites.start()
+    for number in range(150):
+        stream.publish([number], os.urandom(2000))
+    sites.wire.set(Weather(delay_s=0.05, bytes_per_s=32_000))
+    eventually(stream.arrived, START_S, "the first event", sites.log, poll_s=0.1)
+    connections = sites.wire.accepted
+    assert stream.arrived_until(149) == list(range(150))
+    assert sites.wire.accepted == connections
 
 
 @pytest.mark.skipif(faketime() is None, reason="libfaketime is missing")

@@ -201,6 +201,22 @@ def test_a_sender_that_has_gone_back_sends_only_its_new_events(sites: Sites, dir
     assert None not in stream.gap_causes()
 
 
+@pytest.mark.long("make release-check")
+def test_the_sender_may_crash_more_often_in_an_outage_than_its_router_remembers(sites: Sites) -> None:
+    stream = stream_of(sites, "export")
+    sites.start()
+    cross(stream, 1)
+    sites.wire.refuse()
+    stream.publish([2])
+    for _ in range(55):  # an epoch stays valid through 50 crashes
+        sites.edge.first.kill()
+        sites.edge.start()
+        stream._replace(topic="orders.other").publish([0])
+    sites.wire.mend()
+    assert cross(stream, 3) == [1, 2, 3]
+    assert stream.gap_causes() == NO_GAP
+
+
 def test_an_edited_pattern_repeats_no_event(sites: Sites) -> None:
     stream = stream_of(sites, "import")
     other = stream._replace(topic="orders.ship1.other", far_topic="orders.other")

@@ -36,7 +36,7 @@ def event(position: int, size: int = 0) -> Message:
 def page_of(events: list[dict[str, Any]], position: int = 0, *, more: bool = False) -> bytes:
     fields = {"epoch": "e", "position": position, "last": position, "more": more, "missed": False, "now": NOW}
     common = {"timestamp": NOW, "publication": 1, "topic": "log.a", "details": {}}
-    return pack({"events": [common | each for each in events], **fields})
+    return pack({"events": [common | each for each in events], "invalid_epoch": False, **fields})
 
 
 class Source(FakeSession):

@@ -1,4 +1,4 @@
-"""Let new clients wait while an HTTP forwarder starts, because it would miss their events (protocol rule 575)."""
+"""Let new clients wait while a forwarder or uplink starts, because it would miss their events (rules 575, 636)."""
 
 from __future__ import annotations
 
@@ -42,15 +42,14 @@ class ForwarderWait:
 
     def _check(self, topics: Sequence[ForwardedTopic], until: float) -> None:
         tables = self._ledger.tables
-        missing = {each.component for each in topics if tables.route(each.realm, each.match, each.topic) is None}
+        missing = [each for each in topics if tables.route(each.realm, each.match, each.topic) is None]
         must_wait = bool(missing) and self._clock.now() < until
         self._listeners.set_accepting(not must_wait)
         if must_wait:
             self._timer = self._clock.call_later(_POLL_S, self._check, topics, until)
-        elif missing:
-            message = (
-                f"component {', '.join(sorted(missing))} may have missed events: it did not subscribe within "
-                f"{WAIT_S:g} s of this node's start. The log has the cause"
-            )
+            return
+        for name, problem in {each.component: each.problem for each in missing}.items():
+            cause = f"it did not subscribe within {WAIT_S:g} s of this node's start. The log has the cause"
+            message = f"{name} may have missed events: {cause}"
             self._log.warn("{message}", message=message)
-            self._problems.report("forwarder_lost_events", message, "start", for_s=LOSS_SHOWN_S)
+            self._problems.report(problem, message, f"{name} start", for_s=LOSS_SHOWN_S)

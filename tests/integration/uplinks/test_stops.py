@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from tests.chaos.proxy import Weather
+from tests.integration.uplinks.streams import command
 from tests.support.nodes import START_S, NodeProcess, eventually
 from tests.support.sites import Site, Sites, StateWatch, linked_sites
 from tests.support.wampclient import CALL, ERROR, EVENT, INVOCATION, PUBLISH, RESULT, YIELD, Session
@@ -131,6 +132,7 @@ def test_a_reload_that_changes_the_uplink(tmp_path: Path) -> None:
             sites.uplink["heartbeat_s"] = 3
             sites.edge.reload()
             eventually(lambda: not Path(f"/proc/{before['pid']}").exists(), START_S, "the old process ends", sites.log)
+        assert "same login" not in command(sites.edge, "status") + command(sites.hub, "status")
 
 
 def test_a_standalone_edge_sends_its_last_events_before_it_stops(tmp_path: Path) -> None:
@@ -144,6 +146,42 @@ def test_a_standalone_edge_sends_its_last_events_before_it_stops(tmp_path: Path)
         sites.edge.first.stop()
         assert [office.next(EVENT)[4][0] for _ in range(100)] == list(range(100))
         watch.wait_for("down")
+
+
+def test_the_first_event_and_call_of_a_restarted_edge_cross(tmp_path: Path) -> None:
+    with linked_sites(tmp_path, stored=False) as sites, sites.hub.session() as office:
+        sites.wire.set(DISTANT)
+        office.subscribe("site.ship1.sensor.n")
+        office.register("office.api.n")
+        sites.edge.first.stop()
+        with sites.edge.start().session() as ship:
+            _, request = ship.pipeline([PUBLISH, {}, "sensor.n", [1]], [CALL, {}, "office.api.n", [2]])
+            assert office.next(EVENT)[4] == [1]
+            office.answer_invocation()
+            assert ship.answer(request)[3] == [2]
+
+
+def test_an_edge_starts_without_its_line(tmp_path: Path) -> None:
+    with Sites(tmp_path, stored=False) as sites:
+        sites.wire.cut()
+        with StateWatch(sites.edge.start()) as watch:
+            watch.wait_for("down")
+        assert sites.edge.problems("uplink_gap") == []
+
+
+def test_a_sites_testament_does_not_delay_the_failover_of_a_hub(tmp_path: Path) -> None:
+    with linked_sites(tmp_path, hub_size=3, stored=False) as sites:
+        with StateWatch(sites.edge) as watch:
+            watch.wait_for("up")
+
+        def delays() -> bool:
+            return any(node.status()["crash_wait"] for node in sites.hub)
+
+        assert not delays()
+        with ExitStack() as stack:
+            for node in sites.hub:
+                stack.enter_context(StateWatch(sites.hub, node=node))
+            eventually(delays, START_S, "a subscriber on the same node does", poll_s=0.2)
 
 
 def test_the_hubs_callers_wait_for_the_successor_of_a_killed_process(tmp_path: Path) -> None:

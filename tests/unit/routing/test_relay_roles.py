@@ -324,14 +324,14 @@ def test_a_local_callee_comes_before_a_relay(  # noqa: PLR0917 - the parameters
     assert hub.answer(site) is Invocation
 
 
-def test_a_relay_replaces_only_a_registration_of_its_own_name(hub: Hub, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_relay_replaces_no_registration(hub: Hub, monkeypatch: pytest.MonkeyPatch) -> None:
     site = hub.site("a")
     assert hub.offered(site, "app.run") is Registered
     for node in "ab":
         assert hub.offered(hub.site(node), "app.run") == TAKEN
         assert hub.offered(hub.site(node), "app.run", force_reregister=True) == TAKEN
     assert hub.offered(site, "app.share", invoke="roundrobin") == "wamp.error.invalid_argument"
-    assert hub.offered(hub.twin(site, "b", monkeypatch), "app.run", force_reregister=True) is Registered
+    assert hub.offered(hub.twin(site, "b", monkeypatch), "app.run", force_reregister=True) == TAKEN
 
 
 def test_a_relay_cannot_register_while_a_node_would_rank_it_first(hub: Hub) -> None:

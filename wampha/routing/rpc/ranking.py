@@ -10,7 +10,6 @@ from wampha.messages.model import Register
 from wampha.names.uri import EXACT, is_reserved
 from wampha.routing.ports import Ledger
 from wampha.routing.rules.realm_rules import RealmRules
-from wampha.routing.sessions.session import Session
 from wampha.state.apply_registrations import SINGLE
 from wampha.state.session_table import SessionRow
 from wampha.state.tables import Registration
@@ -53,21 +52,12 @@ class Ranking:
         callee = self._ledger.tables.session_table.get(self._realm, row.callees[0].session)
         return callee if callee is not None and callee.authrole in self._relay_roles else None
 
-    def check_relay(self, relay: Session, match: str, register: Register) -> bool:
-        """Raise WampError if a relay's REGISTER could take calls from another callee.
-
-        Return True if it replaces the registration of a session with the same name.
-        """
+    def check_relay(self, match: str, register: Register) -> None:
+        """Raise WampError if a relay's REGISTER could take calls from another callee."""
         tables = self._ledger.tables
         if register.options.get("invoke", SINGLE) != SINGLE:
             raise InvalidArgument("A role with `relay` cannot share a registration. Omit the option 'invoke'.")
         if any(node.version.startswith(_WITHOUT_RELAYS) for node in tables.nodes.values()):
             raise Unavailable("An uplink cannot register while a node of this cluster runs 0.15. Upgrade all nodes.")
-        row = tables.registration(self._realm, match, register.procedure)
-        if row is None:
-            return False
-        holder = self._relay_of(row)
-        is_own = holder is not None and relay.grant.verified and holder.authid == relay.authid
-        if not (is_own and register.options.get("force_reregister") is True):
+        if tables.registration(self._realm, match, register.procedure) is not None:
             raise ProcedureAlreadyExists(f"{register.procedure!r} is registered already.")
-        return True

@@ -114,6 +114,7 @@ class FarEnd(End):
     def __init__(self, name: str, connect: Callable[[], RelayClient], status: Status, *, key: str) -> None:
         super().__init__(name, connect, status)
         self.may_claim: Final = asyncio.Event()  # a predecessor no longer needs its session
+        self.has_key: Final = asyncio.Event()
         self._key: Final = key
         self._has_twin = False  # another site has taken the key
 
@@ -123,6 +124,7 @@ class FarEnd(End):
             reason = await session.ended()
         finally:
             claiming.cancel()
+            self.has_key.clear()
             self._status.on_line(self.name, False)
         if session is self._session:
             self.down_since = time.monotonic()
@@ -137,6 +139,7 @@ class FarEnd(End):
             while not await self._claim(session):
                 await asyncio.sleep(_TWIN_RETRY_S if self._has_twin else _LOOK_S)
             self._has_twin = False
+            self.has_key.set()
             self._report("refused", None)
             self._offer(session)
 

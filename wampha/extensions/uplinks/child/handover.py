@@ -27,6 +27,7 @@ class Handover:
     """Both parts of the exchange. The active process holds a session key, which a new one then finds taken."""
 
     def __init__(self, here: End, prefix: str) -> None:
+        self.is_active: Final = asyncio.Event()  # this process has taken the key
         self._here: Final = here
         self._key: Final = f"{prefix}active"
         self._requests: Final = f"{prefix}handover"
@@ -70,6 +71,7 @@ class Handover:
         arrived = asyncio.Queue[Message]()
         await session.subscribe(self._requests, _EXACT, arrived.put_nowait)
         await session.ask(_CLAIM, self._key)
+        self.is_active.set()
         requests.append(await arrived.get())
 
     async def answer(self, handled: list[int]) -> None:

@@ -21,7 +21,9 @@ CALL_BYTES_MAX: Final = 16 << 20  # of one route's unanswered calls, and of its 
 CALL_WAIT_S: Final = 10.0  # calls wait this long after the line has broken, as with `limits.call_wait_s`
 _MESSAGE_BYTES: Final = 256  # added to each payload
 _CONFIRMED_BYTES: Final = 256 << 10  # of answers between two round trips
-_QUIET_S: Final = 3.0  # a predecessor may keep the registration this long without a report
+_QUIET_S: Final = (
+    10.0  # an earlier session may keep the registration this long without a report
+)
 _CANCELED: Final = "wamp.error.canceled"
 _TOO_LARGE: Final = "wamp.error.payload_size_exceeded"
 _TAKEN: Final = "wamp.error.procedure_already_exists"
@@ -80,7 +82,7 @@ class Procedures(Way):
     async def _register_once(self, session: RelaySession, revoked: asyncio.Event) -> None:
         match = "wildcard" if self.route.match == "exact" else self.route.match  # or it would block a local callee
         options = {"match": match, "x_relay": True}
-        retries = pauses(0.1, 5.0)
+        retries = pauses(0.1, 2.0)
         quiet_until = time.monotonic() + _QUIET_S
         while not self._is_finishing:
             try:

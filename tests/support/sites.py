@@ -190,10 +190,19 @@ class SiteLine(Line):
         self.bytes_down = 0
         self.cuts = 0
         self.is_cut = False
+        self.shared_bytes_per_s = 0.0  # for all connections together, in each direction; 0: no limit
+        self._free_at: Final = {True: 0.0, False: 0.0}  # by `is_server` of the source
 
     @property
     def open_connections(self) -> int:
         return len(self._connections)
+
+    async def _take_turn(self, source: End, size: int) -> None:
+        if self.shared_bytes_per_s:
+            now = asyncio.get_running_loop().time()
+            free_at = max(now, self._free_at[source.is_server]) + size / self.shared_bytes_per_s
+            self._free_at[source.is_server] = free_at
+            await asyncio.sleep(free_at - now)
 
     async def forward(self, source: End, send: Send) -> None:
         cuts = -1 if self.is_cut else self.cuts
@@ -204,6 +213,7 @@ class SiteLine(Line):
             else:
                 self.bytes_up += len(data)
             if cuts == self.cuts:
+                await self._take_turn(source, len(data))
                 await send(data)
 
         with suppress(ConnectionResetError):
@@ -232,6 +242,12 @@ class Wire:
         """Set the delay or the rate, for each direction of each connection."""
         for line in self.lines:
             line.weather = weather
+
+    def narrow(self, bytes_per_s: float) -> None:
+        """Make the connections to each node share this rate."""
+        for line in self.lines:
+            line.weather = replace(line.weather, bytes_per_s=bytes_per_s)
+            line.shared_bytes_per_s = bytes_per_s
 
     def cut(self) -> None:
         """Drop all bytes from now on, and close nothing."""

@@ -4,102 +4,35 @@ from __future__ import annotations
 
 import os
 import signal
-import threading
-import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from tests.chaos.proxy import Weather
 from tests.integration.uplinks.streams import command
+from tests.integration.uplinks.talkers import CALM, Traffic
 from tests.support.nodes import START_S, NodeProcess, eventually
 from tests.support.sites import Site, Sites, StateWatch, linked_sites
-from tests.support.wampclient import CALL, ERROR, EVENT, INVOCATION, PUBLISH, RESULT, YIELD, Session
+from tests.support.wampclient import CALL, EVENT, PUBLISH
 
-PAUSE_S: Final = 0.02
 DISTANT: Final = Weather(delay_s=0.05)
-
-
-class Talker:
-    """A client that publishes and calls steadily, and records all that it gets."""
-
-    def __init__(self, session: Session, *, topic: str, called: str, subscribed: str, served: str) -> None:
-        self.sent = 0
-        self.events: Final[list[int]] = []
-        self.runs: Final[list[int]] = []
-        self.answers: Final[list[Any]] = []  # a number, or an ERROR
-        self.is_sending = True
-        self.is_running = True
-        self._session: Final = session
-        self._topic: Final = topic
-        self._called: Final = called
-        session.subscribe(subscribed)
-        session.register(served)
-
-    def run(self) -> None:
-        due = time.monotonic()
-        while self.is_running:
-            if self.is_sending:
-                self._session.pipeline([PUBLISH, {}, self._topic, [self.sent]], [CALL, {}, self._called, [self.sent]])
-                self.sent += 1
-            due += PAUSE_S
-            with suppress(TimeoutError):
-                while True:
-                    self._take(self._session.connection.receive(max(due - time.monotonic(), 0.001)))
-
-    def _take(self, message: list[Any]) -> None:
-        if message[0] == EVENT:
-            self.events.append(message[4][0])
-        elif message[0] == INVOCATION:
-            self.runs.append(message[4][0])
-            self._session.connection.send([YIELD, message[1], {}, message[4]])
-        elif message[0] == RESULT:
-            self.answers.append(message[3][0])
-        elif message[0] == ERROR:
-            self.answers.append(message)
 
 
 @contextmanager
 def flawless_traffic(sites: Sites, edge_node: NodeProcess, hub_node: NodeProcess) -> Iterator[None]:
     """Send events and calls both ways during the block. Fail if one is lost, or if a site has seen an outage."""
-    with ExitStack() as stack:
-        at_edge = stack.enter_context(sites.edge.session(node=edge_node))
-        at_hub = stack.enter_context(sites.hub.session(node=hub_node))
-        watches = [stack.enter_context(StateWatch(sites.edge, node=node)) for node in (edge_node, hub_node)]
-        for watch in watches:
-            watch.wait_for("up")
-        news = "office.news.n"
-        ship = Talker(at_edge, topic="sensor.n", called="office.api.n", subscribed=news, served="engine.n")
-        office = Talker(
-            at_hub, topic=news, called="site.ship1.engine.n", subscribed="site.ship1.sensor.n", served="office.api.n"
-        )
-        for talker in (ship, office):
-            thread = threading.Thread(target=talker.run)
-            thread.start()
-            stack.callback(thread.join)
-            stack.callback(setattr, talker, "is_running", False)
-        wait_for_events(ship, office)
-        yield
-        wait_for_events(ship, office)
-        ship.is_sending = False
-        office.is_sending = False
-        check(ship, office)
-        check(office, ship)
-        assert ["down" in watch.states() for watch in watches] == [False, False]
-
-
-def wait_for_events(ship: Talker, office: Talker) -> None:
-    newest = max(ship.sent, office.sent) + 10
-    eventually(lambda: all(each.events and each.events[-1] >= newest for each in (ship, office)), START_S, "events")
-
-
-def check(sender: Talker, receiver: Talker) -> None:
-    eventually(lambda: len(sender.answers) == sender.sent, START_S, "an answer for each call")
-    eventually(lambda: receiver.events[-1] == sender.sent - 1, START_S, "the last event")
-    assert receiver.events == list(range(sender.sent))
-    assert [each for each in sender.answers if isinstance(each, list)] == []
-    assert sorted(receiver.runs) == list(range(sender.sent))
+    traffic = Traffic(
+        lambda: sites.edge.session(node=edge_node), lambda: sites.hub.session(node=hub_node), stored=False
+    )
+    with StateWatch(sites.edge, node=edge_node) as edge, StateWatch(sites.hub, node=hub_node) as hub:
+        edge.wait_for("up")
+        hub.wait_for("up")
+        with traffic.running():
+            yield
+        traffic.up.check(CALM)
+        traffic.down.check(CALM)
+        assert "down" not in edge.states() + hub.states()
 
 
 def another(site: Site, node: NodeProcess) -> NodeProcess:

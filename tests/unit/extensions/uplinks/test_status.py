@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from wampha.extensions.uplinks.child.status import Status
 from wampha.extensions.uplinks.reports import Progress, Report, Trouble
 from wampha.observe.status.uplinks import cluster_uplinks
@@ -60,6 +62,7 @@ def test_a_repeated_loss_is_sent_later_and_never_forgotten() -> None:
     assert status.take() == [loss]
 
 
+@pytest.mark.limit("_MESSAGE_CHARACTERS_MAX")
 def test_a_long_message_of_the_other_site_is_shortened() -> None:
     status = Reporting()
     status.report("refused", "topics", "x" * 100_000)

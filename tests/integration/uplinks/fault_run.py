@@ -130,6 +130,12 @@ class FaultRun:
             return all(calls.outcomes["result"] > count for calls, count in results.items())
 
         eventually(calls_cross, _RECOVERY_S, "calls cross", self._log)
+        eventually(self._all_can_vote, _RECOVERY_S, "all voters have their votes", self._log, poll_s=0.3)
+
+    def _all_can_vote(self) -> bool:
+        """Return True if a further stop leaves a quorum. A cluster that starts anew may report a gap."""
+        clusters = [site for site in self._sites.all if len(site.nodes) > 1]
+        return not any(node.status()["recovering"] for site in clusters for node in site)
 
     def _wait_for_event(self, ledger: Ledger, after: int) -> None:
         what = f"{ledger.stream.topic} crosses"

@@ -3,7 +3,7 @@ realms:
   - name: realm1
     history:
       - {uri: log.*, ordered: true}
-      - {uri: orders.*, ordered: true}
+      - {uri: orders.*, ordered: true, age_s: 86400}   # no order arrives more than a day late
     roles:
       - name: ship
         relay: true

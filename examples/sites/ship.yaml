@@ -2,7 +2,7 @@
 realms:
   - name: realm1
     history:
-      - {uri: log.*, ordered: true}
+      - {uri: log.*, ordered: true, limit: 50000}   # this many entries can wait for the line
       - {uri: orders.*, ordered: true}
     roles:
       - name: crew

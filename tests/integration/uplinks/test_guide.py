@@ -64,7 +64,7 @@ def test_a_reader_links_a_site(tmp_path: Path) -> None:
         hub.end()
         assert wampha(*page.command("pub")).code == 0
         hub = wampha.start(*page.command("run", 2))
-        wait_for("stored", r"log\. +prefix +realm1 +history +1 ")
+        wait_for("stored", r"diary\. +prefix +realm1 +history +1 ")
         ship.end()
         hub.end()
 

@@ -145,6 +145,11 @@ def test_a_reload_adds_changes_and_removes_an_uplink(sites: Watched) -> None:
     edge.wait_for_states()
     sites.at_hub.wait_for_sites(0)
     assert "wampha_uplink_up{" not in edge.metrics()
+    hub = sites.at_hub
+    own_topics = f"wampha.uplink.{SHIP}."
+    assert own_topics in hub.run("stored").out
+    assert hub.run("stored", "--delete", "--realm", REALM, "--retained", own_topics, "--match", "prefix").code == 0
+    assert own_topics not in hub.run("stored").out
 
 
 def test_a_pattern_without_its_history_is_refused_and_the_uplink_stays(sites: Watched) -> None:

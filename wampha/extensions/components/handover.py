@@ -51,7 +51,6 @@ class Handovers:
     _QUESTION: ClassVar[type[Question]] = Forwarders
     _LOSS: ClassVar[type[ForwarderLoss]] = ForwarderLoss
     _COUNTER: ClassVar[str] = "forwarder_events_dropped"
-    _PROBLEM: ClassVar[str] = "forwarder_lost_events"
     _MISSED: ClassVar[str] = "component {name} may have missed events"
 
     _log = Logger(namespace="wampha.components")
@@ -161,4 +160,4 @@ class Handovers:
         return True
 
     def _show(self, loss: ForwarderLoss) -> None:
-        self._counters.problems.report(self._PROBLEM, loss.message, loss.subject, for_s=LOSS_SHOWN_S)
+        self._counters.problems.report("forwarder_lost_events", loss.message, loss.subject, for_s=LOSS_SHOWN_S)

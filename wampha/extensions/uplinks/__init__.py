@@ -1,1 +1,1 @@
-"""Uplinks: links that this site opens to another site. `child/` is the process of one uplink."""
+"""Uplinks: links that this site opens to another site. Start with `extension.py`; `child/` is its process."""

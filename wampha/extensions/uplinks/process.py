@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from wampha.base.problems import Problem
 from wampha.config.components import ComponentSettings
+from wampha.config.forwarders import LOSS_SHOWN_S
 from wampha.config.uplinks import UplinkSettings
 from wampha.errors import ConfigError
 from wampha.extensions.components.component import ONE
@@ -135,8 +136,8 @@ class UplinkProcess(OverlappingComponent):
             yield Problem("uplink_down", message, name)
         causes = {message: key for key, message in self._troubles.items()}
         for message, (kind, subject) in causes.items():
-            problem = "uplink_refused" if kind == "refused" else "uplink_down"
-            yield Problem(problem, self._describe(kind, subject, message), f"{name} {subject}")
+            text = self._describe(kind, subject, message)
+            yield Problem("uplink_refused" if kind == "refused" else "uplink_down", text, f"{name} {subject}")
 
     def _describe(self, kind: str, subject: str, message: str) -> str:
         if kind == "down":
@@ -171,8 +172,10 @@ class _UplinkHandovers(Handovers):
     _QUESTION = Uplinks
     _LOSS = UplinkLoss
     _COUNTER = COUNTER_OF["events_dropped"]
-    _PROBLEM = "uplink_gap"
     _MISSED = "{name} may have missed plain events"
+
+    def _show(self, loss: ForwarderLoss) -> None:
+        self._counters.problems.report("uplink_gap", loss.message, loss.subject, for_s=LOSS_SHOWN_S)
 
 
 class UplinkProcesses(Components):

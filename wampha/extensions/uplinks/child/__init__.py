@@ -1,1 +1,1 @@
-"""The process of one uplink. It passes chosen events and calls between this site and another."""
+"""The process of one uplink. It passes events and calls between this site and another. Start with `uplink.py`."""

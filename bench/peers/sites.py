@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 import random
+import sys
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack
@@ -28,9 +29,15 @@ from tests.support.sites import USER_ROLE, SiteLine
 
 DELAY_S: Final = 0.05
 BURSTS_PER_S: Final = 50
-_WAIT_S: Final = 60.0  # for the link, and for the last messages
+_LINK_S: Final = 20.0  # for the first message
+_WAIT_S: Final = 60.0  # for that, and for the last ones
+_STARTS: Final = 3  # on a busy machine, Crossbar.io's link sometimes never logs in
 _POLL_S: Final = 0.02
 _PROBE_S: Final = 0.5
+
+
+class NoLink(Exception):
+    """The sites have started, but pass no messages."""
 
 
 class Load(NamedTuple):
@@ -103,8 +110,12 @@ class Traffic:
         self._counter: Final = counter
 
     async def wait_for_link(self) -> None:
+        """Send probes until one crosses. Raises NoLink."""
         before = self._counter.received
+        until = time.monotonic() + _LINK_S
         while self._counter.received == before:
+            if time.monotonic() > until:
+                raise NoLink
             await self._send(_reading(0))
             await asyncio.sleep(_PROBE_S)
         await asyncio.sleep(_PROBE_S)  # for the other probes
@@ -147,6 +158,15 @@ async def _costs(pair: Pair, loads: Sequence[Load], seconds: float) -> list[Cost
 
 
 def _round(product: str, loads: Sequence[Load], seconds: float) -> list[Cost]:
+    for _ in range(_STARTS):
+        try:
+            return _attempt(product, loads, seconds)
+        except NoLink:
+            print(f"bench: the link of {product} did not start", file=sys.stderr, flush=True)
+    raise BenchError(f"The link of {product} has failed at {_STARTS} starts.")
+
+
+def _attempt(product: str, loads: Sequence[Load], seconds: float) -> list[Cost]:
     pair = PRODUCTS[product]()
     with Proxy() as proxy, ExitStack() as stack:
         proxy.run(pair.line).weather = Weather(delay_s=DELAY_S)
@@ -161,7 +181,7 @@ def _round(product: str, loads: Sequence[Load], seconds: float) -> list[Cost]:
 def run(argv: Sequence[str], report: Report) -> int:
     parser = new_parser(__doc__)
     parser.add_argument("--rounds", type=int, default=3, help="rounds of each product")
-    parser.add_argument("--seconds", type=float, default=5.0, help="length of each load")
+    parser.add_argument("--seconds", type=float, default=4.0, help="length of each load")
     options = parser.parse_args(argv)
     report.software.extend((Crossbar().version(), brokers.Nats().version()))
     rounds: dict[str, list[list[Cost]]] = {product: [] for product in PRODUCTS}

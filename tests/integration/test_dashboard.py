@@ -470,6 +470,8 @@ def test_a_confined_operator_gets_each_view_but_the_overview(nodes: Watched, _ta
         go(page, view)
         shows(page, "#lists-title", view.capitalize())
         shows(page, "#list-more", "in total")
+    go(page, "sites")
+    shows(page, "#connected-sites", "No site is connected")
     go(page, "failures")
     shows(page, "#list-more", "last 24 hours")
     go(page, "settings")

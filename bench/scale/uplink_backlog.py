@@ -50,6 +50,12 @@ def _register(procedure: str, session: Session) -> None:
     session.register(procedure, force_reregister=True)
 
 
+def _runnable_s(pid: int) -> float:
+    """Return the time for which a process's main thread has run, or has waited for a CPU."""
+    running_ns, waiting_ns, _ = Path(f"/proc/{pid}/schedstat").read_text().split()
+    return (int(running_ns) + int(waiting_ns)) / 1e9
+
+
 def _measure(stream: Stream, events: int) -> None:
     sites = stream.sites
     edge_node, uplink = sites.edge.active()
@@ -71,15 +77,18 @@ def _measure(stream: Stream, events: int) -> None:
         receiver.next(EVENT, _PATIENCE_S)
         started = time.monotonic()
         before = {name: cpu_s([pid]) for name, pid in pids.items()}
+        runnable_s = _runnable_s(stream.receiver.first.pid)
         for caller in callers.values():
             caller.is_on = True
         receiver.next(EVENT, _PATIENCE_S)
         took_s = time.monotonic() - started
+        runnable_s = _runnable_s(stream.receiver.first.pid) - runnable_s
         used = ", ".join(f"{name} {(cpu_s([pid]) - before[name]) / events * 1e6:.0f}" for name, pid in pids.items())
     assert stream.arrived() == list(range(events)), "events were lost, doubled or reordered"
     times_s = [each for caller in callers.values() for each in caller.times_s]
     print(f"{stream.sender.name} to {stream.receiver.name}: {events / took_s:,.0f} events a second")
     print(f"  microseconds of CPU time for each event: {used}")
+    print(f"  the receiving node ran, or waited for a CPU, for {runnable_s / took_s:.0%} of the time")
     print(f"  slowest of {len(times_s)} calls: {max(times_s, default=0):.2f} s", flush=True)
 
 

@@ -10,7 +10,7 @@ import shutil
 import signal
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -346,15 +346,16 @@ def check_returns(traffic: Traffic) -> None:
     time.sleep(2)
 
 
+def check_once_and_in_order(acknowledged: list[int], arrived: Callable[[], list[int]]) -> None:
+    eventually(lambda: set(acknowledged) <= set(arrived()), START_S, "all stored events cross", poll_s=0.5)
+    numbers = arrived()
+    assert numbers == sorted(set(numbers))
+
+
 def check_stored(sites: Sites, traffic: Traffic) -> None:
-    """Each acknowledged event must have crossed once and in order. The hub's client has never been disconnected."""
-    for sender, arrived in (
-        (traffic.edge, lambda: traffic.hub.got[STORED]),
-        (traffic.hub, stream_of(sites, "import").arrived),
-    ):
-        missing = set(sender.acknowledged(STORED)).difference
-        eventually(lambda: not missing(arrived()), START_S, "all stored events", sites.log, poll_s=0.5)  # noqa: B023
-        assert arrived() == sorted(set(arrived()))
+    """The hub's client has never been disconnected. The edge's has, so its site's history counts."""
+    check_once_and_in_order(traffic.edge.acknowledged(STORED), traffic.hub.got[STORED].copy)
+    check_once_and_in_order(traffic.hub.acknowledged(STORED), stream_of(sites, "import").arrived)
 
 
 def test_faults_of_the_hub_the_line_and_the_edge(tmp_path: Path) -> None:

@@ -1,6 +1,6 @@
 """The acceptance of uplinks: all features and faults, with a line of 50 ms each way.
 
-The other files of this directory check logins, rings, a site's role, the state topic and lost marks.
+`make faults ONLY=uplinks` also runs the quick files about logins, rings, stops and the role of a site.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import pytest
 
 from tests.chaos.proxy import Weather
 from tests.integration.uplinks.streams import stream_of, wipe
-from tests.integration.uplinks.talkers import CALM, STORED, Traffic
+from tests.integration.uplinks.talkers import CALLS, CALM, STORED, Traffic
 from tests.support.nodes import START_S, NodeProcess, eventually
 from tests.support.sites import Site, Sites, StateWatch
 from tests.support.wampclient import (
@@ -420,6 +420,9 @@ def test_faults_of_an_edge_with_three_nodes(tmp_path: Path) -> None:
         for direction in (traffic.up, traffic.down):
             print({phase: direction.sender.longest_pause_s(phase) for phase in ("kill", "stop")})
             direction.check("stop")
+        office = traffic.hub
+        outcomes = {each for number, each in office.outcomes[CALLS].items() if office.phases[number] == "kill"}
+        assert NO_CALLEE not in outcomes, "the hub's callers wait for the successor"
 
 
 def flood(site: Site) -> None:

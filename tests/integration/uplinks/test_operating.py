@@ -228,6 +228,8 @@ def test_the_dashboards_show_uplinks_and_sites(sites: Watched, tmp_path: Path) -
         assert page.value(CONTRAST) == []
         activate(page, "#connected-sites tbody tr:last-child a")
         assert MARKUP not in shows(page, "#list", SHIP)
+        go(page, "settings")
+        shows(page, "#list-cards", "site relay")
 
         page.show(sites.at_edge.url)
         shows(page, "#uplinks", f"{SHIP}\t{REALM}\tup")

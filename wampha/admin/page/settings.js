@@ -39,7 +39,7 @@ function permissions({ authorizer, permissions: listed }) {
 }
 
 const ROLE = [
-  { name: "Role", value: (row) => isolated(row.name) },
+  { name: "Role", value: (row) => [isolated(row.name), ...(row.relay ? [" ", badge("relay", "")] : [])] },
   { name: "Permissions", class: "lines", value: permissions },
 ];
 

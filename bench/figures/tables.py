@@ -104,13 +104,14 @@ class Tables:
         origin = self._origins[figure.run] if figure.run else ""
         marks = self._mark("" if origin == self.origin else origin) + self._mark(figure.note)
         cells = [(figure.case or "Wampha", text(figure) + marks)]
+        has_several_ratios = sum(peer.ratio is not None for peer in figure.peers) > 1
         for peer in figure.peers:
             cell = text(peer) + self._mark(peer.note)
             cells.append(("Peer", f"{peer.name}: {cell}") if is_mixed else (peer.name, cell))
             if peer.ratio:
-                cells.append(("Ratio", text(peer.ratio)))
+                cells.append((f"Ratio to {peer.name}" if has_several_ratios else "Ratio", text(peer.ratio)))
         if figure.misses_goal:
-            at = -1 if cells[-1][0] == "Ratio" else 0
+            at = next((at for at, (heading, _) in enumerate(cells) if heading.startswith("Ratio")), 0)
             cells[at] = (cells[at][0], f"{cells[at][1]}, **misses {figure.goal:,.12g}**")
         yield from cells
 

@@ -112,6 +112,7 @@ def test_requirements_exclude_the_next_breaking_version() -> None:
 def test_setup_cfg_lists_every_package_that_the_router_imports() -> None:
     """An indirect dependency may disappear with the next version of the package that brings it."""
     names = {name for path in (ROOT / "wampha").rglob("*.py") for name in imported(path)}
+    names.remove("wampha_client")  # the wheel has its own copy, which tests/integration/test_packaging.py runs
     owners = importlib.metadata.packages_distributions()
     needed = {re.sub("[_.]", "-", owner.lower()) for name in names for owner in owners[name]}
     # pydantic pins the exact version of pydantic-core. Only pytest itself loads wampha/testing/fixtures.py.

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import time
 from pathlib import Path
 
 import pytest
 
 from tests.support.sites import Site, Sites, StateWatch, Wire
 from tests.support.wampclient import EVENT
+from wampha.extensions.uplinks.child.ring import PROBE_S
 
 
 def only_chat(sites: Sites, edge: Site, hub: Site) -> Wire:
@@ -31,6 +33,22 @@ def check_each_site_gets_each_event_once(all_sites: list[Site]) -> None:
     finally:
         for session in sessions:
             session.close()
+
+
+def test_a_ring_that_an_older_uplink_closes_is_found_before_the_next_regular_probe(tmp_path: Path) -> None:
+    with Sites(tmp_path) as sites:
+        older, newer = sites.edge, sites.hub
+        older.uplinks.clear()
+        wire = only_chat(sites, older, newer)
+        only_chat(sites, newer, older)
+        wire.refuse()
+        older.start()
+        with StateWatch(newer.start(), newer.name) as watch:
+            watch.wait_for("up")
+        probed_at = time.monotonic()
+        wire.mend()
+        newer.wait_for_problem("uplink_refused", "closes a ring")
+        assert time.monotonic() - probed_at < 0.8 * PROBE_S
 
 
 def test_a_ring_is_refused_and_each_event_still_arrives_once(tmp_path: Path) -> None:

@@ -1,7 +1,7 @@
 """Find a ring of uplinks, in which events would reach a site twice (protocol rule 637).
 
-Each uplink sends its *probe* to the site that it dials. The uplinks of that site pass on the probes of newer uplinks.
-So in a ring, only the newest uplink gets its own probe back.
+Each uplink sends its *probe* to the site that it dials. The uplinks of that site pass on the probe of a newer uplink,
+and replace that of an older one with their own. So in a ring, only the newest uplink gets its own probe back.
 """
 
 from __future__ import annotations
@@ -56,9 +56,9 @@ class RingWatch:
 
     async def _keep_probing(self) -> None:
         while True:
-            await self._there.session()
+            session = await self._there.session()
             self._send(self._probe, _HOPS)
-            await asyncio.sleep(PROBE_S)
+            await race(asyncio.sleep(PROBE_S), session.ended())
 
     def _send(self, probe: list[int], hops: int) -> None:
         if (session := self._there.current) is not None:  # Crossbar.io may refuse it, and passes none on anyway
@@ -68,7 +68,9 @@ class RingWatch:
         match unpack(event.payload)[0]:
             case [probe, _] if probe == self._probe:
                 self._on_ring()
-            case [[int(), int()] as probe, int(hops)] if probe > self._probe and 0 < hops <= _HOPS:
+            case [[int(), int()] as probe, _] if probe < self._probe:
+                self._send(self._probe, _HOPS)
+            case [[int(), int()] as probe, int(hops)] if 0 < hops <= _HOPS:
                 self._send(probe, hops - 1)
 
     def _on_ring(self) -> None:

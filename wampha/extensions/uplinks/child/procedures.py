@@ -21,9 +21,7 @@ CALL_BYTES_MAX: Final = 16 << 20  # of one route's unanswered calls, and of its 
 CALL_WAIT_S: Final = 10.0  # calls wait this long after the line has broken, as with `limits.call_wait_s`
 _MESSAGE_BYTES: Final = 256  # added to each payload
 _CONFIRMED_BYTES: Final = 256 << 10  # of answers between two round trips
-_QUIET_S: Final = (
-    10.0  # an earlier session may keep the registration this long without a report
-)
+_QUIET_S: Final = 10.0  # an earlier session may keep the registration this long without a report
 _CANCELED: Final = "wamp.error.canceled"
 _TOO_LARGE: Final = "wamp.error.payload_size_exceeded"
 _TAKEN: Final = "wamp.error.procedure_already_exists"

@@ -365,6 +365,9 @@ LASTING: Final[dict[str, tuple[str, dict[str, int]]]] = {
     "link_detour": ("WamphaLinkDetour", {}),
     "callee_crashing": ("WamphaCalleeAvoided", {}),
     "job_queue_stalled": ("WamphaJobQueueStalled", {}),
+    "uplink_down": ("WamphaUplinkDown", {"wampha_uplink_up": 0}),
+    "uplink_refused": ("WamphaUplinkDown", {"wampha_uplink_up": 0}),
+    "uplink_gap": ("WamphaUplinkGap", {}),
 }
 
 
@@ -402,6 +405,7 @@ def test_a_healthy_cluster_fires_no_alert(rules: dict[str, Any], tmp_path: Path)
     values = {
         "up": 1, "wampha_ready": 1, "wampha_serving": 1, "wampha_raft_has_leader": 1, "wampha_link_up": 1,
         "wampha_certificate_expiry_timestamp_seconds": 2000000000, "process_max_fds": 20000, "wampha_build_info": 1,
+        "wampha_uplink_up": 1,
     }  # fmt: skip
     names = sorted(set().union(*(asked_for(rule["expr"]) for rule in alerts(rules).values())))
     calm = [series(name, f"{values.get(name, 0)}x80", **node) for name in names for node in (NODE, *OTHERS)]

@@ -148,7 +148,7 @@ class UplinkProcess(OverlappingComponent):
         kinds = {kind for kind, _ in self._troubles}
         if "refused" in kinds:
             return "refused"
-        if self._progress.is_up:
+        if self._progress.is_up and not kinds:
             return "up"
         return "down" if kinds or self._child.last_end else "connecting"
 

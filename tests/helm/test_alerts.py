@@ -23,6 +23,7 @@ PAGE: Final = Path(__file__).parents[2] / "docs" / "reference" / "problem-kinds.
 JOB: Final = "infra/router-wampha"
 NODE: Final = {"job": JOB, "instance": "router-wampha-1"}
 OTHERS: Final = ({"job": JOB, "instance": "router-wampha-0"}, {"job": JOB, "instance": "router-wampha-2"})
+UPLINK: Final = {"realm": "realm1", "uplink": "ship1"}
 OF_PROMETHEUS: Final = {"up"}
 
 
@@ -284,6 +285,18 @@ CAUSES: Final[dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]]] = {
         [series("wampha_problems", "1x60", kind="job_queue_stalled")],
         [series("wampha_problems", "1x4", kind="job_queue_stalled")],
     ),
+    "WamphaUplinkDown": (
+        [series("wampha_uplink_up", "0x60", **UPLINK)],
+        [series("wampha_uplink_up", "1x45 0x15", **UPLINK)],
+    ),
+    "WamphaUplinkBehind": (
+        [series("wampha_uplink_backlog_age_seconds", "90x60", **UPLINK), series("wampha_uplink_up", "1x60", **UPLINK)],
+        [series("wampha_uplink_backlog_age_seconds", "90x60", **UPLINK), series("wampha_uplink_up", "0x60", **UPLINK)],
+    ),
+    "WamphaUplinkGap": (
+        [series("wampha_problems", "_x56 1x4", kind="uplink_gap")],
+        [series("wampha_problems", "1x60", kind="uplink_down")],
+    ),
     "WamphaProblem": (
         [series("wampha_problems", "1x60", kind="link_refused")],
         [
@@ -352,6 +365,9 @@ LASTING: Final[dict[str, tuple[str, dict[str, int]]]] = {
     "link_detour": ("WamphaLinkDetour", {}),
     "callee_crashing": ("WamphaCalleeAvoided", {}),
     "job_queue_stalled": ("WamphaJobQueueStalled", {}),
+    "uplink_down": ("WamphaUplinkDown", {"wampha_uplink_up": 0}),
+    "uplink_refused": ("WamphaUplinkDown", {"wampha_uplink_up": 0}),
+    "uplink_gap": ("WamphaUplinkGap", {}),
 }
 
 
@@ -389,6 +405,7 @@ def test_a_healthy_cluster_fires_no_alert(rules: dict[str, Any], tmp_path: Path)
     values = {
         "up": 1, "wampha_ready": 1, "wampha_serving": 1, "wampha_raft_has_leader": 1, "wampha_link_up": 1,
         "wampha_certificate_expiry_timestamp_seconds": 2000000000, "process_max_fds": 20000, "wampha_build_info": 1,
+        "wampha_uplink_up": 1,
     }  # fmt: skip
     names = sorted(set().union(*(asked_for(rule["expr"]) for rule in alerts(rules).values())))
     calm = [series(name, f"{values.get(name, 0)}x80", **node) for name in names for node in (NODE, *OTHERS)]

@@ -182,6 +182,7 @@ class NodeStatus(TypedDict, total=False):
     certificates: First[dict[str, float | None]]
     certificates_late: First[list[str]]
     components: First[dict[str, dict[str, Any]]]
+    uplinks: First[list[dict[str, Any]]]  # those that this node runs
     programs: First[dict[str, dict[str, Any]]]
     extensions: Special[dict[str, str]]
     gauges: SumByKey  # of the extensions
@@ -277,5 +278,8 @@ class ClusterReport(TypedDict, total=False):
     nodes: list[NodeStatus]
     slow_nodes: list[SlowNode]
     slow_data_links: SlowDataLinks | None
+    sites: dict[str, int]  # realm or template that has a role with `relay` -> the connected sites
+    has_linked_sites: bool  # it has an uplink, or a role with `relay`
+    uplinks: list[dict[str, Any]]  # each with the node that runs it
     problems: list[dict[str, Any]]
     disruptions: list[dict[str, Any]]  # the notes on repeated closes, pauses and refusals

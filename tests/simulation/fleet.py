@@ -100,7 +100,7 @@ def _sections(logins: dict[str, str]) -> dict[str, Any]:
         "auth": {"ticket": {"principals": principals}},
     }
     return {
-        "limits": checklist["limits"],
+        "limits": {**checklist["limits"], "message_bytes_max": 1_100_000},  # so that a short message can be too large
         "realms": [realm(roles=roles, procedures=checked_realm["procedures"])],
         "listeners": [listener],
         "monitoring": {"endpoint": "tcp:9180", "show_clients": True},

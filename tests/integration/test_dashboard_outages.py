@@ -232,7 +232,7 @@ def own_node_killed(nodes: Watched) -> Iterator[None]:
     time.sleep(2 * SAMPLE_S)  # it copies the history at a sample
 
 
-@pytest.mark.long
+@pytest.mark.long("make release-check")
 @pytest.mark.parametrize(
     ("outage", "expected"),
     [

@@ -98,12 +98,12 @@ def test_one_node_names_each_store_that_exceeds_a_lowered_limit(site):
     for topic in (*4 * ["chat/a"], "chat/b"):
         device.publish(topic, 40_000 * b"x", 1, retain=True)
     for limit, value, expected in (
-        ("limit", 4, "5 events"),
-        ("topic_limit", 3, "4 events"),
-        ("bytes_max", 150_000, ""),
+        ("limit", 4, "5 events, but its limit permits 4"),
+        ("topic_limit", 3, "4 events, but its topic_limit is 3"),
+        ("bytes_max", 150_000, ", but its bytes_max is 150000"),
     ):
         (note,) = site.notes_after(history=({"uri": "chat.*", limit: value},))
-        assert "history prefix chat. of realm1" in note and f"{expected}, but its {limit} is {value}" in note
+        assert "history prefix chat. of realm1" in note and expected in note
     (note,) = site.notes_after(retained_topics_max=1)
     assert "2 topics, but limits.retained_topics_max is 1" in note
     (note,) = site.notes_after(history=())

@@ -99,7 +99,7 @@ def test_one_node_names_each_store_that_exceeds_a_lowered_limit(site):
         device.publish(topic, 40_000 * b"x", 1, retain=True)
     for limit, value, expected in (
         ("limit", 4, "5 events, but its limit permits 4"),
-        ("topic_limit", 3, "4 events, but its topic_limit is 3"),
+        ("topic_limit", 3, "4 events, but its limits permit 3"),
         ("bytes_max", 150_000, ", but its bytes_max is 150000"),
     ):
         (note,) = site.notes_after(history=({"uri": "chat.*", limit: value},))

@@ -20,9 +20,13 @@ CLUSTERS = $(shell expr $(CORES) + $(CORES))
 SKIPPED := .pytest_cache/skipped
 RUN_TESTS := $(BIN)/python -m pytest --skipped=$(SKIPPED) $(if $(CI),--durations=15)
 
+# The second tier leaves out each costly group that has passed with the same files (tests/support/groups.py).
+GROUPS = $(PYTHON) -S -m tests.support.groups
+unless_left_out = $(if $(filter $(1),$(shell $(GROUPS) left-out)),,$(2))
+
 # After 40 failures the run stops: shared code is probably broken, and each further test would wait for a timeout.
 # Two runs share the terminal, so neither prints a percentage.
-RUN_SECOND_TIER := $(RUN_TESTS) --tier 2 --maxfail 40 --quiet -o console_output_style=classic
+RUN_SECOND_TIER = $(RUN_TESTS) --tier 2 --maxfail 40 --quiet -o console_output_style=classic $(shell $(GROUPS) options)
 
 # These goals and their steps run in sequence, even with --jobs.
 ifneq ($(filter test-all test-rest others-alone,$(MAKECMDGOALS)),)
@@ -38,15 +42,20 @@ test-plan: # say which system packages are missing, and change nothing
 	@echo "wampha: make test-all installs Python and npm packages into this checkout, and no system package"
 	@$(DEBIAN) --check $(DEBIAN_GROUPS) || true
 
-.PHONY: forget-skips test-rest before-tests test-images pure others others-alone others-together
+.PHONY: forget-skips test-rest before-tests test-images websocket-cases pure others others-alone others-together
 forget-skips:
 	@rm -f $(SKIPPED)
 
 test-rest: linux forget-skips $(TESTABLE) # run the second tier: all of `make test-all` that `make test` leaves out
 	@$(MAKE) --no-print-directory --jobs=4 pure others
+	@$(GROUPS) report
 	@$(BIN)/python -m tests.support.skips $(SKIPPED)
 	@[ -n "$(HAS_NODE)" ] || echo "The lint of JavaScript was skipped too: it needs npm, and Node.js 20.19, 22.12 or newer."
 	@echo "make release-check runs the long tests and the simulator's planted faults."
+
+.PHONY: record-groups
+record-groups: linux $(READY) .venv-websocket/.ready # run the costly groups whose files have changed, and record those that pass
+	@$(BIN)/python -m tests.support.groups record
 
 before-tests: $(READY) .venv-inbox/.ready $(if $(HAS_NODE),js $(INBOX)/node_modules/.package-lock.json)
 
@@ -58,9 +67,12 @@ pure: before-tests
 # The images need no Python package, so they are built during the installation.
 # If this fails, the tests try again and report the error.
 test-images:
-	@$(PYTHON) -S -c 'from tests.helm.images import prebuild; prebuild()' 2>/dev/null || true
+	@$(call unless_left_out,images,$(PYTHON) -S -c 'from tests.helm.images import prebuild; prebuild()' 2>/dev/null || true)
 
-others: before-tests test-images .venv-websocket/.ready
+websocket-cases: $(READY)
+	@$(call unless_left_out,websocket,$(MAKE) --no-print-directory --silent .venv-websocket/.ready)
+
+others: before-tests test-images websocket-cases
 	@$(MAKE) --no-print-directory --keep-going others-alone others-together
 
 others-alone:

@@ -16,6 +16,7 @@ from wampha.config.schema import Settings
 
 def test_the_configuration_reference_is_current() -> None:
     assert reference.PAGE.read_text() == reference.page(), "run: make reference"
+    assert reference.INTERNAL_PAGE.read_text() == reference.internal_page(), "run: make reference"
 
 
 def test_the_manual_of_the_command_is_current() -> None:
@@ -31,6 +32,8 @@ def test_the_manual_has_every_option_of_every_command() -> None:
         chapter = told[f"`{' '.join(('wampha', *path))}`"]
         rows = re.findall(r"^\| `(.*?)`", chapter, flags=re.MULTILINE)
         named = re.findall(r"`(.*?)`", chapter.partition("[Common options]")[2])
+        if "(#common-options): the connection options" in chapter:
+            named += commands.CONNECTION_OPTIONS
         rows += [row for row in re.findall(r"^\| `(.*?)`", common, re.MULTILINE) if row.split()[0].strip(",") in named]
         if {each.name for each in command.params}.issuperset(NAMES):
             rows += re.findall(r"^\| `(.*?)`", shared, flags=re.MULTILINE)
@@ -57,6 +60,16 @@ def test_each_link_in_a_clients_docstrings_has_a_target(page: Path) -> None:
 
 def test_the_tables_of_metrics_are_current() -> None:
     assert metrics.PAGE.read_text() == metrics.page(), "run: make reference"
+    assert metrics.INTERNAL_PAGE.read_text() == metrics.internal_page(), "run: make reference"
+
+
+def test_no_guide_or_alert_needs_an_internal_limit_or_metric() -> None:
+    root = reference.PAGE.parents[2]
+    guides = [page for part in ("start", "build", "operate", "migrate") for page in root.glob(f"docs/{part}/*.md")]
+    files = [*guides, root / "helm/wampha/files/alerts.yaml", root / "helm/wampha/files/dashboard.json"]
+    words = {word for file in files for word in re.findall(r"\w+", file.read_text())}
+    internal = {*reference.INTERNAL_LIMITS, *(family.name for family in metrics.internal_families())}
+    assert words & internal == set()
 
 
 def test_the_list_of_problems_is_current() -> None:
@@ -77,5 +90,6 @@ def test_the_configuration_reference_names_every_key() -> None:
     """The page describes shared keys only once, which must not drop any."""
     schema = Settings.model_json_schema()
     keys = {key for section in (schema, *schema["$defs"].values()) for key in section["properties"]}
-    named = {part for name in re.findall(r"^\| `(.*?)`|\[`(\w+)`\]", reference.page(), re.MULTILINE) for part in name}
+    pages = reference.page() + reference.internal_page()
+    named = {part for name in re.findall(r"^\| `(.*?)`|\[`(\w+)`\]", pages, re.MULTILINE) for part in name}
     assert keys - {key for name in named for key in name.split(".")} == set()

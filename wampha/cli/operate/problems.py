@@ -29,9 +29,8 @@ def problems(url: str, config: Path | None, as_json: bool, login: OperatorLogin)
     These are the problems that `wampha status` would have shown. A node's clean stop is listed apart as a planned stop,
     and becomes a problem if the node stays away for two minutes. Times are local.
 
-    A node checks for problems every ten seconds (every minute in a large cluster), and one second after any node joins,
-    leaves or dies. After a normal start, the list can show nodes that were briefly not ready. Only `wampha status`
-    shows the notes on clients.
+    A node checks for problems about every ten seconds, or every minute in a large cluster, so the list can miss a
+    short one. After a normal start, it can show nodes that were briefly not ready.
 
     \b
         wampha problems

@@ -202,7 +202,7 @@ def test_the_code_for_components_is_imported_before_the_event_loop_needs_it(monk
     monkeypatch.setattr(name, import_module(name))  # restores the package's attribute afterwards
     monkeypatch.delitem(sys.modules, name)
     unused: Any = None
-    EXTENSIONS["components"].load()(unused).prepare(unused)
+    EXTENSIONS["components"].load()(unused).prepare(SimpleNamespace(components=()))
     assert name in sys.modules
 
 

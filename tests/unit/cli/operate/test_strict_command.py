@@ -20,7 +20,7 @@ STRICT = {
     "stored": "com --delete --realm shop",
 }
 DELETE_NOTHING = {
-    *("status", "problems", "sessions", "session", "topics", "procedures", "trace"),
+    *("status", "problems", "sessions", "session", "topics", "procedures", "sites", "trace"),
     *("take-back", "rebalance", "log-level", "backup"),
 }
 

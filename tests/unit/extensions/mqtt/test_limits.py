@@ -253,7 +253,7 @@ def test_a_local_subscriber_of_all_topics_causes_no_reports_of_subscribes(monkey
         device.subscribe("a")
         device.unsubscribe("a")
         assert reported == []
-        monkeypatch.setattr(node.core.outbox, "deliver", lambda *_: None)  # it cannot write to the next client
+        node.core.replace_deliver(lambda *_: None)  # it cannot write to the next client
         node.core.join().subscribe("", match="prefix")  # shares the route of `#`, and does get meta events
         reported.clear()
         device.subscribe("a")

@@ -380,7 +380,7 @@ def test_many_watchers_share_their_events_and_get_them_in_portions(monkeypatch: 
         deliveries.append((world.clock.now(), len(receivers), event.publication))
         deliver(receivers, event)
 
-    monkeypatch.setattr(world["a"].outbox, "deliver", counted)
+    world["a"].replace_deliver(counted)
     for number in range(40):
         world.subscriber("a", f"user{number}")
         world.run(0.05)

@@ -57,7 +57,7 @@ class Scene:
         api = {"path": "/api", "type": "proxy", "url": "http://127.0.0.1:3000", "timeout_s": 5.0, "requests_max": 1}
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(
-                proxy, "Agent", lambda clock, pool, **_: Agent.usingEndpointFactory(clock, self.backend, pool)
+                proxy, "Agent", lambda clock, _tls, pool, **_: Agent.usingEndpointFactory(clock, self.backend, pool)
             )
             self.site = Website(api, bench=self.bench)
         self.client = self.site.connect()

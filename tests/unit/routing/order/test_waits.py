@@ -253,7 +253,7 @@ def test_waiting_messages_are_handled_over_several_iterations() -> None:
         node.clock._now += 0.002
         deliver(*arguments)
 
-    node.outbox.deliver = deliver_slowly
+    node.replace_deliver(deliver_slowly)
     for _ in range(10):
         stalled.peer.publish("t")
     node.ledger.commit()

@@ -13,13 +13,14 @@ from tools.docs.api_links import LINKS
 _ROOT: Final = Path(__file__).parents[2]
 PAGE: Final = _ROOT / "docs/reference/api-javascript.md"
 _TYPEDOC: Final = _ROOT / "tools/docs/typedoc"
-_PUBLIC_MODULES: Final = ("autobahn", "client", "index", "opentelemetry", "types", "values")
+_PUBLIC_MODULES: Final = ("autobahn", "cbor", "client", "index", "opentelemetry", "types", "values")
 _HEAD: Final = """\
 # JavaScript API
 
 This page lists the exports of `@wampha/client`. `tracing` and `TracingOptions` come from
-`@wampha/client/opentelemetry`, and `install` and `AutobahnOptions` from `@wampha/client/autobahn`. Most programs need
-only the [client](#client) and its [options](#clientoptions). `make reference` generates the page from the source.
+`@wampha/client/opentelemetry`, `cbor` from `@wampha/client/cbor`, and `install` and `AutobahnOptions` from
+`@wampha/client/autobahn`. Most programs need only the [client](#client) and its [options](#clientoptions).
+`make reference` generates the page from the source.
 
 The [library's page](../../clients/js/README.md) has the installation and a first program.
 The page [Wampha's libraries](client-packages.md) has the rules for failovers, timeouts and

@@ -22,5 +22,6 @@ LINKS: Final = """\
 [chooses a node]: client-packages.md#the-choice-of-a-node
 [session could move]: client-packages.md#planned-stops
 [slow links]: client-packages.md#slow-links
+[CBOR]: client-packages.md#cbor
 [your own types]: client-packages.md#your-own-types
 """

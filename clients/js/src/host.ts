@@ -1,4 +1,5 @@
 import type { Around } from "./hooks.js";
+import type { Codec } from "./serializer.js";
 import type { Origin } from "./types.js";
 import type { WampError } from "./values.js";
 
@@ -18,6 +19,7 @@ export interface Host {
   readonly heartbeatS: number;
   /** The handlers of calls, also from earlier sessions. */
   readonly running: Set<Promise<unknown>>;
+  readonly codec: Codec;
   readonly encoder?: (value: unknown) => unknown;
   readonly aroundRequest?: Around;
   readonly aroundHandler?: Around;

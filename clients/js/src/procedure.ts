@@ -2,10 +2,10 @@ import { Attachment } from "./attachment.js";
 import { Lost } from "./connection.js";
 import type { Host } from "./host.js";
 import { Jobs, sizeOf, type Work } from "./jobs.js";
-import { encodePayload } from "./json.js";
 import type { Invocation, Link, Task } from "./link.js";
 import { readOptions } from "./options.js";
 import { ignore } from "./scope.js";
+import type { Data } from "./serializer.js";
 import type { IncomingCall, Kwargs, RegisterOptions } from "./types.js";
 import { CANCELED, Result, WampError } from "./values.js";
 
@@ -45,7 +45,7 @@ export class Procedure extends Attachment {
     }
     this.#handler = handler;
     this.#options = Object.fromEntries(Object.entries(all).filter(([, value]) => value));
-    this.#jobs = new Jobs(this, all.concurrency ?? Infinity, (task) => this.#start(task));
+    this.#jobs = new Jobs(this, all.concurrency ?? Infinity, this.host.codec, (task) => this.#start(task));
   }
 
   /** Never register again, but keep answering calls. Return a function that unregisters. */
@@ -116,7 +116,7 @@ export class Procedure extends Attachment {
     // The details may be secret. A job's error goes to the operator, who gets the exception's type.
     const cause = isJob && typeof name === "string" ? ` with ${name}` : "";
     const text = error instanceof UnstartedWork ? error.message : `The procedure failed${cause}.`;
-    task.finish(encodePayload([text]), "wamp.error.runtime_error");
+    task.finish(this.host.codec.encodePayload([text]), "wamp.error.runtime_error");
   }
 
   /** Send each item as a progressive result. Return the generator's own result. */
@@ -140,16 +140,16 @@ export class Procedure extends Attachment {
     return final;
   }
 
-  #encode(call: IncomingCall, result: unknown): string {
+  #encode(call: IncomingCall, result: unknown): Data {
     if (call.isJob) return ""; // the router drops a job's results, so one that JSON cannot carry must not repeat the job
-    if (result instanceof Result) return encodePayload(result.args, result.kwargs, this.host);
-    return result === undefined ? "" : encodePayload([result], {}, this.host);
+    if (result instanceof Result) return this.host.codec.encodePayload(result.args, result.kwargs, this.host);
+    return result === undefined ? "" : this.host.codec.encodePayload([result], {}, this.host);
   }
 
   /** Omit a malformed part of an error, so that the caller still gets its URI. */
-  #encodeError({ uri, args, kwargs }: WampError): string {
+  #encodeError({ uri, args, kwargs }: WampError): Data {
     const [hasArgs, hasKwargs] = [Array.isArray(args), Object(kwargs) === kwargs && !Array.isArray(kwargs)];
     if (!hasArgs || !hasKwargs) this.host.warn(`Pass the values of ${uri} as an array and an object. The client omits others.`);
-    return encodePayload(hasArgs ? args : [], hasKwargs ? kwargs : {}, this.host);
+    return this.host.codec.encodePayload(hasArgs ? args : [], hasKwargs ? kwargs : {}, this.host);
   }
 }

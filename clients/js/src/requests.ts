@@ -1,13 +1,13 @@
 import { Command, type Replies } from "./commands.js";
 import { Lost } from "./connection.js";
 import type { Host } from "./host.js";
-import { encodePayload } from "./json.js";
 import { type Link, type OnPart, tooLarge, Undelivered } from "./link.js";
 import { LOST_CALLEES_MAX, lostCallees, tooManyLosses } from "./losses.js";
 import { optionsOf } from "./meta.js";
 import { inSnakeCase, readOptions } from "./options.js";
 import { randomKey } from "./random.js";
 import { Flag, ignore, later } from "./scope.js";
+import type { Data } from "./serializer.js";
 import type { Args, CallOptions, Kwargs, PublishOptions, RequestOptions, StreamOptions } from "./types.js";
 import { CANCELED, failure, TIMEOUT, UNAVAILABLE, unknownOutcome, WampError } from "./values.js";
 
@@ -50,7 +50,7 @@ const canceled = (kwargs?: Kwargs) => new WampError(CANCELED, ["The request was 
 
 interface Request {
   readonly uri: string;
-  readonly payload: string; // JSON, so that a repeat has the original values
+  readonly payload: Data; // serialized, so that a repeat has the original values
   readonly meta?: Kwargs;
   readonly publishOptions?: Kwargs; // a call has none
   readonly command?: Command; // makes a publication wait for a device's reply
@@ -178,7 +178,7 @@ export class Requests {
       const { kwargs = {}, signal, timeoutS = this.#host.timeoutS } = options;
       if (typeof fields.uri !== "string") throw new TypeError("The URI must be a string.");
       if (!(timeoutS > 0)) throw new TypeError("`timeoutS` must be a positive number.");
-      const payload = encodePayload(args, kwargs, this.#host);
+      const payload = this.#host.codec.encodePayload(args, kwargs, this.#host);
       const meta = givenMeta && optionsOf(givenMeta, this.#host);
       if (this.#closed) throw this.#closed;
       if (signal?.aborted) throw failure(CANCELED, canceled().message);

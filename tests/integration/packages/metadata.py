@@ -1,4 +1,4 @@
-"""The checks of test_metadata.py for Python: `metadata.py asyncio|twisted URL`."""
+"""The checks of test_metadata.py for Python: `metadata.py asyncio|twisted URL json|cbor`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from pydantic_core import to_jsonable_python
 
 from wampha_client import Hooks, WampError, blocking, mqtt_component
 
-NAME, URL = sys.argv[1:]
+NAME, URL, SERIALIZER = sys.argv[1:]
 Client = import_module(f"wampha_client.{NAME}").Client
 tenant = ContextVar("tenant", default=None)
 errors = []
@@ -26,7 +26,8 @@ check = TestCase()
 
 
 def create(**options):
-    return Client([URL], realm="realm1", **{"authid": "ann", "ticket": "secret", "on_error": errors.append, **options})
+    defaults = {"authid": "ann", "ticket": "secret", "on_error": errors.append, "serializer": SERIALIZER}
+    return Client([URL], realm="realm1", **defaults | options)
 
 
 def sleep(seconds):

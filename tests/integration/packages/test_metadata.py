@@ -50,15 +50,23 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
         yield node
 
 
-@pytest.mark.parametrize("library", ["javascript", "asyncio", "twisted"])
-def test_a_package_carries_metadata_and_commands(node: NodeProcess, library: str) -> None:
+@pytest.mark.parametrize(
+    ("library", "serializer"),
+    [("javascript", "json"), ("javascript", "cbor"), ("asyncio", "json"), ("asyncio", "cbor"), ("twisted", "json")],
+)
+def test_a_package_carries_metadata_and_commands(node: NodeProcess, library: str, serializer: str) -> None:
     """Each program prints the name of each check that it starts."""
     command = (
         ["node", HERE / "metadata.mjs"] if library == "javascript" else [sys.executable, HERE / "metadata.py", library]
     )
     environment = os.environ | {"PYTHONPATH": str(ROOT / "clients/python/src")}
     done = subprocess.run(
-        [*command, node.url], env=environment, capture_output=True, text=True, timeout=2 * START_S, check=False
+        [*command, node.url, serializer],
+        env=environment,
+        capture_output=True,
+        text=True,
+        timeout=2 * START_S,
+        check=False,
     )
     assert not done.returncode and not done.stderr, done.stdout + done.stderr
 

@@ -2,3 +2,4 @@
 export * from "../../../clients/js/src/index.js";
 export * from "../../../clients/js/src/opentelemetry.js";
 export * from "../../../clients/js/src/autobahn.js";
+export * from "../../../clients/js/src/cbor.js";

@@ -1,4 +1,4 @@
-"""WAMP's CBOR (RFC 8949). Only this module imports cbor2, so a client that speaks JSON does not need it.
+"""WAMP's CBOR (RFC 8949). A client that speaks JSON never imports this module, and so does not need cbor2.
 
 A payload is one encoded list: `[]`, `[args]` or `[args, kwargs]`. A message and a payload have fewer than 24 elements,
 so the first byte of each holds its length.
@@ -12,6 +12,7 @@ from typing import Any, Final
 
 import cbor2
 
+from wampha_client._json import check_names
 from wampha_client._message_types import CALL, ERROR
 from wampha_client._serializer import Serializer
 from wampha_client._values import Encoder
@@ -24,8 +25,7 @@ _CALL_ERROR: Final = cbor2.dumps([ERROR, CALL])[1:]
 
 def encode_payload(args: Sequence[Any], kwargs: Mapping[str, Any], encoder: Encoder | None = None) -> bytes:
     """Return a payload. Raises TypeError or ValueError if CBOR cannot express a value."""
-    if not all(type(name) is str for name in kwargs):
-        raise TypeError("The names in `kwargs` must be strings.")
+    check_names(kwargs)
 
     def convert(writer: cbor2.CBOREncoder, value: object) -> None:
         if encoder is None or (encoded := encoder(value)) is value:
@@ -61,7 +61,9 @@ def decode_head(data: bytes, count: int) -> tuple[list[Any], bytes]:
     return head, _LISTS[remaining] + data[stream.tell() :]
 
 
-class _Cbor:
+class Cbor:
+    """The serializer, with all types of cbor2."""
+
     subprotocol = "wamp.2.cbor"
     is_binary = True
 
@@ -78,4 +80,4 @@ class _Cbor:
         return int(decode_head(data, 5)[0][2]) if data.startswith(_CALL_ERROR, 1) else None
 
 
-CBOR: Final[Serializer] = _Cbor()
+CBOR: Final[Serializer] = Cbor()

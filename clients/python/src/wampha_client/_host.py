@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack
 from contextvars import Context, ContextVar, copy_context
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from wampha_client._scope import Interrupted, Loop, Outcome, T, run
 from wampha_client._values import TIMEOUT, Call, Encoder, Event, Outgoing, WampError, failure
+
+if TYPE_CHECKING:  # the serializers import `LOG`
+    from wampha_client._serializer import Payload, Serializer
 
 LOG: Final = logging.getLogger("wampha_client")
 TIMEOUT_S: Final = 30.0  # unless the program states another
@@ -56,6 +59,7 @@ class Host:
     heartbeat_s: float
     on_error: Callable[[BaseException], object]
     encoder: Encoder | None
+    serializer: Serializer
     request_hooks: Sequence[Hook[Outgoing]]
     handler_hooks: Sequence[Hook[Call | Event]]
     has_stated_timeout: bool = False  # the program has chosen `timeout_s`
@@ -65,6 +69,10 @@ class Host:
     is_started: bool = False
     problem: BaseException | None = None  # the reason why the client is not connected
     running: set[Outcome[Any]] = field(default_factory=set)  # the handlers of calls, also from earlier sessions
+
+    def encode_payload(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Payload:
+        """Serialize the application's values. Raises TypeError or ValueError if the client cannot send one."""
+        return self.serializer.encode_payload(args, kwargs, self.encoder)
 
     def attempt(self, function: Callable[..., object], *args: Any) -> Outcome[Any]:
         """Run a function of the application with its own context variables."""

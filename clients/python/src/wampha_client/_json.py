@@ -18,8 +18,7 @@ _BINARY: Final = re.compile(r'"(?<!\\")\\u0000')  # the start of such a string
 
 def encode_payload(args: Sequence[Any], kwargs: Mapping[str, Any], encoder: Encoder | None = None) -> str:
     """Return the last elements of a message. Raises TypeError or ValueError if JSON cannot express a value."""
-    if not all(type(name) is str for name in kwargs):
-        raise TypeError("The names in `kwargs` must be strings.")
+    check_names(kwargs)
     binaries = 0
 
     def convert(value: object) -> object:
@@ -39,12 +38,17 @@ def encode_payload(args: Sequence[Any], kwargs: Mapping[str, Any], encoder: Enco
     text = dump(elements)
     if len(_BINARY.findall(text)) > binaries:
         text = dump(_with_bytes(json.loads(text), is_strict=True))  # the router refuses base64 with line breaks
-        _warn_of_nul()
+        warn_of_nul()
     return text[1:-1]
 
 
+def check_names(kwargs: Mapping[str, Any]) -> None:
+    if not all(type(name) is str for name in kwargs):
+        raise TypeError("The names in `kwargs` must be strings.")
+
+
 @cache
-def _warn_of_nul() -> None:
+def warn_of_nul() -> None:
     LOG.warning("A string that starts with NUL counts as base64, and arrives as a binary value. Pass bytes.")
 
 
@@ -64,8 +68,16 @@ def _with_bytes(value: Any, *, is_strict: bool = False) -> Any:
     if type(value) is dict:
         return {key: _with_bytes(each, is_strict=is_strict) for key, each in value.items()}
     try:
-        return base64.b64decode(value[1:]) if type(value) is str and value[:1] == "\0" else value
+        return binary_of(value) if type(value) is str and value[:1] == "\0" else value
     except ValueError:
         if is_strict:
-            raise ValueError("A string that starts with NUL must continue with base64. Pass bytes.") from None
+            raise
         return value  # the router checks payloads, but not names
+
+
+def binary_of(text: str) -> bytes:
+    """Decode a string of NUL and base64. Raises ValueError."""
+    try:
+        return base64.b64decode(text[1:])
+    except ValueError:
+        raise ValueError("A string that starts with NUL must continue with base64. Pass bytes.") from None

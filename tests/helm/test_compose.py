@@ -106,7 +106,8 @@ def test_each_haproxy_has_the_lines_for_dead_and_full_nodes(file: str) -> None:
     text = (ROOT / file).read_text()
     assert text.count("http-check expect status 200 error-status L7OKC") == text.count("httpchk GET /readyz") == 1
     assert re.findall(r"(?m)^ +balance (.*)", text) == ["roundrobin"]  # so that a full node locks no client out
-    assert text.count("inter 1s fall 5 rise 1 on-marked-down shutdown-sessions") == text.count("default-server")
+    checks = "inter 1s fastinter 2s fall 3 rise 1 on-marked-down shutdown-sessions"
+    assert text.count(checks) == text.count("default-server")
 
 
 # ---- really run

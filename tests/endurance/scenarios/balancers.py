@@ -11,7 +11,7 @@ from tests.endurance.scenario import Row, Rows, Setup, Size, Step
 
 
 def balancers(size: Size) -> Rows:
-    """All load balancers run at once, in front of one cluster. A call outlasts five failed health checks."""
+    """All load balancers run at once, in front of one cluster. A call outlasts three failed health checks."""
     entrances = Entrances(size(["HAProxy", "Compose", "nginx"], list(PROXIES)))
     stays = watches.Staying(entrances)
     unready = watches.NoneReady(entrances)

@@ -29,16 +29,20 @@ from wampha.extensions.web.files.public import (
     GZIP_SUFFIXES,
     GZIPPED_ASSETS,
     INDEX,
+    UNKNOWN_TYPE,
     Entry,
+    FileReplaced,
     FileSource,
     OpenFile,
     PublicFiles,
     Verdicts,
     content_type,
+    is_html,
     read_head,
 )
 from wampha.system.logger import Logger
 
+_OPEN_ATTEMPTS: Final = 5  # for a file that is replaced between its check and its opening
 _CHUNK_BYTES: Final = 64 * 1024  # per write; the size of Twisted's write buffer
 _NO_WAIT: Final = getattr(os, "RWF_NOWAIT", None)  # on Linux, reads only data that is in memory
 _RANGE: Final = re.compile(rb"bytes=[ \t]*([0-9]{0,18})-([0-9]{0,18})[ \t]*")
@@ -83,6 +87,7 @@ class Found(NamedTuple):
     """The result of looking up a request's path. All fields are empty if the file is missing."""
 
     opened: OpenFile | None = None
+    is_html: bool = False  # the file has no extension, and contains a page
     lacks_slash: bool = False  # the path is a directory, and does not end with a slash
     listing: Sequence[str] | None = None
     is_fallback: bool = False  # the file stands in for a missing one
@@ -250,22 +255,30 @@ class FileResource(ReadOnlyResource):
 
     def _open(self, request: Any, files: FileSource, gzip: bool) -> Found:
         """Find and open the requested file. Runs in a worker thread."""
-        try:
-            chosen = self._find(request, files)
-            if isinstance(chosen, Found):
-                return chosen
-            entry = chosen.entry
-            opened = files.open(entry, gzip=gzip)
-        except OSError:
-            return Found()
+        for _ in range(_OPEN_ATTEMPTS):
+            try:
+                chosen = self._find(request, files)
+                return chosen if isinstance(chosen, Found) else self._open_chosen(chosen, files, gzip)
+            except FileReplaced:
+                continue  # its successor needs its own check
+            except OSError:
+                break
+        return Found()
+
+    def _open_chosen(self, chosen: Chosen, files: FileSource, gzip: bool) -> Found:
+        """Open a file, unless it has a node's stored data. Raises OSError."""
+        entry = chosen.entry
+        opened = files.open(entry, gzip=gzip)
         try:
             head = read_head(files, entry, opened)
         except OSError:
-            head = None
-        if head is None or is_stored_data(head):
+            opened.file.close()
+            raise
+        if is_stored_data(head):
             opened.file.close()
             return Found()
-        return Found(opened, is_fallback=chosen.is_fallback)
+        is_page = self._guess_types and "." not in os.path.basename(entry.path) and is_html(head)
+        return Found(opened, is_html=is_page, is_fallback=chosen.is_fallback)
 
     def _respond(self, request: Any, found: Found | None) -> None:
         if request.channel is None:  # the client has disconnected
@@ -291,7 +304,7 @@ class FileResource(ReadOnlyResource):
             request.send_text(HTTPStatus.PRECONDITION_FAILED, "The file has changed. Request it again from the start.")
             return
         request.setHeader(b"Cache-Control", self._cache_control)
-        byte_range = self._set_headers(request, opened)
+        byte_range = self._set_headers(request, opened, found.is_html)
         if found.is_fallback:
             # The missing file may appear at any time, so caches must ask again. They must use the ETag for that,
             # because the file may be older than its substitute.
@@ -308,7 +321,7 @@ class FileResource(ReadOnlyResource):
         else:
             FileSender(request, opened, byte_range.start, byte_range.length, self._disk).start()
 
-    def _set_headers(self, request: Any, opened: OpenFile) -> ByteRange | None:
+    def _set_headers(self, request: Any, opened: OpenFile, is_page: bool) -> ByteRange | None:
         """Set the status and headers. Return the range to send, or None if the client's cached copy is current."""
         etag = b'"%b"' % opened.etag.encode()
         modified = _http_date(opened.modified_at)
@@ -321,7 +334,7 @@ class FileResource(ReadOnlyResource):
             request.setResponseCode(http.NOT_MODIFIED)
             return None
         request.setHeader(b"Accept-Ranges", b"bytes")
-        self._set_type(request, opened)
+        self._set_type(request, opened, is_page)
         byte_range = parse_range(range_header(request), opened.size) if opened.supports_ranges else None
         if byte_range is None or request.getHeader(b"if-range") not in (None, etag, modified):
             byte_range = ByteRange(0, opened.size)
@@ -335,15 +348,14 @@ class FileResource(ReadOnlyResource):
         request.setHeader(b"Content-Length", b"%d" % byte_range.length)
         return byte_range
 
-    def _set_type(self, request: Any, opened: OpenFile) -> None:
+    def _set_type(self, request: Any, opened: OpenFile, is_page: bool) -> None:
         name = os.path.basename(opened.name).lower()
         is_gzipped = opened.is_gzipped or name.endswith(GZIP_SUFFIXES)
         if self._gzip_encoding and name.endswith(GZIPPED_ASSETS) and not _configured_type(name, self._types):
             name = name.removesuffix(".gz")
             is_gzipped = True
-        is_page = self._guess_types and "." not in name and "" not in self._types
         media_type = _configured_type(name, self._types) or content_type(INDEX if is_page else name)
-        if is_page:
+        if self._guess_types and media_type == UNKNOWN_TYPE and "." not in name and "" not in self._types:
             request.responseHeaders.removeHeader(b"X-Content-Type-Options")  # lets a page load the file as a script
         request.setHeader(b"Content-Type", media_type)
         if is_gzipped:

@@ -33,6 +33,7 @@ def section(request: pytest.FixtureRequest, tmp_path: Path) -> dict[str, Any]:
         "a.txt": b"abcdefghij",
         "empty.txt": b"",
         "shop/index.html": b"shop",
+        "upload": b"GIF89a<script>run()</script>",
         "big.bin": bytes(range(251)) * 999,
     }
     contents |= {"about": b"\n<!DOCTYPE html><p>", "lib": b"run()", "a.js.gz": packed, "a.tar.gz": packed}
@@ -198,8 +199,9 @@ def test_compressed_scripts_and_files_without_an_extension_work_in_a_browser(sec
         return headers["content-type"].partition(";")[0], "x-content-type-options" in headers
 
     binary = "application/octet-stream"
-    assert described("/about", guess_types=True) == ("text/html", False)
-    assert described("/lib", guess_types=True) == ("text/html", False)
+    assert described("/about", guess_types=True) == ("text/html", True)
+    assert described("/lib", guess_types=True) == (binary, False)
+    assert described("/upload", guess_types=True) == (binary, False), "a binary file never becomes a page"
     assert described("/about") == described("/lib") == (binary, True), "an upload never becomes a page by default"
     assert described("/about", guess_types=True, content_types={"": binary}) == described("/a.tar.gz") == (binary, True)
     assert described("/a.js.gz") == ("text/javascript", True)
@@ -350,6 +352,42 @@ def test_a_file_that_becomes_a_link_to_a_secret_is_private_at_once(tmp_path: Pat
     (tmp_path / "a.txt").unlink()
     link(tmp_path / "config.yaml", tmp_path / "a.txt")
     assert website.ask("/a.txt").status == 404
+
+
+@pytest.mark.parametrize(("target", "status"), [("config.yaml", 404), ("b.txt", 200)])
+@pytest.mark.parametrize("link", [os.symlink, os.link])
+def test_a_file_that_is_replaced_after_its_check_is_checked_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, link: Any, target: str, status: int
+) -> None:
+    website = site(write_files(tmp_path, a__txt="former", b__txt="public", config__yaml="secret"))
+    website.private = PrivateFiles.named([tmp_path / "config.yaml"])
+
+    def replace_and_open(source: files.PublicFiles, entry: files.Entry, *, gzip: bool) -> files.OpenFile:
+        monkeypatch.undo()
+        (tmp_path / "a.txt").unlink()
+        link(tmp_path / target, tmp_path / "a.txt")
+        return source.open(entry, gzip=gzip)
+
+    monkeypatch.setattr(files.PublicFiles, "open", replace_and_open)
+    answer = website.ask("/a.txt")
+    assert (answer.status, answer.body == b"public") == (status, status == 200)
+
+
+@pytest.mark.parametrize("leaves_link", [False, True])
+def test_an_unchanged_file_is_followed_when_its_directory_moves(tmp_path: Path, leaves_link: bool) -> None:
+    for name, content in (("first", "public"), ("private", "secret")):
+        (tmp_path / name).mkdir()
+        write_files(tmp_path / name, a__txt=content)
+    current = tmp_path / "current"
+    current.symlink_to("first")
+    website = site(current)
+    assert website.ask("/a.txt").body == b"public"
+    (tmp_path / "first").rename(tmp_path / "second")
+    current.unlink()
+    current.symlink_to("second")
+    if leaves_link:
+        (tmp_path / "first").symlink_to("private")
+    assert website.ask("/a.txt").body == b"public"
 
 
 def test_a_reload_makes_a_file_private_at_once(tmp_path: Path) -> None:

@@ -228,6 +228,7 @@ def test_cluster_example_serves_on_three_ports_and_a_second_run_reports_them_in_
     assert done.stderr.startswith("wampha: node1 cannot use port 9181: Address already in use")
     os.kill(pids[0], signal.SIGKILL)
     wait_for(output, "node1 was killed by signal 9; to start it again, type: start node1")
+    wait_for(output, r"load pages from another node's port, such as node2: ws://\S+.* dashboard http://")
     publish = [sys.executable, "-m", "wampha", "pub", "test.topic"]
     eventually(lambda: subprocess.call(publish, cwd=ROOT, timeout=LIMIT_S) == 0, LIMIT_S, "a command finds a node")
     check_logs(tmp_path)

@@ -204,9 +204,18 @@ class Console:
             print_note(line)
         for child, cause in exits:
             print_note(f"{cause}; to start it again, type: start {child.name}")
+        if any(child.is_node for child, _ in exits):
+            self._name_running_node()
         if exits:  # a paused node that was killed no longer holds its ports
             self._describe()
         return exits
+
+    def _name_running_node(self) -> None:
+        """Say where pages still load. A browser cannot reload a page from the port of an ended node."""
+        for name, node in self._files.nodes.items():
+            if self._children[name].state == "running":
+                print_note(f"until then, load pages from another node's port, such as {name}: {_addresses(node)}")
+                return
 
     def _reload(self) -> None:
         if (seen := stat_fingerprints(self._files.sources)) == self._known:
@@ -235,10 +244,7 @@ class Console:
 
     def _overview(self) -> str:
         pids = {name: child.process.pid for name, child in self._children.items()}
-        lines = [
-            f"  {name}  {'  '.join(node['urls'])}  dashboard {node['dashboard']}  pid {pids[name]}"
-            for name, node in self._files.nodes.items()
-        ]
+        lines = [f"  {name}  {_addresses(node)}  pid {pids[name]}" for name, node in self._files.nodes.items()]
         ending = f"The configurations and logs are in {self._directory}\n{_USAGE}.\nCtrl-C stops everything."
         return "\n".join(("wampha: the cluster is ready\n", *lines, "", ending))
 
@@ -248,6 +254,10 @@ class Console:
             process = {"state": child.state, "pid": child.process.pid, "log": str(child.log)}
             found["nodes" if child.is_node else "programs"][name] = {**self._files.nodes.get(name, {}), **process}
         Printer().line(json.dumps(found) if self._as_json else text)
+
+
+def _addresses(node: dict[str, Any]) -> str:
+    return f"{'  '.join(node['urls'])}  dashboard {node['dashboard']}"
 
 
 def _why_unready(dashboard: str) -> str | None:

@@ -76,3 +76,21 @@ def test_a_burst_beyond_the_limit_is_delivered_but_retained_only_in_part() -> No
     home.device.send(*(home.retain(topic, b"1") for topic in "bcd"))
     assert home.delivered() == [b"1"] * 3
     assert set(home.retained()) == {"a", "b", "c"}
+
+
+def test_a_will_follows_an_unfinished_burst() -> None:
+    home = Home()
+    device = home.node.connect("mortal", will=Message("a", b"offline", retain=True))
+    device.send(home.retain("a", b"1"), home.retain("a", b"online"), b"\x31\x01\xff")
+    home.node.pass_time(1)
+    assert home.delivered() == [b"1", b"online", b"offline"]
+    assert home.retained() == {"a": b"offline"}
+
+
+def test_a_burst_beyond_a_publishers_window_stays_in_order() -> None:
+    home = Home()
+    payloads = [b"%d" % number for number in range(3000)]
+    home.device.send(*(home.retain("a", each) for each in payloads))
+    home.node.rest()
+    assert home.delivered() == payloads
+    assert home.retained() == {"a": payloads[-1]}

@@ -173,12 +173,17 @@ def test_an_answer_is_unpacked_and_decoded_by_its_type(session: Session) -> None
         (echoed("ä".encode(), "image/png"), "Ã¤"),
         (echoed(b"\xe4", "image/png"), "ä"),
         (echoed(b"\xe4", "text/plain; charset=iso-8859-1"), "ä"),
+        (echoed(b"\xe4", "text/html"), "ä"),
+        (echoed(b"\xe4", ""), "ä"),
+        (echoed("ä".encode(), "text/html"), "ä"),
+        (echoed("ä".encode(), "application/javascript"), "ä"),
+        (echoed("ä".encode(), "application/yaml"), "ä"),
         (echoed(gzip.compress('"ä"'.encode()), "application/json", "gzip"), '"ä"'),
     ):
         answer = ask(session, **arguments)
         assert answer["content"] == expected and "Content-Encoding" not in answer["headers"]
     for arguments, reason in (
-        (echoed(b"\xe4", "text/plain"), "no text in utf-8"),
+        (echoed(b"\xe4", "text/plain; charset=utf-8"), "no text in utf-8"),
         (echoed(gzip.compress(bytes(LONG)), "text/plain", "gzip"), "longer than"),
     ):
         with pytest.raises(AnsweredError, match=reason):

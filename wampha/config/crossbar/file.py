@@ -69,8 +69,15 @@ def ignored_file_remarks(path: Path) -> Iterator[str]:
     """Yield a remark if config.yaml hides a different config.json, since edits to that file would have no effect."""
     first, other = NAMES
     beside = path.with_name(other)
-    if path.name == first and is_node_file(beside) and _canonical(beside) != _canonical(path):
+    if path.name == first and is_node_file(beside) and not _have_same_data(beside, path):
         yield f"takes precedence over {other}, which also exists and is ignored"
+
+
+def _have_same_data(one: Path, other: Path) -> bool:
+    try:
+        return _canonical(one) == _canonical(other)
+    except ConfigError:  # a mistake in an ignored file must not stop the start
+        return False
 
 
 def _canonical(path: Path) -> str:

@@ -226,6 +226,8 @@ def test_an_ignored_second_file_gets_a_remark(tmp_path: Path) -> None:
     (line,) = remarks(node(auth={"anonymous": {"type": "static", "role": "guest"}}))
     assert line == f"{tmp_path}/config.yaml: takes precedence over config.json, which also exists and is ignored"
     assert remarks(node()) == remarks({"name": "something else"}) == ()
+    (tmp_path / "config.json").write_text(f"// a former version\n{json.dumps(node())}")
+    assert line in examine(tmp_path / "config.yaml", environment={}).remarks
     assert started(tmp_path, json.dumps(node(version=1))).remarks[:-1] == ()
 
 

@@ -98,6 +98,14 @@ const checks = {
     assertSame(received[1], received[0]);
   },
 
+  /** The argument is the size of a message that needs longer than the heartbeat allows. */
+  async slowUpload() {
+    const client = create({ serializer: cbor, heartbeatS: 0.5 });
+    const { id } = await client.ready();
+    await client.publish("news", [new Uint8Array(Number(argument))]);
+    assert.equal(client.session.id, id);
+  },
+
   async noCbor() {
     await assert.rejects(create({ serializer: cbor, timeoutS: 1 }).ready(), /The router has not accepted CBOR/);
   },

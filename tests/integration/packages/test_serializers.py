@@ -22,6 +22,7 @@ import pytest
 from websockets.sync.client import connect
 from websockets.sync.server import serve
 
+from tests.chaos.proxy import Proxy, Weather
 from tests.support.nodes import REALM, START_S, NodeProcess
 from tests.support.ports import free_ports
 from tests.support.releases import ROOT
@@ -196,6 +197,25 @@ def test_javascript_behaves_alike_in_both_serializers(node: NodeProcess, check: 
 
 def test_javascript_names_a_router_without_cbor(url_without_cbor: str) -> None:
     run_javascript("noCbor", url_without_cbor)
+
+
+@pytest.mark.parametrize("library", ["python", "javascript"])
+def test_a_slow_upload_outlasts_the_heartbeat(node: NodeProcess, library: str) -> None:
+    """The message is one frame, so only the node's own pongs show for 3 s that it lives."""
+    size = 600_000
+
+    async def upload(url: str) -> None:
+        async with Client([url], realm=REALM, serializer="cbor", heartbeat_s=0.5) as client:
+            session = await client.ready()
+            await client.publish("news", bytes(size))
+            assert client.session == session
+
+    with Proxy() as proxy:
+        url = f"ws://127.0.0.1:{proxy.before(node.port, Weather(bytes_per_s=size / 3)).port}/ws"
+        if library == "python":
+            asyncio.run(upload(url))
+        else:
+            run_javascript("slowUpload", url, str(size))
 
 
 @pytest.mark.javascript

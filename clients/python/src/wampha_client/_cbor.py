@@ -43,7 +43,7 @@ def encode(head: Sequence[Any], payload: bytes) -> bytes:
     data = cbor2.dumps(head)
     if not payload:
         return data
-    return _LISTS[len(head) + payload[0] - _LIST] + data[1:] + payload[1:]
+    return b"".join((_LISTS[len(head) + payload[0] - _LIST], data[1:], memoryview(payload)[1:]))
 
 
 def kind_of(data: bytes) -> int:

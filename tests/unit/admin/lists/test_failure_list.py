@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from tests.support.core import Cluster
-from wampha.admin.http.server import HttpRequest, HttpResponse
+from wampha.admin.http.server import HttpRequest, HttpResponse, Operator
 from wampha.admin.lists.failure_list import FailureList, RefusalRecorder
 from wampha.admin.lists.shared_answers import SharedAnswers
 from wampha.routing.failures import FAILURES_MAX
@@ -31,9 +31,10 @@ class Watch:
         node = self.cluster["b"]
         RefusalRecorder(node.audit, node.router.failures).record(kind, fields)
 
-    def found(self, *, private: bool = True, **query: str) -> Any:
+    def found(self, *, private: bool = True, operator: Operator | None = None, **query: str) -> Any:
         responses: list[HttpResponse] = []
-        self.lists["a"].routes(private=private)["/failures"]["GET"](HttpRequest(query, ""), responses.append)
+        request = HttpRequest(query, "", operator=operator)
+        self.lists["a"].routes(private=private)["/failures"]["GET"](request, responses.append)
         self.cluster.settle()
         return json.loads(responses[0].body)
 
@@ -78,6 +79,16 @@ def test_only_operators_see_who_failed_to_log_in_and_why() -> None:
     for secret in ("alice", "hunter2", "wrong ticket", "unknown authid"):
         assert secret not in json.dumps(public)
         assert watch.found(private=False, search=secret)["logins"] == []
+
+
+def test_a_confined_operator_neither_sees_nor_finds_who_failed_to_log_in() -> None:
+    watch = Watch("a", "b")
+    watch.audit("authentication_failed", realm="r", authid="alice", reason=FAILED, cause="wrong ticket")
+    confined = Operator("acme", may_act=True, realm="r")
+    (row,) = watch.found(operator=confined, realm="r")["logins"]
+    assert "alice" not in str(row) and "wrong ticket" not in str(row)
+    assert watch.found(operator=confined, realm="r", search="alice")["logins"] == []
+    assert watch.found(operator=confined._replace(realm=None), realm="r")["logins"][0]["subject"] == "alice"
 
 
 def test_an_authenticators_own_text_stays_in_the_log() -> None:

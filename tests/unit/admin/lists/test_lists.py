@@ -415,6 +415,15 @@ def test_the_first_of_many_stored_topics_are_listed(sort: str, search: str, monk
     assert [(row["uri"], row["realm"]) for row in found["stored"]] == [row[1:] for row in sorted(expected)[:15]]
 
 
+def test_the_list_of_one_realm_shows_only_its_stores() -> None:
+    watch = Watch("a")
+    for realm in ("realm1", "realm2"):
+        watch.join("a", realm=realm).publish("com.state", retain=True)
+    watch.run(0.1)
+    assert {row["realm"] for row in watch.found("/stored")["stores"]} == {"realm1", "realm2"}
+    assert {row["realm"] for row in watch.found("/stored", realm="realm2")["stores"]} == {"realm2"}
+
+
 def test_a_realm_from_a_template_shows_the_stores_of_its_template() -> None:
     watch = Watch("a")
     templated(watch.cluster["a"], RealmTemplate("prefix", "tenants.", replace(template().rules, name="tenants.*")))

@@ -145,6 +145,16 @@ def test_a_viewer_that_falls_behind_gradually_delays_nobody() -> None:
     assert passes(cluster["a"].join())
 
 
+def test_one_burst_after_a_long_stall_earns_no_wait() -> None:
+    cluster = Cluster("a")
+    stalled = subscriber(cluster, "a")
+    publisher = cluster["a"].join()
+    fill(cluster, stalled)
+    paused_s(cluster, publisher, 6, stalled, 0)
+    stalled.client.read_bytes += 4 * MIB
+    assert paused_s(cluster, publisher, 1, stalled, 0) == 0
+
+
 def test_a_subscriber_that_becomes_fast_is_a_backend() -> None:
     cluster = Cluster("a")
     backend = subscriber(cluster, "a")
@@ -176,6 +186,22 @@ def test_the_wait_ends_with_the_backend_s_session(home: str) -> None:
     backend.client_handler.lost()
     run(cluster, 2 * STEP_S)
     assert passes(publisher)
+
+
+def test_a_wait_needs_a_constant_number_of_timers_and_its_reports_end_with_it() -> None:
+    cluster = Cluster("a", "b")
+    backend = subscriber(cluster, "b")
+    timers = cluster["b"].clock._timers
+    fill(cluster, backend)
+    before = len(timers)
+    for _ in range(20):
+        backend.client_handler.on_behind()
+    assert len(timers) == before
+    fill(cluster, backend, 0)
+    run(cluster, 2 * STEP_S)
+    for _ in range(10):
+        cluster["b"].tick(0.5)
+    assert not cluster.wires.get(("b", "a"))
 
 
 def test_the_wait_follows_the_backend_s_subscriptions() -> None:

@@ -157,6 +157,17 @@ def test_subscribers_share_one_copy_of_each_long_event_also_further_back(connect
     assert (bench.slow.total_bytes, len(bench.slow), bench.counted) == (0, 0, {})
 
 
+@pytest.mark.parametrize("connect", ["tls"], indirect=True)
+def test_a_long_event_leaves_no_large_buffer_in_openssl(connect: Connect) -> None:
+    bench = Bench()
+    line = connect(bench)
+    openssl = line.transport.protocol.getHandle()
+    grown = openssl._from_ssl  # it never shrinks
+    publish(bench, event(LONG))
+    line.read_all()
+    assert openssl._from_ssl is not grown
+
+
 def test_many_slow_clients_get_shorter_pieces(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("wampha.transport.output.pieces._ALL_PIECES_BYTES", 96 * KIB)
     monkeypatch.setattr("wampha.transport.output.pieces._SHORTEST_PIECE_BYTES", KIB)

@@ -273,6 +273,15 @@ def test_above_the_node_limit_the_largest_backlogs_drop_events_if_allowed(policy
     assert bench.slow.total_bytes == 0
 
 
+def test_shared_events_above_the_node_limit_are_dropped_in_one_pass() -> None:
+    """Their memory is free only after the last client's drop. A nested pass for each client would end the stack."""
+    bench = open_bench(SlowPolicy.DROP_OLDEST, clients_queue_bytes_max=MIB)
+    crowd(bench, 20)
+    publish(bench, 1, 2, 3, 4, bytes_each=300 * KIB)
+    assert bench.slow.total_bytes <= MIB
+    assert bench.counted["clients_queue_full"] == 1
+
+
 @pytest.mark.limit("_ABORTS_MAX")
 def test_many_disconnects_are_spread_over_several_iterations() -> None:
     bench = Bench(clients_queue_bytes_max=MIB)

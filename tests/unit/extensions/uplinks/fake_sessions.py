@@ -58,10 +58,10 @@ class FakeSession:
             self.answer()
         return answers
 
-    def answer(self) -> None:
-        """Acknowledge all publications so far."""
+    def answer(self, error: Failure = None) -> None:
+        """Acknowledge all publications so far, or refuse them."""
         for answer in self._unanswered:
-            answer.set_result(None)
+            answer.set_result(error)
         self._unanswered.clear()
 
 

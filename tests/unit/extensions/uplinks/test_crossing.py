@@ -14,16 +14,19 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.unit.extensions.uplinks.fake_sessions import ROUTE, FakeSession, settle
-from wampha.extensions.uplinks.child import backlog, history, window
+from wampha.extensions.uplinks.child import backlog, crossing, history, window
 from wampha.extensions.uplinks.child.crossing import Crossing
 from wampha.extensions.uplinks.child.end import End
 from wampha.extensions.uplinks.child.history import LIVE_BYTES_MAX, History, Portion
 from wampha.extensions.uplinks.child.marks import Mark, Marks, Place
 from wampha.extensions.uplinks.child.pages import read_page
-from wampha.extensions.uplinks.child.start import Start
+from wampha.extensions.uplinks.child.route import Route
+from wampha.extensions.uplinks.child.start import Start, find_start
 from wampha.extensions.uplinks.child.status import Status
 from wampha.extensions.uplinks.child.way import Way
-from wampha_client.relay import Message, pack
+from wampha.names.uplinks import GAP, SEQUENCE
+from wampha_client import WampError
+from wampha_client.relay import Message, pack, unpack
 
 PLACE = Place("s", "e", 0, 0)
 NOW = "2027-01-01T00:00:00Z"
@@ -122,6 +125,83 @@ def test_each_batch_fits_a_rate_limit_and_ends_with_the_mark_of_its_last_event()
     with_rig(test)
 
 
+def test_each_batch_fits_one_message() -> None:
+    async def test(rig: Rig) -> None:
+        await rig.publish(5, rig.target.batch_bytes_max // 3)
+        assert [len(batch) for batch in rig.target.batches] == [3, 3, 2]
+
+    with_rig(test)
+
+
+def test_a_sequence_begins_anew_when_no_batch_is_under_way() -> None:
+    async def test(rig: Rig) -> None:
+        await rig.publish(1)
+        await rig.publish(1)
+        assert [[each.options[SEQUENCE][1] for each in batch] for batch in rig.target.batches] == [[0, 1], [0, 1]]
+
+    with_rig(test)
+
+
+def test_the_receipt_follows_the_last_confirmation(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def test(rig: Rig) -> None:
+        await rig.publish(1)
+        mark = await Marks(ROUTE).read_mark(rig.target.typed, ROUTE.key)
+        receipts = await Marks(ROUTE).read_receipts(rig.source.typed)
+        assert mark is not None and receipts[ROUTE.key].confirmed == mark.number
+
+    monkeypatch.setattr(crossing, "_RECEIPT_S", 0)
+    with_rig(test)
+
+
+async def refused(rig: Rig, error: BaseException) -> None:
+    """Run the crossing until the receiving site has refused its first event."""
+    task = asyncio.create_task(rig.crossing.run(rig.history))
+    await settle()
+    rig.target.holds = True
+    await rig.publish(1)
+    rig.target.holds = False
+    rig.target.answer(error)
+    await settle()
+    task.result()
+
+
+def test_an_event_that_can_never_cross_is_skipped_and_both_sites_learn_of_it() -> None:
+    rig = Rig()
+    asyncio.run(refused(rig, WampError("wamp.error.payload_size_exceeded")))
+    for site in (rig.source, rig.target):
+        assert unpack(site.retained[ROUTE.prefix + GAP])[1]["cause"] == "event_refused"
+    mark = asyncio.run(Marks(ROUTE).read_mark(rig.target.typed, ROUTE.key))
+    assert mark is not None and mark.place.position == 1
+
+
+@pytest.mark.parametrize("error", [ConnectionError(), WampError("wamp.error.not_authorized")])
+def test_any_other_error_ends_the_run_without_a_gap(error: BaseException) -> None:
+    rig = Rig()
+    with pytest.raises(type(error)):
+        asyncio.run(refused(rig, error))
+    assert ROUTE.prefix + GAP not in rig.target.retained
+
+
+def test_a_revoked_subscription_ends_the_run() -> None:
+    source = History(Source().typed)
+    source.on_revoked()
+    with pytest.raises(WampError, match="revoked"):
+        asyncio.run(source.after(PLACE))
+
+
+def test_a_new_pattern_starts_before_the_oldest_event_without_a_gap() -> None:
+    rig = Rig()
+    rig.source.newest = 1 << 53
+    start = asyncio.run(find_start(ROUTE, rig.history, rig.source.typed, rig.target.typed))
+    assert (start.place.position, start.gap) == (1 << 52, None)
+
+
+def test_both_directions_of_a_pattern_keep_their_receipts_apart() -> None:
+    imported = Route("import", "log.*", None, {"session": 1, "authid": "ship1", "authrole": "uplink"})
+    topics = [Marks(route).receipt(PLACE, 1).topic for route in (ROUTE, imported)]
+    assert topics == [f"{ROUTE.prefix}exported.{ROUTE.key}", f"{ROUTE.prefix}imported.{imported.key}"]
+
+
 @pytest.mark.limit("BATCHES_MAX")
 @pytest.mark.parametrize(("late_s", "sizes"), [(60, [2, 4, 8, 16, 16]), (-1, [1, 1, 1, 1, 1])])
 def test_more_batches_are_under_way_while_the_answers_are_quick(
@@ -148,6 +228,9 @@ def test_live_events_above_the_limit_come_from_the_history_in_growing_pages() ->
         await rig.publish(1)
         assert rig.sent() == list(range(1, 202))
         assert rig.source.limits[1:3] == [16, 128]
+        rig.source.limits.clear()
+        await rig.publish(1)
+        assert (rig.sent()[-1], rig.source.limits) == (202, []), "live events need no page again"
 
     with_rig(test)
 

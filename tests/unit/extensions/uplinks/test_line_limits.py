@@ -3,77 +3,22 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from types import SimpleNamespace
-from typing import Any, Final, cast
+from typing import Final, cast
 
 import pytest
 
-from tests.unit.extensions.uplinks.fake_sessions import ROUTE, FakeSession, settle
+from tests.unit.extensions.uplinks.fake_sessions import ROUTE
+from tests.unit.extensions.uplinks.stalled_line import Line
 from wampha.extensions.uplinks.child import topics
-from wampha.extensions.uplinks.child.end import End
 from wampha.extensions.uplinks.child.procedures import CALL_BYTES_MAX, Procedures
 from wampha.extensions.uplinks.child.route import HOPS_MAX
-from wampha.extensions.uplinks.child.status import Status
 from wampha.extensions.uplinks.child.topics import BACKLOG_BYTES_MAX, LAG_MAX_S, Topics
 from wampha.extensions.uplinks.child.way import race
 from wampha_client import WampError
-from wampha_client.relay import Answer, Handle, Message, Publication, pack, unpack
+from wampha_client.relay import Answer, Message, pack
 
 MIB: Final = 1 << 20
-
-
-class StalledSession(FakeSession):
-    """A session, and its `End`, that answers a publication or call only when the test says so."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.handlers: Final[list[Callable[[Any], object]]] = []  # of events or calls
-        self.waiting: Final[list[Callable[[None], object]]] = []  # each ends a request
-        self.published: Final[list[Publication]] = []
-        self.current = self
-
-    async def subscribe(self, uri: str, options: dict[str, Any], on_event: Any, *_: Any) -> Handle:
-        self.handlers.append(on_event)
-        return Handle(1, lambda: None)
-
-    register = subscribe
-
-    async def ended(self) -> None:
-        await asyncio.Event().wait()
-
-    def publish(self, publication: Publication, on_answer: Callable[[None], object]) -> None:
-        self.published.append(publication)
-        self.waiting.append(on_answer)
-
-    def call(self, *arguments: Any) -> Callable[[], None]:
-        self.waiting.append(arguments[-1])
-        return lambda: None
-
-    def catch_up(self) -> None:
-        while self.waiting:
-            self.waiting.pop(0)(None)
-
-
-class Line:
-    def __init__(self, create: type[Topics | Procedures]) -> None:
-        self.source: Final = StalledSession()
-        self.target: Final = StalledSession()
-        self.status: Final = Status(lambda _: None)
-        self.way: Final = create(ROUTE, cast(End, self.source), cast(End, self.target), self.status)
-
-    def run(self, steps: Callable[[], None]) -> None:
-        async def when_ready() -> None:
-            await settle()
-            steps()
-
-        asyncio.run(race(self.way.run(), when_ready()))
-
-    def publish(self, number: int, size: int = 0) -> None:
-        self.source.handlers[0](Message("log.n", {}, pack(number, bytes(size)), number))
-
-    def crossed(self) -> list[int]:
-        return [unpack(each.payload)[0][0] for each in self.target.published]
 
 
 @pytest.mark.limit("BACKLOG_BYTES_MAX")  # drops new events, and reports that

@@ -102,6 +102,15 @@ def test_no_event_or_mark_passes_a_refused_event(uplink: Uplink, topic: str, siz
     assert uplink.tail() == ["key0"]
 
 
+def test_no_event_passes_a_missing_number(uplink: Uplink) -> None:
+    uplink.send("log.a")
+    uplink.number = 2
+    uplink.send("log.a")
+    assert uplink.errors() == [OUT_OF_SEQUENCE]
+    assert uplink.delivered() == [0]
+    assert uplink.tail() == ["key0"]
+
+
 def test_the_number_zero_begins_anew(uplink: Uplink) -> None:
     uplink.number = 5
     uplink.send("log.a")

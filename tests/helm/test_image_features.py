@@ -325,7 +325,9 @@ def test_the_image_trusts_the_public_cas(image: str) -> None:
 
 
 def test_the_check_of_the_build_names_each_missing_module(tmp_path: Path) -> None:
-    (tmp_path / "wampha").mkdir()
+    child = tmp_path / "wampha/extensions/uplinks/child"
+    child.mkdir(parents=True)
+    (child / "library.py").write_text("def use_own_library(): pass")
     for name, text in {"__init__": "", "first": "import gone", "later": "def f():\n    from json import lost"}.items():
         (tmp_path / "wampha" / f"{name}.py").write_text(text)
     command = [sys.executable, "-S", ROOT / "packaging" / "image" / "import_all.py"]

@@ -54,7 +54,7 @@ test-rest: linux forget-skips $(TESTABLE) # run the second tier: all of `make te
 	@echo "make release-check runs the long tests and the simulator's planted faults."
 
 .PHONY: record-groups
-record-groups: linux $(READY) .venv-websocket/.ready # run the costly groups whose files have changed, and record those that pass
+record-groups: linux $(READY) test-images websocket-cases # run the costly groups whose files have changed, and record those that pass
 	@$(BIN)/python -m tests.support.groups record
 
 before-tests: $(READY) .venv-inbox/.ready $(if $(HAS_NODE),js $(INBOX)/node_modules/.package-lock.json)

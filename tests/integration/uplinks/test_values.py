@@ -7,13 +7,15 @@ from pathlib import Path
 
 import pytest
 
+from tests.chaos.proxy import Weather
 from tests.integration.uplinks.streams import stop, wipe
-from tests.support.nodes import START_S
-from tests.support.sites import Sites
+from tests.support.nodes import START_S, eventually
+from tests.support.sites import Site, Sites
 from tests.support.wampclient import EVENT, PUBLISH, Session
 
 HERE = "sensor.value."
 THERE = "site.ship1.sensor.value."
+SHARED = "chat.mode"
 
 
 @pytest.fixture
@@ -64,3 +66,45 @@ def test_a_receiver_that_has_lost_its_data_gets_all_values_again(sites: Sites) -
         office.subscribe(THERE, match="prefix")
         sites.edge.start()
         assert take(office, 1) == {"a": 1}
+
+
+# ---- topics that cross both ways
+
+
+def last_value(site: Site) -> object:
+    with site.session() as reader:
+        reader.subscribe(SHARED, get_retained=True)
+        return reader.next(EVENT)[4][0]
+
+
+def test_a_value_that_both_sites_change_ends_the_same_at_both(sites: Sites) -> None:
+    sites.wire.set(Weather(delay_s=0.1))
+    with sites.edge.session() as ship, sites.hub.session() as office:
+        for value in ("in an outage", "at the same time"):
+            requests = [
+                (session, session.start(PUBLISH, {"retain": True, "acknowledge": True}, SHARED, [[name, value]]))
+                for session, name in ((ship, "ship"), (office, "office"))
+            ]
+            for session, request in requests:
+                session.answer(request)
+            sites.wire.mend()
+            expected = [["ship", value]] * 2  # it reaches the hub last
+            eventually(lambda: [*map(last_value, sites.all)] == expected, START_S, value, sites.log)  # noqa: B023
+
+
+def test_new_urls_send_no_value_back_to_its_own_site(sites: Sites) -> None:
+    sites.wire.mend()
+    sites.wait_until_linked()
+    with sites.edge.session() as ship, sites.hub.session() as office:
+        ship.subscribe(SHARED)
+        office.publish(SHARED, ["old"], retain=True)
+        assert ship.next(EVENT)[4] == ["old"]
+        stop(sites.edge)
+        office.publish(SHARED, ["new"], retain=True)
+        office.subscribe(SHARED)
+        sites.uplink["urls"] = [sites.hub.first.url]
+        sites.edge.start()
+        sites.wait_until_linked()
+        office.synchronize()
+        assert not office.inbox
+    assert [*map(last_value, sites.all)] == ["new", "new"]

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import re
+import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -118,6 +120,30 @@ def test_a_file_with_one_link_passes_events_and_calls(
         event_crosses(office, "com.down", ship, "com.down")
         call_crosses(ship, "com.office", office, "com.office")
         call_crosses(office, "com.engine", ship, "com.engine")
+
+
+@installs_crossbar
+def test_crossbars_own_link_passes_events_and_calls_to_wampha(stack: ExitStack, tmp_path: Path) -> None:
+    router = Crossbar().node()
+    subprocess.run([*router.command[:2], "keys", "--cbdir", router.directory], check=True, capture_output=True)
+    keys = re.findall(r"^public-key-ed25519: (\w+)", (router.directory / "key.pub").read_text(), re.MULTILINE)
+    login = {"cryptosign": {"type": "static", "principals": {SHIP: {**PRINCIPAL, "authorized_keys": keys}}}}
+    (port,) = free_ports(1)
+    hub_port = run_file(stack, tmp_path / "hub", {}, transport("rawsocket", port, auth=login))
+    endpoint = {"type": "tcp", "host": "127.0.0.1", "port": port}
+    line = {"type": "rawsocket", "endpoint": endpoint, "url": f"rs://127.0.0.1:{port}", "serializer": "cbor"}
+    file = router.directory / "config.json"
+    configuration = json.loads(file.read_text())
+    link = {"id": "hub", "realm": REALM, "authid": SHIP, "transport": line}
+    configuration["workers"][0]["realms"][0]["rlinks"] = [link]
+    file.write_text(json.dumps(configuration))
+    start(stack, [router])
+    with Session(router.port) as ship, Session(hub_port) as office:
+        office.register("com.office")
+        event_crosses(ship, "com.up", office, "com.up")
+        request = ship.start(CALL, {}, "com.office")
+        office.answer_invocation([2])
+        assert ship.answer(request)[3] == [2]
 
 
 # ---- a role with only the permissions that the reference names

@@ -14,6 +14,7 @@ from tests.support.sites import Sites, StateWatch, ticket_of
 from tests.support.wampclient import (
     CALL,
     EVENT,
+    INVOCATION,
     PUBLISH,
     REGISTER,
     SUBSCRIBE,
@@ -29,8 +30,6 @@ REFUSED: list[list[Any]] = [
     [PUBLISH, ACKNOWLEDGE, "site.ship1.sensor.a"],
     [PUBLISH, ACKNOWLEDGE, "office.news.a"],
     [PUBLISH, ACKNOWLEDGE, STATE],
-    [PUBLISH, {**ACKNOWLEDGE, **AS_SHIP1}, "chat.a"],
-    [CALL, AS_SHIP1, "office.api.a"],
     [CALL, {}, "site.ship1.engine.a"],
     [CALL, {}, "wampha.session.claim", ["wampha.uplink.ship1.topics"]],
     [CALL, {}, "wamp.session.kill_by_authid", ["ship1"]],
@@ -63,6 +62,15 @@ def test_a_site_cannot_act_outside_its_role_or_as_another_site(sites: Sites, mes
 def test_a_site_cannot_log_in_under_another_name(sites: Sites) -> None:
     with pytest.raises(ConnectionEndedError):
         Session(sites.hub.first.port, details={"authid": "ship1"}, ticket=ticket_of("ship2"))
+
+
+def test_a_site_cannot_name_another_site_as_its_own_hop(sites: Sites) -> None:
+    with sites.hub.session("ship2") as other, sites.hub.session() as office:
+        office.subscribe("chat.a")
+        office.register("office.api.a")
+        other.publish("chat.a", [], **AS_SHIP1)
+        other.start(CALL, AS_SHIP1, "office.api.a")
+        assert "ship1" not in str([office.next(EVENT), office.next(INVOCATION)])
 
 
 def test_an_invented_origin_never_replaces_the_site_as_sender(sites: Sites) -> None:

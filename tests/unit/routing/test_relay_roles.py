@@ -228,12 +228,23 @@ def test_only_a_relay_passes_its_earlier_senders_on(hub: Hub) -> None:
         assert [each.details for each in receiver.take()] == [{"forward_for": senders} if is_shown else {}] * 2
 
 
-def test_a_relay_cannot_name_another_site_as_its_own_hop_or_send_an_unreadable_sender(hub: Hub) -> None:
+def test_senders_that_do_not_end_with_the_relay_are_dropped(hub: Hub) -> None:
+    receiver = hub.followed(hub["b"].join(), "app.x")
+    assert hub.offered(receiver, "app.x") is Registered
     site = hub.site()
-    for senders, error in (([hop(hub.site())], DENIED), ([{"authid": 1}, hop(site)], "wamp.error.invalid_argument")):
-        assert hub.published(site, "app.x", forward_for=senders) == error
+    for senders in ([hop(hub.site())], [ORIGIN], [{**ORIGIN, "authid": None}], [1]):  # Crossbar.io's link sends ORIGIN
+        site.publish("app.x", forward_for=senders)
         site.call("app.x", forward_for=senders)
-        assert hub.answer(site) == error
+        hub.run()
+        assert [each.details for each in receiver.take()] == [{}, {}]
+
+
+def test_a_relay_cannot_send_an_unreadable_sender(hub: Hub) -> None:
+    site = hub.site()
+    senders = [{"authid": 1}, hop(site)]
+    assert hub.published(site, "app.x", forward_for=senders) == "wamp.error.invalid_argument"
+    site.call("app.x", forward_for=senders)
+    assert hub.answer(site) == "wamp.error.invalid_argument"
 
 
 def test_an_authorizer_never_sees_forward_for(hub: Hub) -> None:

@@ -55,13 +55,11 @@ def note_gap(problems: Problems, publisher: Session, topic: str) -> None:
 def earlier_senders(relay: Session, options: Options) -> Options:
     """Return the detail `forward_for` for a relay's PUBLISH or CALL. Raise WampError if that option is not valid."""
     senders = options.get(FORWARD_FOR)
-    if senders is None:
-        return NO_OPTIONS
+    if not senders or type(senders[-1]) is not dict or senders[-1].get("authid") != relay.authid:
+        return NO_OPTIONS  # Crossbar.io's links don't name themselves
     check_is_relay(relay)
     if not all(map(_is_sender, senders)):  # Autobahn would end the receiver's session
         raise InvalidArgument("Each entry of `forward_for` must have only an id `session`, `authid` and `authrole`.")
-    if senders[-1]["authid"] != relay.authid:
-        raise NotAuthorized(f"The last entry of `forward_for` must have this session's authid, {relay.authid!r}.")
     return {FORWARD_FOR: senders}
 
 

@@ -24,6 +24,7 @@ class Ranking:
         self._ledger: Final = ledger
         self._realm: Final = rules.name
         self._relay_roles: Final = rules.relay_roles
+        self._called_by_router: Final = {each.uri for each in rules.auth_procedures if each.realm in (None, rules.name)}
 
     def finder(self) -> Callable[[str], Registration | None]:
         """Return the function that finds a called URI's registration. Realms without a relay role get a faster one."""
@@ -45,7 +46,11 @@ class Ranking:
         if best is None or self._relay_of(best) is None:
             return best
         matches = self._ledger.tables.registrations[self._realm].match(procedure)
-        return next((row for row in matches if self._relay_of(row) is None), best)
+        if local := next((row for row in matches if self._relay_of(row) is None), None):
+            return local
+        if procedure in self._called_by_router:  # a relay's pattern must not take these calls to another site
+            return next((row for row in matches if row.procedure == procedure), None)
+        return best
 
     def _relay_of(self, row: Registration) -> SessionRow | None:
         """Return the registration's callee, if that is a relay. A relay shares no registration."""

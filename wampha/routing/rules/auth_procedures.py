@@ -120,6 +120,8 @@ class ReservedProcedures:
 
     def refusal(self, session: Any, match: str, pattern: str) -> NotAuthorized | None:
         """Return the error if this registration could receive calls that are reserved for other sessions, or None."""
+        if session.relays:  # it gets their calls only by naming the URI (protocol rule 633)
+            match = EXACT
         for each in self.procedures:
             if (
                 (each.refuses(session.authrole) or each.uri in self._component_uris)

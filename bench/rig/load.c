@@ -80,6 +80,8 @@ typedef struct {
     long rss_kib[PIDS_MAX];
 } Mark;
 
+typedef struct { uint8_t *data; size_t length; } Attachment;
+
 static Client *clients;
 static unsigned client_count, connected_count, ready_count;
 static Client **unflushed;
@@ -87,6 +89,7 @@ static unsigned unflushed_count;
 static int poller;
 static uint8_t *scratch;                      /* the message being encoded */
 static char *payload;                         /* the payload being sent or expected */
+static Attachment attachment;                 /* from --attachment */
 static uint64_t sent, completed, operations;  /* publications or calls: sent, completed; operations counted */
 static uint16_t arrivals[WINDOW_MAX];         /* sequence number modulo WINDOW_MAX -> deliveries so far */
 static uint64_t acknowledged;                 /* PUBLISHED received */
@@ -325,8 +328,12 @@ static Writer begin_message(unsigned items, unsigned code) {
 }
 
 static void put_payload(Writer *w) {
-    open_array(w, 1);
+    open_array(w, attachment.length ? 2 : 1);
     put_text(w, payload, option.payload);
+    if (attachment.length) {
+        separate(w);
+        put_bytes(w, attachment.data, attachment.length);
+    }
     close_with(w, ']');
 }
 
@@ -534,6 +541,31 @@ static void make_object(void) {
     memcpy(payload + option.payload - strlen(OBJECT_TAIL), OBJECT_TAIL, strlen(OBJECT_TAIL));
 }
 
+/* The file has one value in the transport's serializer. It follows the numbered text, as a second argument. */
+static void read_attachment(const char *path) {
+    FILE *file = fopen(path, "rb");
+    if (!file) usage("--attachment", strerror(errno));
+    attachment.data = checked(malloc(PAYLOAD_MAX));
+    attachment.length = fread(attachment.data, 1, PAYLOAD_MAX, file);
+    fclose(file);
+}
+
+/* A broker has no arguments. Its payload is a JSON list of the digits and the attachment's bytes. */
+static void make_list(void) {
+    number_at = 2;
+    size_t start = number_at + PAYLOAD_MIN + 2;
+    memcpy(payload, "[\"", 2);
+    memcpy(payload + start - 2, "\",", 2);
+    memcpy(payload + start, attachment.data, attachment.length);
+    payload[start + attachment.length] = ']';
+    option.payload = start + attachment.length + 1;
+}
+
+static bool has_attachment(const Reader *r) {
+    const uint8_t *at = r->at + (option.json && r->at < r->end && *r->at == ',');
+    return (size_t)(r->end - at) >= attachment.length && !memcmp(at, attachment.data, attachment.length);
+}
+
 static void put_hexadecimal(char *at, uint32_t value) {
     for (int i = 7; i >= 0; i--, value >>= 4) at[i] = "0123456789abcdef"[value & 15];
 }
@@ -600,7 +632,8 @@ static bool verify_payload(Client *client, Reader *r, uint32_t *number) {
     size_t length;
     enter_array(r);
     const uint8_t *text = next_text(r, &length);
-    return verify_text(client, r->bad ? NULL : text, length, number);
+    bool damaged = r->bad || (attachment.length && !has_attachment(r));
+    return verify_text(client, damaged ? NULL : text, length, number);
 }
 
 /* ---- messages from the clients ---- */
@@ -1047,6 +1080,8 @@ static void prepare(void) {
     payload = checked(malloc(PAYLOAD_MAX));
     for (unsigned i = 0; i < option.payload; i++) payload[i] = 'A' + (i * 7 + i / 26) % 26;
     if (option.object) make_object();
+    if (option.payload + attachment.length + 8 > PAYLOAD_MAX && attachment.length) usage("--attachment", "is too long");
+    if (option.broker && attachment.length) make_list();
     for (unsigned i = 0; i < client_count; i++) {
         clients[i].role = role_of(i);
         if (asking) clients[i].pending = checked(calloc(1, WINDOW_MAX));
@@ -1151,6 +1186,7 @@ static void parse_option(const char *name, const char *value) {
     else if (!strcmp(name, "--qos")) option.acknowledge = option.qos = parse_count(name, value, 0, 1);
     else if (!strcmp(name, "--topics")) option.topics = parse_count(name, value, 0, 1000000);
     else if (!strcmp(name, "--object")) option.object = parse_count(name, value, 0, 1);
+    else if (!strcmp(name, "--attachment")) read_attachment(value);
     else if (!strcmp(name, "--drain")) option.drain_s = parse_seconds(name, value);
     else if (!strcmp(name, "--operations")) option.operations_max = parse_count(name, value, 1, 1 << 30);
     else usage("unknown option", name);

@@ -90,7 +90,7 @@ def run(
     port: int,
     pids: Sequence[int],
     cpu: int | None,
-    options: Mapping[str, int | float],
+    options: Mapping[str, float | Path],
     receivers_port: int | None = None,
 ) -> Reading:
     """Run one case and return its reading, faults included.
@@ -119,7 +119,7 @@ def run(
 def drive(
     mode: str,
     servers: Sequence[Server],
-    options: Mapping[str, float],
+    options: Mapping[str, float | Path],
     transport: str = "",
     *,
     receivers: Server | None = None,

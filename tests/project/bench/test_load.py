@@ -37,7 +37,7 @@ def program(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def run(
-    program: Path, port: int, *, transport: str = "rawsocket/msgpack", mode: str = "pubsub", **options: float
+    program: Path, port: int, *, transport: str = "rawsocket/msgpack", mode: str = "pubsub", **options: float | Path
 ) -> load.Reading:
     limits = {"window": 8, "warmup": 0, "seconds": 60, "operations": 150, "drain": 20, **options}
     return load.run(program, mode=mode, transport=transport, port=port, pids=[os.getpid()], cpu=None, options=limits)
@@ -232,3 +232,13 @@ def test_a_missing_compiler_is_told_in_a_sentence(tmp_path: Path, monkeypatch: p
     monkeypatch.setenv("CC", "no-such-compiler")
     with pytest.raises(BenchError, match="no C compiler 'no-such-compiler': install one"):
         load.build(tmp_path)
+
+
+@pytest.mark.parametrize(("transport", "encoded"), [("ws/json", b"[1,2]"), ("rawsocket/msgpack", b"\x92\x01\x02")])
+def test_a_changed_attachment_is_a_fault(program: Path, tmp_path: Path, transport: str, encoded: bytes) -> None:
+    file = tmp_path / "attachment"
+    file.write_bytes(encoded)
+    mischief = at(20, lambda message: [[*message[:4], [message[4][0], [1, 3]]]])
+    with fake_router.FakeRouter(transport, mischief) as router:
+        reading = run(program, router.port, transport=transport, attachment=file, drain=LOST_S)
+    assert reading.faults() == "1 lost, 1 damaged"

@@ -562,7 +562,8 @@ static void make_list(void) {
 }
 
 static bool has_attachment(const Reader *r) {
-    const uint8_t *at = r->at + (option.json && r->at < r->end && *r->at == ',');
+    const uint8_t *at = r->at;
+    while (option.json && at < r->end && (*at == ',' || *at == ' ')) at++;
     return (size_t)(r->end - at) >= attachment.length && !memcmp(at, attachment.data, attachment.length);
 }
 

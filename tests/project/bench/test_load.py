@@ -234,11 +234,11 @@ def test_a_missing_compiler_is_told_in_a_sentence(tmp_path: Path, monkeypatch: p
         load.build(tmp_path)
 
 
-@pytest.mark.parametrize(("transport", "encoded"), [("ws/json", b"[1,2]"), ("rawsocket/msgpack", b"\x92\x01\x02")])
+@pytest.mark.parametrize(("transport", "encoded"), [("ws/json", b"7"), ("rawsocket/msgpack", b"\x07")])
 def test_a_changed_attachment_is_a_fault(program: Path, tmp_path: Path, transport: str, encoded: bytes) -> None:
     file = tmp_path / "attachment"
     file.write_bytes(encoded)
-    mischief = at(20, lambda message: [[*message[:4], [message[4][0], [1, 3]]]])
+    mischief = at(20, lambda message: [[*message[:4], [message[4][0], 8]]])
     with fake_router.FakeRouter(transport, mischief) as router:
         reading = run(program, router.port, transport=transport, attachment=file, drain=LOST_S)
     assert reading.faults() == "1 lost, 1 damaged"

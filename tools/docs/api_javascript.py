@@ -26,8 +26,9 @@ The [library's page](../../clients/js/README.md) has the installation and a firs
 The page [Wampha's libraries](client-packages.md) has the rules for failovers, timeouts and
 [`serve`](client-packages.md#serve).
 
-The signatures use helper types that this page omits, such as `Signature` and `Part`. They take the types of arguments
-and results from your [`Api`](#api). With an `Api`, you can omit `args` only if it may be empty.
+In TypeScript, you can describe your topics and procedures in an [`Api`](#api) type, and write `new Client<Api>(...)`.
+The compiler then checks arguments and results. For example, it requires the `args` of `call` if the procedure needs
+an argument. Helper types in the signatures below, such as `Signature` and `Part`, only serve these checks.
 """
 
 

@@ -149,8 +149,9 @@ class Login:
             if not attempt.places:
                 yield AwaitPlace()
             self._limits.check(attempt.identity, attempt.address)
-            # An attempt without an authid that an authenticator denies is not a guess at credentials.
-            failed = isinstance(step, LoginFailed) and not (request.authid is None and isinstance(step, LoginDenied))
+            # An authenticator may send each visitor to a login page with an error. That is no guess at credentials.
+            is_visitor = request.authid is None and not ticket
+            failed = isinstance(step, LoginFailed) and not (is_visitor and isinstance(step, LoginDenied))
             if credentials is not None:
                 self._limits.remember(credentials, step if failed and isinstance(step, LoginFailed) else None)
             return step

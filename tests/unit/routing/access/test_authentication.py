@@ -6,9 +6,8 @@ import pytest
 from autobahn.wamp import message as autobahn
 
 from tests.support.core import ALL, MEANT, Node, Reconnect, RecorderClient, hello
-from tests.unit.routing.guesses import HOLDERS, LISTENER_AUTH, _guesses, attempt
+from tests.unit.routing.guesses import HOLDERS, LISTENER_AUTH, _guesses, attempt, methods
 from wampha.auth.anonymous import Anonymous
-from wampha.auth.dynamic import Dynamic
 from wampha.auth.listener_methods import ListenerAuth
 from wampha.auth.principals import Principals
 from wampha.auth.ticket import Ticket, TicketHolder
@@ -125,22 +124,32 @@ def test_a_login_without_credentials_makes_no_name_known() -> None:
     assert attempt(node, "right") is None
 
 
-def test_visitors_redirected_to_a_login_page_lock_no_one_out() -> None:
-    asked = ListenerAuth(
-        {"ticket": Ticket(Dynamic("com.example.authenticate", None, TicketHolder))}, authenticators={"ticket": b"1"}
-    )
+@pytest.mark.parametrize(
+    ("method", "authid", "ticket", "counts"),
+    [
+        ("anonymous", None, "", False),  # a visitor who is sent to a login page
+        ("ticket", None, "", False),
+        ("ticket", None, "guess {}", True),
+        ("ticket", "joe", "guess {}", True),
+        ("anonymous", "joe", "", True),
+    ],
+)
+def test_an_authenticators_error_counts_if_the_client_sent_an_authid_or_a_ticket(
+    method: str, authid: str | None, ticket: str, counts: bool
+) -> None:
+    asked = methods(**{method: {"type": "dynamic", "authenticator": "com.example.authenticate"}})
     node = Node(limits=Limits(address_failures_max=2))
     authenticator = node.join()
     authenticator.registered("com.example.authenticate")
-    for authid, counts in ((None, False), ("joe", True)):
-        for number in range(3):
-            client = RecorderClient()
-            client_handler = node.router.connected(client, asked)
-            client_handler.receive(hello(authmethods=["ticket"], authid=authid))
-            if isinstance(client.sent[-1], Challenge):
-                client_handler.receive(autobahn.Authenticate(str(number)))
-                authenticator.error(authenticator.one().request, "com.example.log_in_first")
-        assert isinstance(client.sent[-1], Reconnect) == counts
+    for number in range(3):
+        client = RecorderClient()
+        client_handler = node.router.connected(client, asked)
+        client_handler.receive(hello(authmethods=[method], authid=authid))
+        if client.sent and isinstance(client.sent[-1], Challenge):
+            client_handler.receive(autobahn.Authenticate(ticket.format(number)))
+        for invocation in authenticator.take():
+            authenticator.error(invocation.request, "com.example.log_in_first")
+    assert isinstance(client.sent[-1], Reconnect if counts else Abort)
 
 
 def test_success_costs_nothing() -> None:

@@ -20,13 +20,12 @@ from wampha.errors import InvalidArgument
 from wampha.messages.model import Publish
 from wampha.names.uri import ID_MAX
 from wampha.routing.sessions.session import Session
-from wampha.state.tables import Tables
 
 KEY_BYTES_MAX: Final = 256
 KEY_LIFETIME_S: Final = 3600  # the least time for which a queue knows a finished job's expiring key; WELCOME has it
 
 
-def key_of(publisher: Session, publish: Publish, tables: Tables) -> bytes:
+def key_of(publisher: Session, publish: Publish) -> bytes:
     """Return a digest of the publisher's identity, the topic and the key, or b"" without a key.
 
     Raise InvalidArgument for a bad key. `_key` has priority over `transaction_hash`.
@@ -43,8 +42,8 @@ def key_of(publisher: Session, publish: Publish, tables: Tables) -> bytes:
             "UUID or a hash."
         )
     digest = _digest(_identity(publisher), publish.topic, key)
-    if User.of(publisher.grant).kind is Name.UNVERIFIED and not _is_stored(digest, publisher.realm, tables):
-        return _digest(digest, Name.UNVERIFIED.value)  # so that it cannot suppress an event of the name's owner
+    if User.of(publisher.grant).kind is Name.UNVERIFIED:
+        return _digest(digest, Name.UNVERIFIED.value)  # so that it shares no key with the name's owner
     return digest
 
 
@@ -58,14 +57,6 @@ def expiring_id(digest: bytes) -> int:
 
 def _digest(*parts: object) -> bytes:
     return hashlib.blake2b(msgspec.msgpack.encode(parts), digest_size=16).digest()
-
-
-def _is_stored(digest: bytes, realm: str, tables: Tables) -> bool:
-    """Return True if a history has this digest. Releases before 0.9.0 stored it for unverified names too."""
-    archive = tables.kept.of(realm)
-    if archive is None:
-        return False
-    return any(history.events.publication_with(digest) is not None for history in archive.histories.values())
 
 
 def _identity(session: Session) -> tuple[object, ...]:

@@ -8,9 +8,10 @@ from typing import Any
 import cbor2
 import pytest
 
-from tests.support.core import ALL, Node, Reconnect
+from tests.support.core import ALL, Node, Reconnect, RecorderClient, hello
 from tests.support.default_rules import rules_with
 from tests.unit.routing.meta.ordered import DOCS, PLAIN, POSITION, RESUME, Place, docs
+from wampha.auth.fixed import FixedLogin
 from wampha.auth.steps import Grant, Proved
 from wampha.errors import NodeBehind
 from wampha.limits import Limits
@@ -29,14 +30,12 @@ from wampha.state.commands import (
     ExtendedHistorySpec,
     HistorySpec,
     Incarnation,
-    KeptEvent,
     Lead,
     Leave,
     Up,
 )
 from wampha.state.event_table import crash_note
-from wampha.state.stored_event import StoredEvent, order_at, position_at
-from wampha.state.tables import Tables
+from wampha.state.stored_event import order_at, position_at
 
 
 @pytest.fixture
@@ -587,23 +586,33 @@ def test_a_bad_key_is_refused(place: Place) -> None:
 
 def publisher_named(*, verified: bool) -> Any:
     grant = Grant("ann", "user", "ticket", "dynamic", proved=Proved("ticket", "ann", b""), verified=verified)
-    return SimpleNamespace(id=1, realm="realm1", authid="ann", authrole="user", grant=grant, listener_auth=None)
+    return SimpleNamespace(id=1, authid="ann", authrole="user", grant=grant, listener_auth=None)
 
 
-def test_an_unverified_name_cannot_suppress_the_events_of_the_verified_one() -> None:
-    publish, tables = Publish(1, {"_key": "k"}, "doc.1", NOTHING), Tables()
-    owner, other = (key_of(publisher_named(verified=each), publish, tables) for each in (True, False))
-    assert owner != other == key_of(publisher_named(verified=False), publish, tables)
+@pytest.mark.parametrize("is_first_verified", [True, False])
+def test_a_verified_and_an_unverified_name_do_not_share_keys(place: Place, is_first_verified: bool) -> None:
+    def publish(*, verified: bool) -> int:
+        client = RecorderClient()
+        login = FixedLogin("realm1", publisher_named(verified=verified).grant)
+        handler = place.cluster["a"].router.connected(client, login)
+        handler.receive(hello())
+        handler.receive(Publish(1, {"_key": "k", "acknowledge": True}, "doc.1", NOTHING))
+        place.run()
+        publication: int = client.sent[-1].publication
+        return publication
+
+    first = publish(verified=is_first_verified)
+    second = publish(verified=not is_first_verified)
+    assert first != second
+    assert publish(verified=is_first_verified) == first
+    assert publish(verified=not is_first_verified) == second
 
 
-def test_an_unverified_name_can_repeat_an_event_across_an_upgrade() -> None:
-    publish = Publish(1, {"_key": "k"}, "doc.1", NOTHING)
-    upgraded = Tables()
-    event = KeptEvent(1, "doc.1", 0, 1, False, b"", b"", 0, 0, b"")
-    released = bytes.fromhex("32c4795275d0ef11da9315420b4f24bb")  # from 0.8.0
-    upgraded.kept.in_realm("realm1").history("prefix", "doc.").restore(StoredEvent(1, 0, event, released))
-    assert key_of(publisher_named(verified=False), publish, upgraded) == released
-    assert key_of(publisher_named(verified=True), publish, Tables()) == released
+@pytest.mark.parametrize(
+    ("verified", "stored"), [(True, "32c4795275d0ef11da9315420b4f24bb"), (False, "05c12cc37018828096b2051d9efefc7e")]
+)
+def test_a_key_has_the_same_digest_as_in_earlier_releases(verified: bool, stored: str) -> None:
+    assert key_of(publisher_named(verified=verified), Publish(1, {"_key": "k"}, "doc.1", NOTHING)).hex() == stored
 
 
 def test_keys_count_for_each_identity() -> None:
@@ -611,7 +620,7 @@ def test_keys_count_for_each_identity() -> None:
         grant = Grant(authid, role, shown or method, "static", proved=Proved(method, authid, b""), verified=True)
         auth = SimpleNamespace(authenticators={method: authenticator} if authenticator else {}, bridge_path=None)
         publisher: Any = SimpleNamespace(id=session, authid=authid, authrole=role, grant=grant, listener_auth=auth)
-        return key_of(publisher, Publish(1, {"_key": "k"}, "doc.1", NOTHING), Tables())
+        return key_of(publisher, Publish(1, {"_key": "k"}, "doc.1", NOTHING))
 
     alice = key(1, "alice", "user", "ticket")
     assert alice == key(2, "alice", "user", "ticket") == key(3, "alice", "user", "ticket", shown="cookie")

@@ -294,11 +294,15 @@ def test_a_handler_that_cannot_notice_its_cancellation_finishes_its_job(router: 
     assert router.starts().count(name) == 1
 
 
-def test_a_return_after_a_timeout_is_a_late_result(router: Router) -> None:
+def test_a_handler_that_returns_at_its_timeout_has_not_done_its_job(router: Router) -> None:
     request = router.call("overdue", "returns if canceled")
     router.await_starts("overdue", 1)
     router.time_out(request)
-    assert router.answer(request) == [{}]
+    assert router.answer(request) == CANCELED
+    again = router.call("overdue", run="second")
+    router.await_starts("overdue", 2)
+    router.starts("overdue")
+    assert router.answer(again) == [{}]
 
 
 @pytest.mark.parametrize("kind", ["generator", "forgotten", "list", "yielded"])

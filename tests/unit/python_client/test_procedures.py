@@ -222,7 +222,8 @@ def test_a_job_starts_anew_after_its_timeout_but_a_late_result_counts(
     assert {each[1] for each in backend.line.unread} == answered
 
 
-def test_a_canceled_job_is_not_done_even_if_its_handler_returns(network: Network) -> None:
+@pytest.mark.parametrize("options", [{}, {"reason": "wamp.error.timeout"}])
+def test_a_canceled_job_is_not_done_even_if_its_handler_returns(network: Network, options: dict[str, str]) -> None:
     async def give_up(_call: Call) -> None:
         try:
             await Deferred()
@@ -233,7 +234,7 @@ def test_a_canceled_job_is_not_done_even_if_its_handler_returns(network: Network
     network.client.register("work", give_up, cancelable=True)
     line.confirm(REGISTER, REGISTRATION)
     line.send(INVOCATION, 1, REGISTRATION, {"x_job": ["job", "run", "ticket"]}, [{"details": {}}])
-    line.send(INTERRUPT, 1, {})
+    line.send(INTERRUPT, 1, options)
     line.take(ERROR, CANCELED)
 
 

@@ -36,6 +36,7 @@ class Webhook(Publisher):
         headers = {
             name.decode("latin-1"): [value.decode("latin-1") for value in values]
             for name, values in request.requestHeaders.getAllRawHeaders()
+            if name.lower() != b"cookie"  # a browser adds its login cookie, with which a subscriber could log in
         }
         try:
             args = msgspec.json.encode([{"headers": headers, "body": body.decode()}])

@@ -522,6 +522,16 @@ def test_a_webhook_publishes_any_content_type() -> None:
     assert (event["body"], event["headers"]["X-Kind"]) == ("a=1&b=2", ["push"])
 
 
+@pytest.mark.parametrize("name", ["Cookie", "cookie", "COOKIE"])
+def test_a_webhook_omits_cookies_but_keeps_the_credentials_of_its_sender(name: str) -> None:
+    web, subscriber = hook()
+    answer = web.ask("/hook", b"{}", {**JSON, name: "cbtid=login-cookie", "Authorization": "Bearer sender"})
+    assert answer.status == 202
+    (event,) = subscriber.one().payload.args()
+    assert "login-cookie" not in str(event)
+    assert event["headers"]["Authorization"] == ["Bearer sender"]
+
+
 def test_an_event_that_is_too_large_for_an_offline_device_gets_413() -> None:
     web = Web(node={"limits": Limits(kept_event_bytes_max=2000), "reports_sessions": True})
     leave_inbox(web.node, web.node.join(), "cmd", web.clock.advance)

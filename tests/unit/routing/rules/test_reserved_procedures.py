@@ -37,7 +37,7 @@ def reserved(**callees: list[str]) -> ReservedProcedures:
 
 
 def session(authmethod: str) -> Any:
-    return SimpleNamespace(authrole="user", grant=SimpleNamespace(authmethod=authmethod))
+    return SimpleNamespace(authrole="user", relays=False, grant=SimpleNamespace(authmethod=authmethod))
 
 
 def refused(procedures: ReservedProcedures) -> list[str]:

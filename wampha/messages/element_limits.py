@@ -36,13 +36,13 @@ class ElementLimits:
             keys=max(KEYS_MAX, elements_max // 6),
             tags=limits.message_special_values_max or sys.maxsize,
         )
-        self._counted_bytes: Final = min(elements_max, self._max.containers, 2 * self._max.keys)  # less cannot exceed
+        self.counted_bytes: Final = min(elements_max, self._max.containers, 2 * self._max.keys)  # less cannot exceed
         # A message up to this size needs no check. An IP address counts as ten tags, and has at least five bytes.
-        self.short_bytes: Final = min(self._counted_bytes, self._max.tags // 2)
+        self.short_bytes: Final = min(self.counted_bytes, self._max.tags // 2)
 
     def check_json(self, structure: bytes) -> None:
         """Check a JSON text whose strings were removed."""
-        if len(structure) < self._counted_bytes:
+        if len(structure) < self.counted_bytes:
             return
         if structure_exceeds(structure, self._max.elements):
             raise self._too_many_elements()
@@ -75,7 +75,7 @@ class ElementLimits:
 
     def _is_surely_within(self, family: Family, data: bytes) -> bool:
         """Return True if a search for bytes can replace counting many elements, which takes as long as decoding."""
-        if len(data) > self._counted_bytes or not exceeds(family, data, _FEW_ELEMENTS):
+        if len(data) > self.counted_bytes or not exceeds(family, data, _FEW_ELEMENTS):
             return False
         return HEADS[family].tags_at_most(data) <= self._max.tags
 

@@ -12,8 +12,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.support.wire import FAMILIES, Wire
-from wampha.errors import ProtocolViolation
-from wampha.messages import reading, validation
+from wampha.errors import ProtocolViolation, StartError
+from wampha.messages import loading, reading, validation
 from wampha.messages.loading import DIGITS_MAX
 from wampha.messages.model import Call, InvalidPayload
 from wampha.messages.payload import Family
@@ -215,3 +215,40 @@ def test_a_long_integer_among_many_strings_is_refused(offset: int) -> None:
 
     assert type(parsed(DIGITS_MAX)) is Call
     assert type(parsed(DIGITS_MAX + 1)) is InvalidPayload
+
+
+@pytest.mark.parametrize("depth_max", [4, 64, 256])
+@pytest.mark.parametrize("innermost", ["90", "80", "9100", "81a16100"])
+@pytest.mark.parametrize("opening", ["91", "dc0001", "81a161", "df00000001a161"])
+def test_the_depth_limit_is_exact_for_long_messagepack(opening: str, innermost: str, depth_max: int) -> None:
+    def parsed(depth: int) -> Any:
+        chain = bytes.fromhex(opening) * (depth - 2) + bytes.fromhex(innermost)
+        args = b"\x92" + msgspec.msgpack.encode([[1]] * 3000) + chain
+        wire = Wire(depth_max)
+        return wire[Family.MSGPACK].parse(b"\x95\x30\x01\x80\xa3a.b" + args)
+
+    assert type(parsed(depth_max)) is Call
+    assert type(parsed(depth_max + 1)) is InvalidPayload
+
+
+def test_long_and_shallow_messagepack_needs_no_walk_through_its_values() -> None:
+    records = [{"id": number, "data": b"\x91" * 100} for number in range(100)]
+    assert not msgpack_may_exceed(msgspec.msgpack.encode(records), 64)
+
+
+def test_a_library_with_a_larger_stack_prevents_the_start(monkeypatch: pytest.MonkeyPatch) -> None:
+    loading.check_libraries()
+    monkeypatch.setattr(loading, "MSGPACK_LEVELS_MAX", validation.MSGPACK_LEVELS_MAX - 1)
+    with pytest.raises(StartError, match="lacks the `StackError` check"):
+        loading.check_libraries()
+
+
+@pytest.mark.parametrize("depth", [64, 65])
+@pytest.mark.parametrize("text", ["06:30:00, or later", "]]]", "[[[", '\\"]', "x" * 70_000], ids=len)
+def test_the_depth_limit_is_exact_among_long_json_strings(text: str, depth: int) -> None:
+    tree: Any = [text]
+    for _ in range(depth - 2):
+        tree = [tree]
+    strings = [text] * (1 + 30_000 // len(text))
+    parsed = Wire()[Family.JSON].parse(json.dumps([48, 1, {}, "a.b", [*strings, tree, text]]).encode())
+    assert type(parsed) is (Call if depth == 64 else InvalidPayload)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import binascii
 import datetime
 import ipaddress
+import itertools
 import json
 import math
 import uuid
@@ -203,3 +205,15 @@ def test_hello_may_contain_unusual_values(family: Family) -> None:
 def test_a_malformed_indefinite_map_is_detected_after_unusual_keys(head: str) -> None:
     with pytest.raises(ProtocolViolation, match="not valid CBOR"):
         Wire()[CBOR].parse(bytes.fromhex("86 10 01 a0 61 61 81 a1 01 02") + bytes.fromhex(head))
+
+
+@pytest.mark.parametrize("start", ["", "QUJD" * 50])
+def test_binary_in_json_is_accepted_exactly_if_it_can_be_decoded(start: str) -> None:
+    for end in itertools.product(["", "A", "AA", "=", "\\/", '\\"', "-", "é"], repeat=4):
+        content = start + "".join(end)
+        try:
+            binascii.a2b_base64(json.loads(f'"{content}"'), strict_mode=True)
+            expected: type = Call
+        except ValueError:
+            expected = InvalidPayload
+        assert type(Wire()[JSON].parse(f'[48,1,{{}},"a.b",["\\u0000{content}"]]'.encode())) is expected, content

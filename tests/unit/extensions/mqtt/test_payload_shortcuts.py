@@ -70,3 +70,25 @@ def test_one_string_or_binary_value_is_its_own_payload(size: int) -> None:
         expected = value.encode() if isinstance(value, str) else value
         assert VALUE.encode(Payload.of([value])) == VALUE.encode(Payload.of_cbor([value])) == expected
     assert json.loads(VALUE.encode(Payload.of(["x" * size], {"a": 1})))["kwargs"] == {"a": 1}
+
+
+@pytest.mark.parametrize(
+    ("item", "is_json"),
+    [
+        pytest.param(b"7" * 4300, True, id="longest integer"),
+        pytest.param(b"7" * 4301, False, id="longer integer"),
+        pytest.param(b'"%b"' % (b"7" * 4301), True, id="digits in a string"),
+        pytest.param(b"[[1]]", True, id="deepest list"),
+        pytest.param(b"[[[1]]]", False, id="deeper list"),
+        pytest.param(b'"\\u0000!"', False, id="bad binary"),
+        pytest.param(b"1],[2", False, id="two values"),
+        pytest.param(b"1," * 20_000 + b"1", False, id="too many elements"),
+    ],
+)
+def test_long_json_has_the_limits_of_a_wamp_client(item: bytes, is_json: bool) -> None:
+    limits = Limits(nesting_depth_max=4, message_elements_max=20_000)
+    value = Value(parsers_of(serializers(limits, Counters())), limits)
+    data = b"[%b%b]" % (b'"06:30",' * 1000, item)
+    payload = value.arguments(data)
+    assert (payload.family is JSON) is is_json
+    assert value.encode(payload) == data

@@ -29,6 +29,7 @@ _ERROR: Final = 8
 # value right after the payload proves that the payload ends there. That takes half the time of counting bytes.
 _SENTINEL: Final = b"\xfb\x3f\xf1\x99\x99\x99\x99\x99\x9a"
 _SENTINEL_VALUE: Final = 1.1
+_SEARCHED_BYTES: Final = 4096  # in a longer payload, the search for the sentinel takes longer than it saves
 
 
 class CborReader:
@@ -150,7 +151,7 @@ class CborReader:
         if count not in (1, 2):
             raise Unreadable
         depth_max = self._depth_max + 1
-        if _SENTINEL in elements:
+        if len(elements) > _SEARCHED_BYTES or _SENTINEL in elements:
             whole: list[Any] = load_item(bytes((0x80 + count,)) + elements, depth_max, FAST_CBOR_RULES)
             return whole
         framed = bytes((0x81 + count,)) + elements + _SENTINEL

@@ -311,6 +311,16 @@ def test_cbor_payload_is_verbatim_even_when_unusual(wire: Wire) -> None:
     assert wire[Family.CBOR].parse(bytes.fromhex("85 10 07 a0 61 61") + args).payload.data == args
 
 
+@pytest.mark.parametrize("size", [100, 100_000])
+def test_a_cbor_payload_must_end_with_its_message(wire: Wire, size: int) -> None:
+    payload = ENCODE[Family.CBOR]([bytes(size)])
+    message = bytes.fromhex("85 10 07 a0 61 61") + payload
+    assert wire[Family.CBOR].parse(message).payload.data == payload
+    for damaged in (message + b"\0", message[:-1]):
+        with pytest.raises(ProtocolViolation):
+            wire[Family.CBOR].parse(damaged)
+
+
 def test_a_cbor_payload_may_contain_the_sentinel(wire: Wire) -> None:
     payload = ENCODE[Family.CBOR]([1.1, 1.1])
     assert wire[Family.CBOR].parse(bytes.fromhex("85 10 07 a0 61 61") + payload).payload.data == payload

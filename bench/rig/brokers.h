@@ -101,7 +101,7 @@ static void publish_at_broker(Client *client, uint32_t number) {
     const char *topic = mqtt_topic_of(number);
     uint8_t id[2] = { (number % 65535 + 1) >> 8, number % 65535 + 1 };
     size_t length = 2 + strlen(topic) + (option.acknowledge ? 2 : 0) + option.payload;
-    append_mqtt_head(client, option.acknowledge ? 0x32 : 0x30, length, 1);
+    append_mqtt_head(client, (option.acknowledge ? 0x32 : 0x30) | option.retain, length, 1);
     append_mqtt_text(client, topic);
     if (option.acknowledge) append(client, id, 2);
     append_no_properties(client);

@@ -69,6 +69,7 @@ static struct {
     bool acknowledge;
     Broker broker;
     unsigned mqtt_level, qos, topics;   /* MQTT: 4 or 5; for both directions; more than 0: under a wildcard filter */
+    bool retain;                        /* MQTT: the broker retains each message */
     bool object;                        /* for brokers: the payload is a JSON object */
 } option = { .websocket = true, .json = true, .realm = "realm1", .topic = "bench.topic", .cpu = -1, .receivers = 1,
              .window = 1, .payload = 16, .sessions = 2000, .handshakes = 32, .warm_sessions = 50, .warmup_s = 0.7,
@@ -1186,6 +1187,7 @@ static void parse_option(const char *name, const char *value) {
     else if (!strcmp(name, "--acknowledge")) option.acknowledge = parse_count(name, value, 0, 1);
     else if (!strcmp(name, "--qos")) option.acknowledge = option.qos = parse_count(name, value, 0, 1);
     else if (!strcmp(name, "--topics")) option.topics = parse_count(name, value, 0, 1000000);
+    else if (!strcmp(name, "--retain")) option.retain = parse_count(name, value, 0, 1);
     else if (!strcmp(name, "--object")) option.object = parse_count(name, value, 0, 1);
     else if (!strcmp(name, "--attachment")) read_attachment(value);
     else if (!strcmp(name, "--drain")) option.drain_s = parse_seconds(name, value);

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 from http import HTTPStatus
 from io import BytesIO
 from typing import Any, ClassVar, Final
@@ -47,10 +46,12 @@ class HttpChannel(PacedChannel):
     def lineReceived(self, line: bytes) -> None:  # noqa: N802 - Twisted's name
         if self._ignores_input:
             return
-        count_before = len(self.requests)
+        if self.requests:  # the request line has passed
+            super().lineReceived(line)
+            return
         reduced = origin_form(line)
         super().lineReceived(reduced)
-        if len(self.requests) > count_before:
+        if self.requests:
             self.request_line = reduced.split(b" ")
             self.target_host = absolute[2] if (absolute := _ABSOLUTE.match(line)) else None
 
@@ -65,8 +66,10 @@ class HttpChannel(PacedChannel):
         """
         name, _, value = line.lower().partition(b":")
         if name != b"transfer-encoding" or (value.strip(b" \t"), self._version) == (b"chunked", b"HTTP/1.1"):
-            with suppress(ValueError):  # a Content-Length of thousands of digits
+            try:
                 return bool(super().headerReceived(line))
+            except ValueError:  # a Content-Length of thousands of digits; `suppress` would cost as much as the header
+                pass
         self._respondToBadRequestAndDisconnect()
         return False
 

@@ -91,6 +91,9 @@ class PacedChannel(http.HTTPChannel):
 
     def setLineMode(self, extra: bytes = b"") -> None:  # noqa: N802 - Twisted's name
         """Postpone the next request. Twisted calls this after each response, with the input that it has kept."""
+        if not (extra or self._busyReceiving or self._waitingForTransport):  # the next request needs a new read anyway
+            super().setLineMode()
+            return
         self.between_requests = self._handlingRequest = True
         self._keep_early(extra)
         self._schedule_next_request()

@@ -60,6 +60,11 @@ TIMES: Final = 3  # repetitions after a warm-up run, which may leave objects beh
 CHALLENGE, AUTHENTICATE = 4, 5
 AUTHENTICATOR: Final = "garbage.authenticate"
 LONGPOLL: Final = {"path": "/lp", "type": "longpoll", "auth": {"anonymous": {"role": ALL_RIGHTS["name"]}}}
+WSGI: Final = """
+def application(environ, start_response):
+    start_response("200 OK", [])
+    return [bytes(16 << 20 if environ["PATH_INFO"] == "/film" else 4)]
+"""
 
 Join = Callable[..., Session]
 
@@ -95,6 +100,8 @@ class Collected:
         (folder / "www/film").write_bytes(bytes(16 << 20))  # more than the sockets buffer
         with zipfile.ZipFile(folder / "www.zip", "w") as archive:
             archive.write(folder / "www/film", "film")
+        (folder / "pages.py").write_text(WSGI)
+        wsgi = {"path": "/wsgi", "type": "wsgi", "file": "pages.py"}
         files = [
             {"path": "/static", "type": "static", "directory": "www"},
             {"path": "/archive", "type": "archive", "archive": "www.zip"},
@@ -112,7 +119,7 @@ class Collected:
             {
                 "endpoint": f"tcp:{self.asking}:interface=127.0.0.1",
                 "auth": {"ticket": {"type": "dynamic", "authenticator": AUTHENTICATOR}},
-                "paths": [publisher, LONGPOLL, proxy, scripted, *files],
+                "paths": [publisher, LONGPOLL, proxy, scripted, wsgi, *files],
             },
         ]
         self.node: Final = NodeProcess(folder, "garbage", port, settings)
@@ -394,7 +401,23 @@ def test_a_proxied_request_leaves_no_cyclic_garbage(
     assert collected.uncollected.garbage() == {}
 
 
-@pytest.mark.parametrize(("path", "scheme"), [("static", "http"), ("static", "https"), ("archive", "http")])
+@pytest.mark.parametrize("exchange", ["get", "post", "chunks", "half a request", "half the chunks"])
+def test_a_wsgi_request_leaves_no_cyclic_garbage(collected: Collected, exchange: str) -> None:
+    def ask(request: bytes) -> socket.socket:
+        client = socket.create_connection(("127.0.0.1", collected.asking), WAIT_S)
+        client.sendall(request.replace(b"scripted", b"wsgi"))
+        return client
+
+    def live() -> None:
+        with ask(EXCHANGES[exchange][0]), ask(GET) as other:
+            assert other.recv(100).startswith(b"HTTP/1.1 200")
+
+    collected.check(live)
+
+
+@pytest.mark.parametrize(
+    ("path", "scheme"), [("static", "http"), ("static", "https"), ("archive", "http"), ("wsgi", "http")]
+)
 def test_an_abandoned_download_leaves_no_cyclic_garbage(collected: Collected, path: str, scheme: str) -> None:
     def live() -> None:
         port = collected.asking if scheme == "http" else collected.encrypted

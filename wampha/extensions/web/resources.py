@@ -29,7 +29,7 @@ FACTORIES: Final[Mapping[str, str]] = {
     "resource": "wampha.extensions.web.child.proxy:ProgramProxy",
     "static": "wampha.extensions.web.files.static:Directory",
     "webhook": "wampha.extensions.web.bridge.webhook:Webhook",
-    "wsgi": "wampha.extensions.web.child.proxy:ProgramProxy",
+    "wsgi": "wampha.extensions.web.child.wsgi_proxy:WsgiProxy",
 }
 
 

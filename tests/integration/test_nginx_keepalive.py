@@ -44,15 +44,17 @@ def application(environ, start_response):
     start_response("200 OK", [])
     return [environ["REMOTE_ADDR"].encode()]
 
-def switching(environ, start_response):
-    start_response("101 Switching Protocols", [("Upgrade", "websocket"), ("Content-Length", "0")])
-    return []
-
 class Page(Resource):
     def __init__(self, extra):
         super().__init__()
     def render_GET(self, request):
         return request.getClientAddress().host.encode()
+
+class Switching(Page):
+    def render_GET(self, request):
+        request.setResponseCode(101)
+        request.setHeader("Upgrade", "websocket")
+        return b""
 """
 
 
@@ -73,7 +75,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
                 {"path": "/api", "type": "proxy", "url": url},
                 {"path": "/down", "type": "proxy", "url": f"http://127.0.0.1:{unused}"},
                 {"path": "/wsgi", "type": "wsgi", "file": "programs.py"},
-                {"path": "/switching", "type": "wsgi", "file": "programs.py", "object": "switching"},
+                {"path": "/switching", "type": "resource", "class": "programs.Switching"},
                 {"path": "/resource", "type": "resource", "class": "programs.Page"},
                 {"path": "/publish", "type": "publisher", "realm": "realm1", "role": "anonymous", "networks": [ANN]},
             ],

@@ -130,7 +130,7 @@ def test_one_integer_key_does_not_make_the_other_elements_special(family):
 def test_the_work_before_a_refusal_does_not_grow_with_the_message(family, special):
     dumps = cbor2.dumps if family is CBOR else partial(msgpack.packb, datetime=True)
     calls = []
-    for count in (1000, 1000, 10_000):  # the first one compiles a pattern
+    for count in (2000, 2000, 20_000):  # the first one compiles a pattern
         data = dumps([48, 7, {}, "a", [special] * count])
         with cProfile.Profile() as profile:
             assert type(LIMITED[family].parse(data).error) is PayloadSizeExceeded

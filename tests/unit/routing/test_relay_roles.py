@@ -273,6 +273,18 @@ def test_only_relays_learn_that_an_event_is_retained_and_whom_it_excludes(
     ]
 
 
+@pytest.mark.parametrize("topic", ["app.state", "app.log.state"])
+def test_a_publisher_cannot_pretend_that_its_event_is_retained(hub: Hub, topic: str) -> None:
+    site = hub.followed(hub.site("b", "site"), topic)
+    assert hub.published(hub["a"].join(), topic, _retain=True) is Published
+    testator = hub["a"].join()
+    testator.ask("wamp.session.add_testament", topic, [], {}, {"_retain": True})
+    assert hub.answer(testator) is Result
+    testator.client_leaves()
+    hub.run()
+    assert [shown(each.details) for each in site.take()] == [{}, {}]
+
+
 def test_a_history_shows_those_details_only_to_relays(hub: Hub) -> None:
     assert hub.published(hub["a"].join(), "app.log.x", retain=True, exclude_authrole=["guest"]) is Published
     for role, details in (("site", {"_retain": True, "exclude_authrole": ["guest"]}), ("user", {})):

@@ -26,6 +26,15 @@ def black_lists(lists: Options | None) -> Options:
     return {name: lists[name] for name in _BLACK_LISTS if lists and name in lists}
 
 
+def with_retain_mark(details: Options, *, retain: bool) -> Options:
+    """Return a new event's details in a realm with a relay role. Drop a `_retain` that its publisher has made up."""
+    if retain:
+        return {**details, HAS_RETAIN: True}
+    if "_retain" in details:  # an uplink would retain the event, although no authorizer has seen that option
+        return {name: value for name, value in details.items() if name != "_retain"}
+    return details
+
+
 def details_for(receiver: Receiver, details: Options, lists: Options | None = None) -> dict[str, Any]:
     """Return a copy of an event's details, as this receiver gets them. `lists` are the event's receiver lists."""
     shown = dict(details)

@@ -7,11 +7,19 @@ import { toBase64 } from "./json.js";
 // First bytes of items (RFC 8949, appendix B).
 const [CHUNKED_BYTES, CHUNKED_STRING] = [0x5f, 0x7f];
 const [FIRST_SIMPLE, FALSE, UNDEFINED, LONG_SIMPLE] = [0xe0, 0xf4, 0xf7, 0xf8];
-const DAY_MS = 86_400_000;
+const DAY_S = 86_400;
 
 const hex = (bytes: Uint8Array) => Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
 const asText = (bytes: Uint8Array) => `\0${toBase64(bytes)}`;
-const dateText = (milliseconds: number) => new Date(milliseconds).toISOString().replace(/\.(\d+)Z/, (_, part) => (+part ? `.${part}000Z` : "Z"));
+
+/** Spell a time as Python does, with microseconds. A `Date` has only milliseconds. */
+function dateText(seconds: number): string {
+  const whole = Math.floor(seconds);
+  const microseconds = Math.round((seconds - whole) * 1e6);
+  if (microseconds === 1e6) return dateText(whole + 1);
+  const fraction = microseconds ? `.${String(microseconds).padStart(6, "0")}` : "";
+  return new Date(whole * 1000).toISOString().replace(".000", fraction);
+}
 
 /** Spell a decimal fraction as Python does. */
 function decimalText([exponent, mantissa]: [number, number | bigint]): string {
@@ -26,13 +34,13 @@ function decimalText([exponent, mantissa]: [number, number | bigint]): string {
 
 /** A tag's number -> a function that converts its content. Each other tag stands for its content. */
 const TAGS: Record<number, (content: any) => unknown> = {
-  1: (seconds) => dateText(seconds * 1000),
+  1: dateText,
   2: (bytes) => BigInt(`0x0${hex(bytes)}`),
   3: (bytes) => -1n - BigInt(`0x0${hex(bytes)}`),
   4: decimalText,
   30: ([numerator, denominator]) => (denominator === 1 ? `${numerator}` : `${numerator}/${denominator}`),
   37: (bytes) => hex(bytes).replace(/^(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-"),
-  100: (days) => dateText(days * DAY_MS).slice(0, 10),
+  100: (days) => dateText(days * DAY_S).slice(0, 10),
 };
 
 function tagDecoder(convert: (content: unknown) => unknown) {

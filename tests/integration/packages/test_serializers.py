@@ -39,6 +39,7 @@ FOREIGN_VALUES: Final = [
     *(date(2026, 1, 2), Fraction(-1, 3), UUID(int=2**100 + 5), {5}, 2**63, 2**70, -(2**70), "\0text"),
     *(cbor2.undefined, cbor2.CBORSimpleValue(3), cbor2.CBORSimpleValue(99)),
     *(cbor2.CBORTag(1, 1_700_000_000), cbor2.CBORTag(100, 3), cbor2.CBORTag(4000, cbor2.CBORTag(2**60, {"a": [1]}))),
+    *(cbor2.CBORTag(1, seconds) for seconds in (1_700_000_000.123456, 1_700_000_000.9999999, -0.25)),
     {1: "a", (2, 3): "b", b"\xff": "c", None: "d", 2**70: "e", "__proto__": {"a": 1}},
 ]
 IN_CHUNKS: Final = ["5f4201024103ff", "7f616162c3bcff", "9f01ff", "bf616101ff"]  # bytes, a string, a list and a map

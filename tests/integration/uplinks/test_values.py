@@ -68,6 +68,23 @@ def test_a_receiver_that_has_lost_its_data_gets_all_values_again(sites: Sites) -
         assert take(office, 1) == {"a": 1}
 
 
+def test_a_refused_value_crosses_once_the_hub_permits_it(sites: Sites) -> None:
+    permissions = sites.hub.site_role["permissions"]
+    permissions.append({"uri": THERE + "a", "allow": {"publish": False}})
+    stop(sites.hub)
+    sites.hub.start()
+    retain(sites, {"a": 1, "b": 2})
+    with sites.hub.session() as office:
+        office.subscribe(THERE, match="prefix")
+        sites.wire.mend()
+        assert take(office, 1) == {"b": 2}
+        sites.edge.wait_for_problem("uplink_refused", "not_authorized")
+        permissions.pop()
+        sites.hub.reload()
+        assert take(office, 1) == {"a": 1}
+    eventually(lambda: not sites.edge.problems("uplink_refused"), START_S, "the problem ends", poll_s=0.2)
+
+
 # ---- topics that cross both ways
 
 

@@ -14,6 +14,8 @@ from wampha.extensions.uplinks.child.status import Status
 from wampha_client import WampError
 from wampha_client.relay import Lost, RelaySession
 
+# A repeat of an event would get these errors again.
+FINAL_ERRORS: Final = ("wamp.error.payload_size_exceeded", "wamp.error.invalid_argument", "wamp.error.invalid_uri")
 _STABLE_S: Final = 30.0  # a pump that has run this long resets the backoff
 _RETRY_S: Final = 0.5
 _RETRY_LONGEST_S: Final = 8.0

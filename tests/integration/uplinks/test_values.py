@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -94,6 +95,12 @@ def last_value(site: Site) -> object:
         return reader.next(EVENT)[4][0]
 
 
+def wait_until_both_have(sites: Sites, value: str) -> None:
+    """Wait until the sites have the same publisher's value. Either one may win."""
+    agreements = [[[name, value]] * 2 for name in ("ship", "office")]
+    eventually(lambda: [*map(last_value, sites.all)] in agreements, START_S, value, sites.log)
+
+
 def test_a_value_that_both_sites_change_ends_the_same_at_both(sites: Sites) -> None:
     sites.wire.set(Weather(delay_s=0.1))
     with sites.edge.session() as ship, sites.hub.session() as office:
@@ -105,8 +112,9 @@ def test_a_value_that_both_sites_change_ends_the_same_at_both(sites: Sites) -> N
             for session, request in requests:
                 session.answer(request)
             sites.wire.mend()
-            expected = [["ship", value]] * 2  # it reaches the hub last
-            eventually(lambda: [*map(last_value, sites.all)] == expected, START_S, value, sites.log)  # noqa: B023
+            wait_until_both_have(sites, value)
+            time.sleep(1)  # they also agree briefly while a swap is under way
+            wait_until_both_have(sites, value)
 
 
 def test_new_urls_send_no_value_back_to_its_own_site(sites: Sites) -> None:

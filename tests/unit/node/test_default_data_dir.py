@@ -17,6 +17,7 @@ from tests.support.machine import Machine, listener, pretended_machine
 from tests.unit.ledger.backups import backup_of, filled
 from tests.unit.ledger.storing import Process, move_as_former_release
 from wampha.cli import main
+from wampha.cli.operate.admin import socket_path
 from wampha.config.load import examine
 from wampha.errors import ConfigError
 from wampha.node.default_data_dir import check_default_data_dir, claim_default_directories
@@ -70,6 +71,85 @@ def test_a_new_path_is_refused_with_both_lines_and_each_works(machine: Machine, 
     assert sorted(machine.root.rglob("*")) == before
     for directory in (former, empty):
         assert start(machine.file(f"autumn/{name}", node={"data_dir": str(directory)})) == directory
+
+
+@pytest.mark.parametrize("path", ["app/wampha.yaml", "app/deploy/router.yaml"])
+def test_a_renamed_file_is_refused_with_both_lines(machine: Machine, path: str) -> None:
+    former = machine.file()
+    store = with_data(former)
+    former.unlink()
+    assert offered(machine.file(path))[0] == store
+    assert start(machine.file(path, listeners=[listener("tcp:9000")])) != store
+
+
+def test_a_new_data_dir_line_is_refused_until_the_data_has_moved(machine: Machine) -> None:
+    store = with_data(machine.file())
+    file = machine.file(node={"data_dir": "data"})
+    stated = machine.root / "app/data"
+    stated.mkdir()
+    with pytest.raises(ConfigError, match=f"default directory {store} has some"):
+        start(file)
+    store.rename(stated)
+    assert start(file) == stated
+
+
+def test_a_new_data_dir_line_starts_empty_once_the_default_directory_is_gone(machine: Machine) -> None:
+    shutil.rmtree(with_data(machine.file()))
+    assert start(machine.file(node={"data_dir": "data"})) == machine.root / "app/data"
+
+
+def test_a_removed_data_dir_line_is_refused_with_both_lines(machine: Machine) -> None:
+    store = with_data(machine.file(node={"data_dir": "data"}))
+    former, empty = offered(machine.file())
+    assert former == store
+    assert start(machine.file(node={"data_dir": str(empty)})) == empty
+
+
+def test_a_copied_project_gets_its_own_data(machine: Machine) -> None:
+    original = machine.file()
+    store = with_data(original)
+    shutil.copytree(original.parent, machine.root / "copy", symlinks=True)
+    assert offered(machine.root / "copy/c.yaml")[0] == store
+    copy = machine.file("copy/c.yaml", listeners=[listener("tcp:9000")])
+    own = start(copy)
+    assert own != store and copy.with_suffix(".data").readlink() == own
+    assert start(original) == store
+    shutil.rmtree(original.parent)
+    assert start(copy) == own
+
+
+@pytest.mark.parametrize("node", [{}, {"data_dir": "data"}, {"data_dir": None}])
+def test_a_copied_project_does_not_lead_commands_to_the_original(machine: Machine, node: dict[str, str | None]) -> None:
+    original = machine.file(node=node)
+    claim_default_directories(examine(original))
+    socket = socket_path(None, original)
+    socket.touch()
+    shutil.copytree(original.parent, machine.root / "copy", symlinks=True)
+    assert socket_path(None, machine.root / "copy/c.yaml") != socket
+    assert socket_path(None, original) == socket
+
+
+def test_files_that_differ_only_in_their_suffix_have_their_own_data(machine: Machine) -> None:
+    first = machine.file("app/c.prod")
+    second = machine.file("app/c.test", listeners=[listener("tcp:9000")])
+    stores = [with_data(first), with_data(second)]
+    assert stores[0] != stores[1]
+    assert [start(first), start(second)] == stores
+    assert first.with_suffix(".data").readlink() == stores[0]
+
+
+def test_a_copied_release_keeps_the_data_behind_a_switched_link(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    machine.file("1/c.yaml")
+    current = machine.root / "current"
+    current.symlink_to("1")
+    store = with_data(current / "c.yaml")
+    shutil.copytree(machine.root / "1", machine.root / "2", symlinks=True)
+    current.unlink()
+    current.symlink_to("2")
+    monkeypatch.setenv("HOME", str(machine.root / "another user"))
+    assert start(current / "c.yaml") == store
 
 
 def test_check_predicts_the_refusal(machine: Machine) -> None:
@@ -198,7 +278,8 @@ def test_a_note_of_format_1_is_read_and_written(machine: Machine) -> None:
     sample = Path(__file__).with_name("origin-1.json").read_text()
     file = machine.file("releases/41/c.yaml")
     store = with_data(file)
-    local = sample.replace("/var/lib/shop/c-5d41402a.data", str(store)).replace("/srv/shop", str(machine.root))
+    local = sample.replace("/var/lib/shop/c-5d41402a", str(store.with_suffix("")))
+    local = local.replace("/srv/shop", str(machine.root))
     assert json.loads(store.with_suffix(".origin").read_text()) == json.loads(local)
     store.with_suffix(".origin").write_text(local)
     assert offered(machine.file("releases/42/c.yaml"))[0] == store

@@ -11,7 +11,7 @@ from pydantic import BaseModel, ValidationError
 from pydantic_core import ErrorDetails
 
 from wampha.config.lookalikes import misspelling, suggest_reference
-from wampha.config.schema import Settings
+from wampha.config.schema import Settings, is_secret
 from wampha.config.yaml_document import Document, PathInFile, ReferencedValue, format_path
 from wampha.config.yaml_mistakes import INVISIBLE, character_name, explain_typo
 from wampha.names.urls import shown_url
@@ -22,6 +22,10 @@ _KEYS_LISTED: Final = 9  # maximum number of keys to list in a message, below th
 _SECTIONS_LISTED: Final = 3  # maximum number of sections to suggest for a misplaced key
 _KEYS_EXPLAINED: Final = 50  # number of unknown keys that get a suggestion; each search takes milliseconds
 _BY_TYPE: Final = "paths"  # the list whose entries have a different model for each `type`
+
+_BARE_KEY: Final = (
+    "has a key without a value here; put a space after its colon, or quotes around a secret that contains a comma"
+)
 
 _Formatter = Callable[[ErrorDetails, Mapping[str, Any], PathInFile], str]
 
@@ -48,6 +52,11 @@ def _report(document: Document, errors: Iterable[ErrorDetails]) -> None:
     If any error comes from a YAML typo such as `key=value`, add only the typos and raise ConfigError at once.
     """
     found = [(error["type"], tuple(error["loc"]), error) for error in errors]
+    bare_keys = [in_file(path) for kind, path, error in found if _may_be_secret(kind, path, error["input"])]
+    for path in bare_keys:
+        document.report_unnamed_key(path, _BARE_KEY)
+    if bare_keys:  # any other message about such a key would show it
+        document.raise_problems()
     typos = [(kind, path, typo) for kind, path, error in found if (typo := _typo(kind, path, error["input"]))]
     for kind, path, message in typos:
         document.report(in_file(path), message, at_key=kind == "extra_forbidden")
@@ -66,6 +75,12 @@ def _report(document: Document, errors: Iterable[ErrorDetails]) -> None:
         unknown = kind == "extra_forbidden"
         message = "unknown key" if unknown and path not in explained else _message(error, path)
         document.report(place, message, at_key=unknown)
+
+
+def _may_be_secret(kind: str, path: PathInFile, given: Any) -> bool:
+    """Return True if an unknown key may be part of a secret, as in `{ticket:abc}` or `{ticket: ab,c}`."""
+    is_bare_key = kind == "extra_forbidden" and given is None
+    return is_bare_key and any(is_secret((key,)) for key in known_keys(path[:-1]))
 
 
 def _typo(kind: str, path: PathInFile, given: Any) -> str | None:

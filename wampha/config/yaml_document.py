@@ -87,6 +87,10 @@ class Document:
         """
         self.report_at(self._position(path, at_key), path, message)
 
+    def report_unnamed_key(self, path: PathInFile, message: str) -> None:
+        """Record an error at the position of the key at `path`, but name only its section."""
+        self.report_at(self._position(path, at_key=True), path[:-1], message)
+
     def warn(self, path: PathInFile, message: str) -> None:
         """Record a warning about a valid but probably unintended value."""
         self.warnings.setdefault((self._position(path, at_key=False), path), message)

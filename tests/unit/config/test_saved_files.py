@@ -72,6 +72,22 @@ def test_a_file_means_the_same_however_it_was_saved(tmp_path: Path, save: Callab
 
 
 @pytest.mark.parametrize(
+    ("clean", "typed", "place"),
+    [
+        ("ticket: grüße", "ticket:hunter2", "13:17: listeners[0].auth.ticket.principals.joe"),
+        ("ticket: grüße", "ticket=hunter2", "13:17: listeners[0].auth.ticket.principals.joe"),
+        ("grüße", "ab,hunter2", "13:28: listeners[0].auth.ticket.principals.joe"),
+        ("limits:", "cluster: {secret:hunter2}\nlimits:", "14:11: cluster"),
+    ],
+)
+def test_a_secret_that_a_typo_has_made_a_key_is_not_shown(tmp_path: Path, clean: str, typed: str, place: str) -> None:
+    with pytest.raises(ConfigError) as refused:
+        saved(tmp_path, CLEAN.replace(clean, typed))
+    assert "hunter2" not in str(refused.value)
+    assert f"{place}: has a key without a value here" in str(refused.value)
+
+
+@pytest.mark.parametrize(
     ("clean", "typed", "problem"),
     [
         ("com.example.*", "*", "6:18: this is not YAML: a string that begins with * needs quotes, as in '*...'"),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import contextlib
 import json
+import math
 import re
 import sys
 from collections.abc import Iterable, Mapping, Sequence
@@ -29,15 +30,22 @@ def parse_argument(text: str) -> Any:
 
 
 def json_or_string(text: str) -> Any:
-    """Parse the text as JSON. Return it unchanged if it is not valid JSON."""
+    """Parse the text as JSON. Return it unchanged if it is not valid JSON, or if a number overflows."""
     try:
-        return json.loads(text, parse_constant=_reject_constant)
+        return json.loads(text, parse_constant=_reject_constant, parse_float=_finite_float)
     except (ValueError, RecursionError):
         return text
 
 
 def _reject_constant(name: str) -> Any:
     raise ValueError(f"{name} is not JSON")
+
+
+def _finite_float(text: str) -> float:
+    number = float(text)
+    if math.isinf(number):  # such as the commit id 12e3456, which would arrive as null
+        raise ValueError(f"{text} is too large")
+    return number
 
 
 def parse_args(texts: Iterable[str]) -> list[Any]:

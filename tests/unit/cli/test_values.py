@@ -105,3 +105,8 @@ def test_a_broken_stderr_is_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "stderr", None)
     print_note("connected again")
     assert not is_terminal(sys.stderr)
+
+
+@pytest.mark.parametrize("text", ["12e3456", "-1e999", "[1e999]"])
+def test_a_number_that_overflows_stays_a_string(text: str) -> None:
+    assert parse_argument(text) == text

@@ -19,6 +19,8 @@ from uuid import UUID
 
 import cbor2
 import pytest
+from websockets.datastructures import Headers
+from websockets.http11 import Response
 from websockets.sync.client import connect
 from websockets.sync.server import serve
 
@@ -66,10 +68,21 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
         yield node
 
 
-@pytest.fixture(params=["refuses", "names no subprotocol"])
+def refuse_like_crossbar(*_: object) -> Response:
+    """Return a response without Content-Length, which ends only with the connection."""
+    return Response(400, "This server only speaks WebSocket subprotocols wamp.2.json", Headers())
+
+
+WITHOUT_CBOR: Final[dict[str, dict[str, Any]]] = {
+    "refuses": {"subprotocols": ["wamp.2.json"]},
+    "refuses like Crossbar": {"process_request": refuse_like_crossbar},
+    "names no subprotocol": {},
+}
+
+
+@pytest.fixture(params=WITHOUT_CBOR)
 def url_without_cbor(request: pytest.FixtureRequest) -> Iterator[str]:
-    subprotocols = ["wamp.2.json"] if request.param == "refuses" else None
-    with serve(list, "127.0.0.1", 0, subprotocols=subprotocols) as server:
+    with serve(list, "127.0.0.1", 0, **WITHOUT_CBOR[request.param]) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         yield f"ws://127.0.0.1:{server.socket.getsockname()[1]}/ws"
 

@@ -113,7 +113,7 @@ def run(argv: Sequence[str], report: Report) -> int:
     if options.orders:
         cases.append(Case(f"{options.orders} orders", payloads.orders(options.orders), count, ("json", "cbor")))
     if size := options.binary_bytes:
-        cases.append(Case(f"{size} bytes", payloads.photo(size), count, ("cbor",), client_goal=1, node_goal=1.2))
+        cases.append(Case(f"{size:,} bytes", payloads.photo(size), count, ("cbor",), client_goal=1, node_goal=1.2))
     with ExitStack() as stack:
         (node,) = start(stack, [Wampha().node().configure(limits={"message_bytes_max": 16_000_000})])
         for (language, serializer), theirs in _PEERS.items():

@@ -9,6 +9,7 @@ import ssl
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from twisted.internet import unix
@@ -154,6 +155,22 @@ def test_subscribers_share_one_copy_of_each_long_event_also_further_back(connect
         found = rawsocket_messages(line.read_all())
         assert [message[2] for message in found] == [1, 2, 3, 4, 5]
         assert found[0][4] == found[2][4] == found[3][4] == LONG.decode()
+    assert (bench.slow.total_bytes, len(bench.slow), bench.counted) == (0, 0, {})
+
+
+@pytest.mark.parametrize("connect", ["plain"], indirect=True)
+@pytest.mark.parametrize("room", [0, 1, 70_000, 70_030, 70_060, 150_000, MIB])
+def test_long_and_short_events_share_one_system_call_that_may_end_anywhere(connect: Connect, room: int) -> None:
+    bench = Bench()
+    line = connect(bench)
+    real = line.transport.socket
+    line.transport.socket = limited = Mock(wraps=real)
+    limited.sendmsg.side_effect = lambda parts: real.send(b"".join(parts)[:room])
+    payloads = [LONG[:70_000], LONG[:8], LONG[8:70_008], LONG[16:70_016], LONG[:16]]
+    publish(bench, *(event(payload, number) for number, payload in enumerate(payloads, 1)))
+    assert (limited.sendmsg.call_count, limited.send.call_count) == (1, 0)
+    line.transport.socket = real
+    assert [message[4].encode() for message in rawsocket_messages(line.read_all())] == payloads
     assert (bench.slow.total_bytes, len(bench.slow), bench.counted) == (0, 0, {})
 
 

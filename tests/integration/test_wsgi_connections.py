@@ -11,6 +11,7 @@ from contextlib import closing, contextmanager, suppress
 from http.client import HTTPConnection, IncompleteRead
 from pathlib import Path
 from typing import Final
+from urllib.parse import quote
 
 import pytest
 
@@ -69,6 +70,15 @@ def endless(environ, start, name):
     start("200 OK", [])
     return Body(name, iter(lambda: b"private" * 1000, None))
 
+def outlasting(environ, start, name):
+    start("200 OK", [])
+    yield b"first"
+    note("responding")
+    while reactor.running:
+        time.sleep(0.01)
+    while True:
+        yield b"x" * 100_000
+
 def overlong(environ, start, name):
     start("200 OK", [("Content-Length", "4")])
     yield b"fullprivate"
@@ -85,8 +95,14 @@ def broken(environ, start, name):
     yield b"half"
     raise RuntimeError("within the response")
 
+def failing(environ, start, name):
+    start("200 OK", [])
+    parts = {"early": [None], "late": [b"half", None], "text": ["text"]}[name]
+    return Body(name, (part or 1 / 0 for part in parts))
+
 def given(environ, start, name):
-    start(unquote(environ["HTTP_STATUS"]), [("Content-Length", each) for each in environ["HTTP_LENGTHS"].split()])
+    status = unquote(environ["HTTP_STATUS"], "latin-1")
+    start(status, [("Content-Length", each) for each in environ["HTTP_LENGTHS"].split()])
     return [environ["HTTP_BODY"].encode()]
 
 class Body:
@@ -172,7 +188,7 @@ def serving(directory: Path) -> Iterator[Site]:
     settings = client_settings(port)
     settings["listeners"][0]["paths"] = [{"path": "/", "type": "wsgi", "file": "pages.py", "threads": 30}]
     node = NodeProcess(directory, "single", port, settings)
-    node.expect_log("a request to the program for|/ was ended by SIGKILL|/: ")
+    node.expect_log("a request to the program for|/ was ended by SIGKILL|/ exited|/: ")
     with node.serving():
         site = Site(node, directory)
         site.assert_serves_others()  # each test starts with an idle connection
@@ -284,6 +300,23 @@ def test_an_incomplete_response_does_not_look_complete(site: Site, action: str) 
     site.assert_serves_others()
 
 
+@pytest.mark.parametrize("name", ["early", "late", "text"])
+def test_the_body_is_closed_after_an_error(site: Site, name: str) -> None:
+    """PEP 3333 requires it. Django then releases the thread's database connection."""
+    with suppress(IncompleteRead, ConnectionResetError):
+        site.ask(f"/failing/{name}")
+    site.wait_for_note(f"{name} ended")
+    assert site.notes().count(f"{name} ended") == 1
+
+
+@pytest.mark.parametrize("phrase", [b"Not\there", "Ошибка".encode()])
+def test_a_status_may_have_each_phrase_that_http_allows(site: Site, phrase: bytes) -> None:
+    with site.client() as client:
+        client.request("GET", "/given/any", headers={"Status": f"400 {quote(phrase)}", "Lengths": "", "Body": "text"})
+        response = client.getresponse()
+        assert (response.status, response.reason.encode("latin-1")) == (400, phrase)
+
+
 @pytest.mark.limit("_STATUS_MAX")
 @pytest.mark.parametrize("body", ["", "text"])
 @pytest.mark.parametrize(
@@ -309,6 +342,18 @@ def test_a_request_is_not_repeated_after_the_program_has_died(own_site: Site, me
     assert own_site.ask("/die/fatal", method=method)[0] == 502
     own_site.assert_serves_others()
     assert own_site.notes().count("fatal") == 1
+
+
+@pytest.mark.parametrize("method", ["GET", "HEAD"])
+def test_a_program_ends_at_sigterm_while_it_responds(own_site: Site, method: str) -> None:
+    """An operator loads new code in this way."""
+    pid = own_site.program_pid()
+    with own_site.client() as client:
+        client.request(method, "/outlasting/signal")
+        own_site.wait_for_note("responding")
+        os.kill(pid, signal.SIGTERM)
+        eventually(lambda: own_site.node.log().count("/ was started") == 2, WITHIN_S, "the restart", own_site.node.log)
+    own_site.assert_serves_others()
 
 
 def test_a_post_runs_once_if_the_program_has_just_closed_the_connection(own_site: Site) -> None:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import re
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Generator, Iterable, Iterator
 from http import HTTPStatus
+from threading import Event
 from typing import Any, Final
 
 from twisted.internet.protocol import ServerFactory, connectionDone
-from twisted.internet.threads import blockingCallFromThread
 from twisted.python.failure import Failure
 from twisted.web.http import NO_BODY_CODES, Request
 from twisted.web.http_headers import Headers
@@ -30,6 +31,7 @@ from wampha.system.twisted_internals import buffered_bytes, write_direct
 _UNREAD_RESPONSE_BYTES_MAX: Final = 32 * MIB
 _POLL_S: Final = 0.02
 _STATUS_MAX: Final = 999
+_PHRASE: Final = re.compile(rb"[\t -~\x80-\xff]*")  # RFC 9112, section 4
 
 
 class WsgiServer(ServerFactory):
@@ -103,6 +105,8 @@ class WsgiRequest(Request):
     _unsent: int | None = None  # bytes of the declared body
     _unpaced_bytes = 0  # sent since the thread last waited
     _has_ended = False  # the connection may already serve another request, so this one must not use it
+    _has_surplus = False  # the application has produced data that no client will get
+    _parts: Generator[bytes, None, None] | None = None  # of the body
 
     def __init__(self, connection: NodeConnection, head: RequestHead) -> None:
         super().__init__(connection)  # type: ignore[arg-type]  # it needs only the transport and two addresses
@@ -127,7 +131,7 @@ class WsgiRequest(Request):
             self.requestHeaders.setRawHeaders(b"Content-Length", [b"%d" % length])
         self.content.seek(0)
         gateway: Any = WSGIResource
-        gateway(reactor=self, threadpool=self, application=self._server.application).render(self)
+        gateway(reactor=self, threadpool=self, application=self._call_application).render(self)
 
     def callInThread(self, run: Callable[[], None]) -> None:  # noqa: N802 - Twisted's name
         self._server.threads.callInThread(self._run, run)
@@ -139,7 +143,24 @@ class WsgiRequest(Request):
             run()
         finally:
             self.loseConnection()
+            if self._parts is not None:
+                self._parts.close()  # Twisted omits this after an error
             self.content.close()
+
+    def _call_application(self, environ: dict[str, Any], start_response: Callable[..., Any]) -> Iterator[bytes]:
+        self._parts = self._wanted_parts(self._server.application(environ, start_response))
+        return self._parts
+
+    def _wanted_parts(self, body: Iterable[bytes]) -> Generator[bytes, None, None]:
+        """Yield the body's parts until one is surplus. Always close the body (PEP 3333)."""
+        try:
+            for part in body:
+                yield part
+                if self._has_surplus:
+                    return
+        finally:
+            if hasattr(body, "close"):
+                body.close()
 
     def callFromThread(self, step: Callable[..., None], *arguments: Any) -> None:  # noqa: N802 - Twisted's name
         step(*arguments)
@@ -148,10 +169,10 @@ class WsgiRequest(Request):
         """Send a part of the body. The response ends at its declared length, and further data stops the application."""
         if not isinstance(data, bytes):
             raise TypeError(f"a WSGI application must produce bytes, not {type(data).__name__}")
-        if not self._has_ended:
+        if self.transport.connected and not self._has_ended:
             self._send(data, is_last=False)
         elif data:
-            self._in_reactor(self.connectionLost, connectionDone)
+            self._has_surplus = True
 
     def finish(self) -> None:
         if not self._has_ended:
@@ -177,18 +198,17 @@ class WsgiRequest(Request):
 
     def _hand_over(self, messages: bytes, is_last: bool) -> None:
         """Pass messages to the reactor's thread. After each 64 KiB, wait for that thread and for room."""
+        self._server.reactor.callFromThread(self._connection.send, messages, is_last)
         self._unpaced_bytes += len(messages)
-        if self._unpaced_bytes < PIECE_BYTES:
-            self._server.reactor.callFromThread(self._connection.send, messages, is_last)
-        else:
+        if self._unpaced_bytes >= PIECE_BYTES:
             self._unpaced_bytes = 0
-            self._in_reactor(self._connection.send, messages, is_last)
+            self._wait_for_reactor()
             self._server.wait_for_room(self.transport)
 
     def _start_response(self) -> bytes:
         """Return the message with the status and the headers. Raises ValueError if HTTP does not allow them."""
         self.startedWriting = 1
-        if not HTTPStatus.OK <= self.code <= _STATUS_MAX or not self.code_message.decode("latin-1").isprintable():
+        if not HTTPStatus.OK <= self.code <= _STATUS_MAX or not _PHRASE.fullmatch(self.code_message):
             raise ValueError(f"invalid status of a WSGI response: {self.code} {self.code_message!r}")
         lengths = set(self.responseHeaders.getRawHeaders(b"Content-Length", []))
         if self.method == b"HEAD" or self.code in NO_BODY_CODES:
@@ -200,6 +220,12 @@ class WsgiRequest(Request):
         headers = dict(self.responseHeaders.getAllRawHeaders())
         return pack(ResponseHead(self.code, self.code_message, headers, self._unsent))
 
-    def _in_reactor(self, call: Callable[..., None], *arguments: Any) -> None:
-        """Run a function in the reactor's thread, and wait for it."""
-        blockingCallFromThread(self._server.reactor, call, *arguments)
+    def _wait_for_reactor(self) -> None:
+        """Wait until the reactor has run this thread's calls, or the connection has closed.
+
+        A stopping reactor closes all connections, runs no further calls, and waits for this thread.
+        """
+        has_run = Event()
+        self._server.reactor.callFromThread(has_run.set)
+        while self.transport.connected and not has_run.is_set():
+            has_run.wait(_POLL_S)

@@ -136,6 +136,28 @@ def test_files_that_differ_only_in_their_suffix_have_their_own_data(machine: Mac
     assert stores[0] != stores[1]
     assert [start(first), start(second)] == stores
     assert first.with_suffix(".data").readlink() == stores[0]
+    first.unlink()
+    assert start(second) == stores[1]
+
+
+def test_a_file_with_a_new_suffix_keeps_its_data(machine: Machine) -> None:
+    former = machine.file("app/c.yml")
+    store = with_data(former)
+    assert start(former.rename(former.with_suffix(".yaml"))) == store
+
+
+def test_a_copy_that_another_user_starts_is_refused(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
+    original = machine.file()
+    store = with_data(original)
+    shutil.copytree(original.parent, machine.root / "copy", symlinks=True)
+    monkeypatch.setenv("HOME", str(machine.root / "another user"))
+    assert offered(machine.root / "copy/c.yaml")[0] == store
+
+
+def test_a_plain_file_in_place_of_the_default_directory_is_no_stored_data(machine: Machine) -> None:
+    file = machine.file(node={"data_dir": "data"})
+    file.with_suffix(".data").write_text("the application's own file")
+    assert start(file) == machine.root / "app/data"
 
 
 def test_a_copied_release_keeps_the_data_behind_a_switched_link(

@@ -43,7 +43,7 @@ _HUB_GETS: Final = {PLAIN: "site.ship1.sensor.n", STORED: "log.ship1.n", CALLS: 
 class Talker:
     """A client that sends numbered events and calls, and serves those of the other site. It rejoins after a loss."""
 
-    def __init__(self, join: Callable[[], Session], sends: Uris, gets: Uris) -> None:
+    def __init__(self, join: Callable[[], Session], sends: Uris, gets: Uris, pause_s: float = _PAUSE_S) -> None:
         self.phases: Final[list[str]] = []  # number -> the phase in which it was sent
         self.outcomes: Final = defaultdict[str, dict[int, str]](dict)  # kind -> number -> OK or an error
         self.got: Final = defaultdict[str, list[int]](list)  # kind -> the numbers in their order of arrival
@@ -57,6 +57,7 @@ class Talker:
         self._join: Final = join
         self._sends: Final = sends
         self._gets: Final = gets
+        self._pause_s: Final = pause_s  # between two numbers
         self._kinds: dict[int, str] = {}  # by subscription id
 
     def run(self) -> None:
@@ -79,7 +80,7 @@ class Talker:
         while self.is_running and not self.must_rejoin:
             if self.is_sending:
                 self._send(session)
-            due = time.monotonic() + _PAUSE_S
+            due = time.monotonic() + self._pause_s
             with suppress(TimeoutError):
                 while True:
                     self._take(session, session.connection.receive(due - time.monotonic()))

@@ -65,6 +65,15 @@ def test_many_ordinary_keys_pass(family: Family) -> None:
         assert len(read.payload.args()[0]) == len(keys)
 
 
+def test_maps_as_keys_have_the_same_limit() -> None:
+    def message(numbers: Iterable[int]) -> bytes:
+        keys = map_of(Family.CBOR, ({"k": number} for number in numbers))
+        return holding(Family.CBOR, [16, 1, {}, "a.topic", ["here"]], keys)
+
+    assert "keys of the same hash" in Wire().refusal(Family.CBOR, message(range(0, 101 * PRIME, PRIME)))
+    assert len(Wire()[Family.CBOR].parse(message(range(101))).payload.args()[0]) == 101
+
+
 def test_set_members_have_the_same_limit() -> None:
     members = [number * PRIME for number in range(101)]
     data = cbor2.dumps([16, 1, {}, "a.topic", [cbor2.CBORTag(258, members)]])

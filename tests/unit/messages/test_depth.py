@@ -236,6 +236,7 @@ def test_long_and_shallow_messagepack_needs_no_walk_through_its_values() -> None
     assert not msgpack_may_exceed(msgspec.msgpack.encode(records), 64)
 
 
+@pytest.mark.limit("MSGPACK_LEVELS_MAX")  # the node does not start
 def test_a_library_with_a_larger_stack_prevents_the_start(monkeypatch: pytest.MonkeyPatch) -> None:
     loading.check_libraries()
     monkeypatch.setattr(loading, "MSGPACK_LEVELS_MAX", validation.MSGPACK_LEVELS_MAX - 1)

@@ -47,7 +47,7 @@ def measure(rows: Rows, routers: Sequence[Router], options: argparse.Namespace, 
                 samples.append(Sample(number, nodes[0].product, case.name, transport, reading))
 
 
-def _turns(rows: Rows, routers: Sequence[Router]) -> Generator[tuple[Case, str, list[Server]], None, None]:
+def _turns(rows: Rows, routers: Sequence[Router]) -> Generator[tuple[Case, str, list[Server]]]:
     """Yield the measurements of one round, each while its nodes run."""
     fresh, shared, clustered = ([row for row in rows if row[0] in group] for group in (FRESH, SHARED, CLUSTER))
     for row, router in product(fresh, routers):

@@ -26,7 +26,7 @@ from tests.support.rawclients import ws_frame
 from tests.support.wampclient import NO_MASK
 from wampha.cli.configure import certs
 
-Steps = Generator[None, None, None]  # yields whenever the socket would block
+Steps = Generator[None]  # yields whenever the socket would block
 
 _LOGINS_MAX: Final = 32  # in progress at once
 _EVENTS_MAX: Final = 16  # likewise

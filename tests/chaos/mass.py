@@ -8,7 +8,7 @@ import resource
 import socket
 import time
 from collections.abc import Callable, Coroutine
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -20,7 +20,6 @@ from tests.support.rawclients import RAW_JSON, RAW_MESSAGE, RAW_PING, RAW_PONG, 
 from tests.support.wampclient import AnsweredError, ConnectionEndedError
 
 GREETING: Final = bytes((0x7F, 0xF0 | RAW_JSON, 0, 0))
-Result = TypeVar("Result")
 _ENCODE: Final = msgspec.json.Encoder().encode
 _DECODE: Final = msgspec.json.Decoder().decode
 HELLO: Final = raw_frame(_ENCODE([wamp.HELLO, "realm1", {"roles": wamp.ROLES}]))
@@ -184,7 +183,7 @@ def read_until(connection: socket.socket, mark: bytes) -> None:
         read += data
 
 
-def run_on_clients_host(cluster: HostCluster, work: Coroutine[Any, Any, Result]) -> Result:
+def run_on_clients_host[Result](cluster: HostCluster, work: Coroutine[Any, Any, Result]) -> Result:
     """Run `work` in a loop whose sockets belong to the host of the clients."""
     with cluster.clients.inside():
         return asyncio.run(work)

@@ -15,7 +15,7 @@ import struct
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from dataclasses import dataclass
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from tests.chaos.namespaces import Host
 
@@ -193,9 +193,6 @@ async def connect(address: tuple[str, int], host: Host | None = None, tls: ssl.S
     return End(*streams, is_server=True)
 
 
-Kind = TypeVar("Kind", bound=Line)
-
-
 class Proxy:
     """All lines of a cluster or a test, in a thread of its own. Use as a context manager."""
 
@@ -216,7 +213,7 @@ class Proxy:
         self._loop.close()
         assert not (errors := [error for line in self.lines.values() for error in line.errors]), errors
 
-    def run(self, line: Kind, pair: tuple[str, str] | None = None) -> Kind:
+    def run[Kind: Line](self, line: Kind, pair: tuple[str, str] | None = None) -> Kind:
         """Open a line, and close it with the proxy."""
         self.lines[pair or (f"client{len(self.lines)}", "")] = line
         _run(line.open(), self._loop)
@@ -240,7 +237,7 @@ class Proxy:
 
 
 @contextlib.contextmanager
-def running(line: Kind) -> Iterator[Kind]:
+def running[Kind: Line](line: Kind) -> Iterator[Kind]:
     """Run a single line during the block."""
     with Proxy() as proxy:
         yield proxy.run(line)

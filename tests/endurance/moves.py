@@ -7,7 +7,7 @@ import itertools
 import socket
 import time
 from collections.abc import Callable
-from typing import Any, ClassVar, Final, TypeVar
+from typing import Any, ClassVar, Final
 
 from tests.chaos.nodes import CLIENT_PORT, HostNode
 from tests.chaos.probes import LATE_S, Probe
@@ -17,7 +17,6 @@ from tests.support.nodes import REALM
 from tests.support.wampclient import EVENT, ConnectionEndedError, Session
 
 _numbers: Final = itertools.count()
-_Client = TypeVar("_Client")
 
 
 class Moves(Probe):
@@ -37,7 +36,7 @@ class Moves(Probe):
         """Disconnect, let `number` be published, reconnect at `target`, and return the next received number."""
         raise NotImplementedError
 
-    def _retry(self, connect: Callable[[], _Client]) -> _Client:
+    def _retry[Client](self, connect: Callable[[], Client]) -> Client:
         """Reconnect like a client library. A node closes the connection while it cannot fetch the session."""
         end = time.monotonic() + PATIENCE_S / 2
         while True:

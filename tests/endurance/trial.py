@@ -27,7 +27,7 @@ class Phase(IntEnum):
     JUDGED = 4  # the workloads that waited for the healing have ended
 
 
-Watching = Generator[Phase, None, None]
+Watching = Generator[Phase]
 
 
 @dataclass

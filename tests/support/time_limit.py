@@ -24,7 +24,7 @@ class TimeLimit:
         self._test: Final = RunningTest(config)
 
     @pytest.hookimpl(wrapper=True)
-    def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, None, None]:
+    def pytest_runtest_call(self, item: pytest.Item) -> Generator[None]:
         if not self._limit_s or item.get_closest_marker("benchmark"):
             return (yield)
         before = signal.signal(signal.SIGALRM, self._interrupt)

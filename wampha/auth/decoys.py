@@ -17,7 +17,7 @@ import re
 import string
 from collections import Counter
 from itertools import groupby, pairwise
-from typing import Final, Generic, Protocol, Self, TypeVar
+from typing import Final, Protocol, Self
 
 import msgspec
 
@@ -57,10 +57,7 @@ class Shaped(Protocol):
         """Return a template for made-up principals: a copy without secrets and realm, with format `form` as salt."""
 
 
-S = TypeVar("S", bound=Shaped)
-
-
-class Decoys(Generic[S]):
+class Decoys[S: Shaped]:
     """Makes up principals for unknown names, whose challenges look like those of one method's real principals."""
 
     def __init__(self, key: bytes) -> None:

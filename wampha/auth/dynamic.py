@@ -21,14 +21,14 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Generator, Iterable
-from typing import Any, ClassVar, Final, Generic
+from typing import Any, ClassVar, Final
 
 import attrs
 import msgspec
 
 from wampha.auth.decoys import Decoys
 from wampha.auth.digests import DYNAMIC_DIGEST
-from wampha.auth.principals import AuthenticatorResponse, P, PrincipalLookup
+from wampha.auth.principals import AuthenticatorResponse, Principal, PrincipalLookup
 from wampha.auth.steps import (
     AUTHENTICATION_FAILED,
     CallProcedure,
@@ -81,7 +81,7 @@ _OUTCOME: Final = re.compile(rf"\S+ (?:answered \S+?|{_INVALID})(?=: |$)")
 
 
 @attrs.define(eq=False, repr=False)
-class Dynamic(Generic[P]):
+class Dynamic[P: Principal]:
     """A source of principals that calls an authenticator."""
 
     provider: ClassVar[str] = DYNAMIC

@@ -6,7 +6,7 @@ An unknown authid gets the challenge of a decoy (`decoys.py`), and then the same
 from __future__ import annotations
 
 from collections.abc import Generator, Iterable, Mapping
-from typing import Annotated, Any, Final, Generic, NamedTuple, Protocol, Self, TypeVar
+from typing import Annotated, Any, Final, NamedTuple, Protocol, Self
 
 import attrs
 import msgspec
@@ -62,10 +62,7 @@ class Principal(Shaped, Protocol):
         """Build the principal that an authenticator describes. Raise ValueError if its credentials are missing."""
 
 
-P = TypeVar("P", bound=Principal)
-
-
-class PrincipalLookup(NamedTuple, Generic[P]):
+class PrincipalLookup[P: Principal](NamedTuple):
     authid: str | None
     principal: P  # a decoy if the authid is unknown
     known: bool
@@ -105,7 +102,7 @@ class PrincipalLookup(NamedTuple, Generic[P]):
         return grant.within(principal.realm)
 
 
-class PrincipalSource(Protocol[P]):
+class PrincipalSource[P: Principal](Protocol):
     @property
     def provider(self) -> str:
         """The value of WELCOME.Details.authprovider for these principals."""
@@ -124,7 +121,7 @@ class PrincipalSource(Protocol[P]):
 
 
 @attrs.define(eq=False, repr=False)
-class SourceMethod(Generic[P]):
+class SourceMethod[P: Principal]:
     """The base class of methods that get their principals from a `PrincipalSource`."""
 
     source: PrincipalSource[P]
@@ -133,7 +130,7 @@ class SourceMethod(Generic[P]):
         return self.source.current_digests(name, realm)
 
 
-class Principals(Generic[P]):
+class Principals[P: Principal]:
     """The principals that the configuration lists for a method, by authid."""
 
     provider: Final = STATIC

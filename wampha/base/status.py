@@ -12,16 +12,15 @@ from functools import cache, partial
 from typing import Annotated, Any, TypedDict, TypeVar, cast, get_type_hints
 
 _Type = TypeVar("_Type")
-_Fields = TypeVar("_Fields", bound=Mapping[str, object])
 
 
-def merged(kind: type[_Fields], parts: Sequence[_Fields]) -> _Fields:
+def merged[Fields: Mapping[str, object]](kind: type[Fields], parts: Sequence[Fields]) -> Fields:
     """Merge the workers' `parts` by the rules in `kind`. A field without a rule has the first worker's value."""
     found = dict(parts[0])
     for key, rule in merge_rules(kind).items():
         if rule and (values := [part[key] for part in parts if key in part]):
             found[key] = rule(values)
-    return cast("_Fields", found)
+    return cast("Fields", found)
 
 
 @cache
@@ -54,7 +53,7 @@ def _distinct_notes(parts: Sequence[Sequence[dict[str, Any]]]) -> list[dict[str,
     return list(notes.values())
 
 
-def _joined(parts: Sequence[Sequence[_Type]]) -> list[_Type]:
+def _joined[Item](parts: Sequence[Sequence[Item]]) -> list[Item]:
     return [each for part in parts for each in part]
 
 

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable
-from typing import Final, Generic, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 
-class AttributeIndex(Generic[T]):
+class AttributeIndex[T]:
     """Objects by the values of their constant attributes. It indexes an attribute at the first lookup."""
 
     def __init__(self, objects: Iterable[T]) -> None:

@@ -5,12 +5,9 @@ An empty component stands for any one component, and the final `#` for any numbe
 
 from __future__ import annotations
 
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import msgspec
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 REST: Final = "#"  # no valid URI contains it
 
@@ -33,7 +30,7 @@ class _Node(msgspec.Struct, gc=False):
     rest: str | None = None  # the one that goes on with `#`; a node of its own would take 230 bytes
 
 
-class FilterIndex(Generic[K, V]):
+class FilterIndex[K, V]:
     """Maps each filter to its members. A lookup visits only the filters whose beginning matches."""
 
     __slots__ = ("_members", "_tree")

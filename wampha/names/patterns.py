@@ -5,13 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from itertools import chain, takewhile
 from operator import itemgetter
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from wampha.names.uri import EXACT, PREFIX, WILDCARD
 from wampha.names.uri_cache import UriCache
 from wampha.names.wildcard_tree import WildcardTree
-
-T = TypeVar("T")
 
 _OTHER: Final = "#"  # a placeholder component that no valid URI or pattern contains
 
@@ -92,7 +90,7 @@ def _literal_places(pattern: str) -> set[int]:
     return {place for place, component in enumerate(pattern.split(".")) if component}
 
 
-class PatternIndex(Generic[T]):
+class PatternIndex[T]:
     """Maps (match policy, pattern) to a value, and finds the values of all patterns that match a URI.
 
     Matches have a fixed order: the exact one, then prefixes from longest to shortest, then wildcards. Among wildcards,

@@ -11,7 +11,7 @@ from __future__ import annotations
 import weakref
 from itertools import islice
 from operator import attrgetter
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 _CACHED_MAX: Final = 50_000  # entries in one cache: a topic for each client of a full process
 _BUDGET_MAX: Final = 300_000  # entries in all caches, about 30 MB
@@ -21,31 +21,28 @@ _GRANTED: Final = 64  # entries that a cache takes from the budget at once; its 
 _GRANTS_PER_CHECK: Final = 400  # a check visits all caches that have taken some
 _SAMPLE_STEP: Final = 500  # an evicted cache remembers one of so many names
 
-_Name = TypeVar("_Name", str, bytes)
-_Value = TypeVar("_Value")
 
-
-class UriCache(Generic[_Name, _Value]):
+class UriCache[Name: (str, bytes), Value]:
     """A cache by URI or topic name. Its owner reads and deletes `entries` directly, but adds them only with `put`."""
 
     __slots__ = ("__weakref__", "_entries_max", "_in_use", "_room", "_samples", "_weight", "entries")
 
     def __init__(self, entries_max: int | None = None) -> None:
-        self.entries: Final[dict[_Name, _Value]] = {}
-        self._samples: dict[_Name, int] = {}  # evicted name -> the number of names that it stands for; oldest first
+        self.entries: Final[dict[Name, Value]] = {}
+        self._samples: dict[Name, int] = {}  # evicted name -> the number of names that it stands for; oldest first
         self._entries_max: Final = entries_max or _CACHED_MAX
         self._room = min(_GRANTED, self._entries_max)
         self._in_use = 0  # an estimate of the names that have returned since the last eviction
         self._weight = 1
 
-    def put(self, name: _Name, value: _Value) -> None:
+    def put(self, name: Name, value: Value) -> None:
         if len(self.entries) >= self._room or len(name) > _SHORT:
             self._make_room(name)
         if name in self._samples:
             self._in_use += self._samples.pop(name, 0)
         self.entries[name] = value
 
-    def _make_room(self, name: _Name) -> None:
+    def _make_room(self, name: Name) -> None:
         entries_max = self._entries_max
         if len(name) > _SHORT:
             self._weight = _LONG_WEIGHT

@@ -6,15 +6,12 @@ The tree has a node only where patterns differ or end. So a pattern adds at most
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Generic, TypeVar
 
 import attrs
 
-T = TypeVar("T")
-
 
 @attrs.define(eq=False, repr=False, weakref_slot=False)
-class WildcardTree(Generic[T]):
+class WildcardTree[T]:
     """A node of the tree. Call the public methods on its root."""
 
     tail: str = ""  # the components that follow this node's key in all its patterns, each after a dot

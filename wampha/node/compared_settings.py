@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 from collections.abc import Iterable, Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from wampha.config.cluster import ClusterSettings
 from wampha.config.difference import fingerprint
@@ -15,8 +15,6 @@ from wampha.config.operators import DEV_VARIABLE, NODE_LIST
 from wampha.config.schema import Settings
 from wampha.routing.queries.config_check import Configuration
 from wampha.transport.tls import Trust
-
-_Section = TypeVar("_Section", ClusterSettings, ListenerSettings)
 
 
 class LoadedTrust(NamedTuple):
@@ -51,7 +49,7 @@ def _with_contents(listener: ListenerSettings, trust: Trust | None) -> ListenerS
     return _with_tls(listener, client_ca=_digest(trust.ca_keys), crl=_digest(trust.revoked))
 
 
-def _with_tls(section: _Section, **values: str) -> _Section:
+def _with_tls[Section: (ClusterSettings, ListenerSettings)](section: Section, **values: str) -> Section:
     if section.tls is None:
         return section
     return section.model_copy(update={"tls": section.tls.model_copy(update=values)})

@@ -13,14 +13,12 @@ import socket
 import time
 from collections.abc import Callable, Mapping, MutableMapping
 from types import MappingProxyType
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from twisted.internet import defer
 
 from wampha.base.clock import Cancellable, Clock
 from wampha.system.logger import Logger
-
-_Result = TypeVar("_Result")
 
 POLL_S: Final = 1.0  # between checks for changes
 _STARTING_POLL_S: Final = 0.1  # until the node is ready
@@ -122,7 +120,7 @@ class Notifier:
         if self._unsent and self._manager.send(*(f"{name}={value}" for name, value in self._unsent.items())):
             self._unsent.clear()
 
-    def reload(self, reload: Callable[[], defer.Deferred[_Result]]) -> defer.Deferred[_Result]:
+    def reload[Result](self, reload: Callable[[], defer.Deferred[Result]]) -> defer.Deferred[Result]:
         """Call `reload` between the notifications RELOADING=1 and READY=1, and return its Deferred.
 
         Send neither before the node is first ready, because READY=1 would wrongly report that it serves.

@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 from collections.abc import Hashable, Mapping
 from itertools import islice
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from wampha.base.disruptions import Identity, Reason
 from wampha.base.metrics import Counters
@@ -53,9 +53,6 @@ class PausedClient(Protocol):
         """The message that has to wait."""
 
 
-_Client = TypeVar("_Client", bound=PausedClient)
-
-
 class PauseCounts:
     """The sampler of the paused clients."""
 
@@ -67,7 +64,7 @@ class PauseCounts:
     def is_due(self) -> bool:
         return self._counters.seconds() >= self._sampled_at + _INTERVAL_S
 
-    def sample(self, paused: Mapping[_Client, Hashable]) -> None:
+    def sample[Client: PausedClient](self, paused: Mapping[Client, Hashable]) -> None:
         """Count the clients that have waited longest. Short pauses are normal.
 
         `paused` maps each client to the object that it awaits, oldest first.

@@ -8,7 +8,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterator
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from tests.endurance.sharing.checklist import REALM
 from tests.endurance.sharing.client import Doors, Failed, Session, spawn
@@ -18,8 +18,6 @@ CONCURRENCY: Final = 4
 FORGED: Final = "forged"  # a job that no queue has sent
 PRIVATE: Final = "private-address"  # a job that fails with an error that quotes it
 TENANT: Final = "tenants.zoo"
-
-_Result = TypeVar("_Result")
 
 
 class EventLoop:
@@ -31,10 +29,10 @@ class EventLoop:
         self._thread: Final = threading.Thread(target=self._loop.run_forever, daemon=True)
         self._thread.start()
 
-    def run(self, work: Coroutine[Any, Any, _Result]) -> _Result:
+    def run[Result](self, work: Coroutine[Any, Any, Result]) -> Result:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()
 
-    async def run_for_other_loop(self, work: Coroutine[Any, Any, _Result]) -> _Result:
+    async def run_for_other_loop[Result](self, work: Coroutine[Any, Any, Result]) -> Result:
         return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self._loop))
 
     def close(self) -> None:

@@ -10,7 +10,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from itertools import count, cycle
 from threading import Event
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from tests.chaos.nodes import CLIENT_PORT, HostNode
 from tests.checkers.receipts import EVENT, JOB, KINDS, LOST, MQTT, Receipts, check_same_order
@@ -22,8 +22,6 @@ from tests.support import mqtt, wampclient
 from tests.support.nodes import ALL_RIGHTS
 from tests.support.wampclient import AnsweredError, ConnectionEndedError, Session
 from wampha.limits import MIB
-
-_Result = TypeVar("_Result")
 
 _TOPICS: Final = {EVENT: "orders", JOB: "jobs.mail", MQTT: "cmd"}
 _PROCEDURE: Final = "mail.send"
@@ -212,7 +210,7 @@ class Acknowledged(Feature):
 
     # ---- connections
 
-    def _retry(self, work: Callable[..., _Result], node: HostNode | None = None, *args: Any) -> _Result:
+    def _retry[Result](self, work: Callable[..., Result], node: HostNode | None = None, *args: Any) -> Result:
         """Call `work` with the address of this node or of any, until it succeeds. A busy node may lose its lease."""
         deadline = time.monotonic() + HEAL_S
         while True:

@@ -8,7 +8,6 @@ from __future__ import annotations
 import math
 import random
 from dataclasses import replace
-from typing import TypeVar
 
 from tests.simulation.applications.model.application import (
     CRASH,
@@ -33,13 +32,11 @@ LOGIN_COST = 3  # a connection with its login takes the CPU time of this many re
 ACCESS_S_MAX = 4  # a node waits 5 s for an authenticator or authorizer
 DURATION_S_MAX = {"work": 20, "authenticator": ACCESS_S_MAX, "authorizer": ACCESS_S_MAX}
 
-_Value = TypeVar("_Value")
-
 
 class Draw(random.Random):
     """The random numbers of one part of an application."""
 
-    def pick(self, *values: _Value) -> _Value:
+    def pick[Value](self, *values: Value) -> Value:
         return self.choice(values)
 
     def one_in(self, cases: int) -> bool:

@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from unittest.mock import Mock, patch
 
 from twisted.internet.defer import Deferred
@@ -56,8 +56,6 @@ from wampha.routing.rpc.waiting import absent_callees
 from wampha.system import sealed_sockets
 from wampha.system.clock import MonotonicClock, ReactorClock
 from wampha.transport.output import outbox
-
-_Kind = TypeVar("_Kind", bound=Client)
 
 LAST_TURNS_S = 0.25  # time for the last, idle timers of a stopped node to expire
 READING_S = (0.001, 0.05)  # time to read a configuration in a thread
@@ -380,9 +378,9 @@ class World:
         if cluster.raft is not None:
             cluster.raft._roster.stop()
 
-    def client(
-        self, name: str = "", node: str = "", speech: Any = None, kind: type[_Kind] = Client, **changes: Any
-    ) -> _Kind:
+    def client[Kind: Client](
+        self, name: str = "", node: str = "", speech: Any = None, kind: type[Kind] = Client, **changes: Any
+    ) -> Kind:
         """Create an unconnected client that tries `node` first."""
         order = list(self.names)
         if node:

@@ -4,20 +4,18 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Callable
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from wampha.state.disposal import DISPOSAL, DeferredCleanup
 
 _PART_ITEMS: Final = 1000  # a longer part is split, because each change moves the items of one part
 
-_Item = TypeVar("_Item")
 
-
-class SortedList(Generic[_Item]):
+class SortedList[Item]:
     """A list that is sorted by a key. Each item's key must be unique, and must not change."""
 
-    def __init__(self, key: Callable[[_Item], Any]) -> None:
-        self._parts: Final[list[list[_Item]]] = []  # none is empty
+    def __init__(self, key: Callable[[Item], Any]) -> None:
+        self._parts: Final[list[list[Item]]] = []  # none is empty
         self._starts: Final[list[Any]] = []  # the lowest key that each part may have, without the first part
         self._key: Final = key
 
@@ -25,10 +23,10 @@ class SortedList(Generic[_Item]):
         for part in self._parts:
             disposal.add(part)
 
-    def first(self) -> _Item | None:
+    def first(self) -> Item | None:
         return self._parts[0][0] if self._parts else None
 
-    def after(self, key: Any) -> _Item | None:
+    def after(self, key: Any) -> Item | None:
         """Return the first item with a higher key."""
         at = bisect_right(self._starts, key)
         for part in self._parts[at : at + 2]:
@@ -37,7 +35,7 @@ class SortedList(Generic[_Item]):
                 return part[place]
         return None
 
-    def add(self, item: _Item) -> None:
+    def add(self, item: Item) -> None:
         if not self._parts:
             self._parts.append([])
         at = bisect_right(self._starts, self._key(item))
@@ -48,7 +46,7 @@ class SortedList(Generic[_Item]):
             self._parts[at : at + 1] = [part[:half], part[half:]]
             self._starts.insert(at, self._key(part[half]))
 
-    def remove(self, item: _Item) -> None:
+    def remove(self, item: Item) -> None:
         """Remove an item, which must be in the list."""
         key = self._key(item)
         at = bisect_right(self._starts, key)

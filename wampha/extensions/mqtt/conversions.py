@@ -13,7 +13,7 @@ from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 import attrs
 from msgspec.structs import replace
@@ -49,7 +49,6 @@ _FAILED: Final = "of an internal error; report the error in this node's log, and
 
 _log = Logger(namespace="wampha.mqtt")
 
-_Item = TypeVar("_Item")
 _Addressed = tuple[KeptEvent, list[Attempt]]  # a copy, and the attempts that need it
 
 
@@ -315,9 +314,9 @@ class _Group:
                 self._postpone(attempt.session, cause)
 
 
-def _batches(items: Iterable[_Item], size_of: Callable[[_Item], int], size_max: int) -> Iterator[list[_Item]]:
+def _batches[Item](items: Iterable[Item], size_of: Callable[[Item], int], size_max: int) -> Iterator[list[Item]]:
     """Yield the items in lists. Each ends with the item that makes it reach `size_max`."""
-    batch: list[_Item] = []
+    batch: list[Item] = []
     size = 0
     for item in items:
         batch.append(item)

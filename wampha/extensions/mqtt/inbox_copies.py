@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections import Counter, deque
 from collections.abc import Iterator, Sequence
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -28,7 +28,6 @@ from wampha.state.stored_event import INBOX_COPY, weight
 UNFIT: Final = "a queued message is retained, comes from an encoder, or has lost its filter; let those clients connect"
 _TOO_LARGE: Final = "a queued message exceeds limits.kept_event_bytes_max or 128 KiB; let those clients connect"
 
-_Owner = TypeVar("_Owner")
 _pack: Final = msgspec.msgpack.Encoder().encode
 
 
@@ -67,19 +66,19 @@ class SharedEvents:
         return shared
 
 
-class MergedQueues(Generic[_Owner]):
+class MergedQueues[Owner]:
     """The events of several queues, merged into a sequence that keeps the order of each queue.
 
     An event appears once, unless the queues disagree about the order.
     """
 
     def __init__(self) -> None:
-        self._rests: Final[dict[_Owner, Iterator[SharedEvent]]] = {}  # owner -> its queue behind the first event
-        self._firsts: Final[dict[SharedEvent, list[_Owner]]] = {}  # event -> the owners whose queues start with it
+        self._rests: Final[dict[Owner, Iterator[SharedEvent]]] = {}  # owner -> its queue behind the first event
+        self._firsts: Final[dict[SharedEvent, list[Owner]]] = {}  # event -> the owners whose queues start with it
         self._counts: Final = Counter[SharedEvent]()  # event -> its remaining places in all queues
         self._ready: Final = deque[SharedEvent]()  # they are first in all their queues
 
-    def add(self, owner: _Owner, queue: Sequence[SharedEvent]) -> None:
+    def add(self, owner: Owner, queue: Sequence[SharedEvent]) -> None:
         self._rests[owner] = iter(queue)
         self._counts.update(queue)
 
@@ -88,7 +87,7 @@ class MergedQueues(Generic[_Owner]):
         new_events = (each.event for each in queue if each not in self._counts)
         return sum(map(weight, new_events)) + REFERENCE_BYTES * len(queue)
 
-    def take(self) -> Iterator[tuple[KeptEvent, list[_Owner]]]:
+    def take(self) -> Iterator[tuple[KeptEvent, list[Owner]]]:
         """Yield each event with its owners. Call this once, after the last `add`."""
         self._advance(list(self._rests))
         while self._firsts:
@@ -98,7 +97,7 @@ class MergedQueues(Generic[_Owner]):
             yield shared.event, owners
             self._advance(owners)
 
-    def _advance(self, owners: Sequence[_Owner]) -> None:
+    def _advance(self, owners: Sequence[Owner]) -> None:
         for owner in owners:
             shared = next(self._rests[owner], None)
             if shared is not None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import cached_property
-from typing import TYPE_CHECKING, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from wampha.config.listeners import ListenerSettings
 from wampha.config.paths import PathSettings
@@ -17,8 +17,6 @@ from wampha.transport.listener_context import Service
 
 if TYPE_CHECKING:
     from wampha.extensions.web.longpoll_sessions import LongPollSessions
-
-_Path_co = TypeVar("_Path_co", bound=PathSettings, covariant=True)
 
 
 class SharedByPaths:
@@ -48,10 +46,10 @@ class SharedByPaths:
 
 
 @dataclass(frozen=True, slots=True)
-class WebContext(Generic[_Path_co]):
+class WebContext[AnyPath: PathSettings]:
     """The settings and services from which the resource of one configured path is built."""
 
-    settings: _Path_co
+    settings: AnyPath
     listener: ListenerSettings
     service: Service  # the listener's, or the path's if the path admits WAMP clients itself
     shared: SharedByPaths

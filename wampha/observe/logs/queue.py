@@ -14,7 +14,7 @@ import time
 from contextlib import suppress
 from queue import SimpleQueue
 from threading import Event, RLock, Thread
-from typing import IO, Any, Final, Generic, TypeVar, cast
+from typing import IO, Any, Final, cast
 
 from twisted.python import syslog as twisted_syslog
 
@@ -25,7 +25,6 @@ _FLUSH_TIMEOUT_S: Final = 1.0
 # this long per second, and only once while the disk hangs.
 _FILE_WAIT_S: Final = 0.02
 
-_Item = TypeVar("_Item")
 _start_lock: Final = RLock()  # two threads may log their first lines at the same time
 
 
@@ -39,7 +38,7 @@ def is_reactor_running() -> bool:
     return bool(_reactor().running)
 
 
-class LogQueue(Generic[_Item]):
+class LogQueue[Item]:
     """A queue of log output, limited to `UNREAD_BYTES_MAX`, with a thread that writes its items in order.
 
     Any thread may add items, and so may a signal handler that interrupts another `_put`. That is why this class uses
@@ -52,11 +51,11 @@ class LogQueue(Generic[_Item]):
     _is_file = False
     _waited_until = 0.0  # each wait for a file moves this ahead, by one second per `_FILE_WAIT_S`
 
-    def _write(self, item: _Item) -> _Item | None:
+    def _write(self, item: Item) -> Item | None:
         """Write an item, and return the part that remains, if any. Runs in the thread, and may block."""
         raise NotImplementedError
 
-    def _put(self, item: _Item, size: int) -> None:
+    def _put(self, item: Item, size: int) -> None:
         """Queue an item of `size` bytes for the thread. Raises OSError if the queue is full, or while writes fail.
 
         While the reactor is not running, wait up to a second until the item is written. For a regular file, also wait
@@ -91,7 +90,7 @@ class LogQueue(Generic[_Item]):
         try:
             with _start_lock:
                 if self._pid != os.getpid():
-                    self._queue: SimpleQueue[tuple[_Item, int] | Event] = SimpleQueue()
+                    self._queue: SimpleQueue[tuple[Item, int] | Event] = SimpleQueue()
                     self._lock = RLock()
                     self._size = 0
                     self._error = None
@@ -102,7 +101,7 @@ class LogQueue(Generic[_Item]):
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
-    def _run(self, queue: SimpleQueue[tuple[_Item, int] | Event]) -> None:
+    def _run(self, queue: SimpleQueue[tuple[Item, int] | Event]) -> None:
         while True:
             entry = queue.get()
             if isinstance(entry, Event):
@@ -112,7 +111,7 @@ class LogQueue(Generic[_Item]):
             with self._lock:
                 self._size -= entry[1]
 
-    def _write_fully(self, item: _Item | None) -> None:
+    def _write_fully(self, item: Item | None) -> None:
         """Write all of `item`. After an error, retry without end, because a named pipe can get a new reader."""
         while item is not None:
             try:

@@ -67,7 +67,7 @@ class Login:
         self._awaited_place: AwaitPlace | None = None
         self._finished = False
 
-    def _log_in(self) -> Generator[Step | AwaitLease | AwaitPlace | AwaitFormer, Any, None]:
+    def _log_in(self) -> Generator[Step | AwaitLease | AwaitPlace | AwaitFormer, Any]:
         """Run all steps of the login in order. Each `yield` waits for something. Raises SessionRefused."""
         hello = self._hello
         connection = self._connection

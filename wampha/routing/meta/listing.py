@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from wampha.errors import NoSuchSession, PayloadSizeExceeded, Unavailable
 from wampha.names.patterns import PatternIndex
@@ -14,11 +14,9 @@ from wampha.routing.rpc.meta_procedures import MetaCall
 from wampha.state.route_index import RouteIndex
 from wampha.state.tables import Registration, Route
 
-_Kind = TypeVar("_Kind", Route, Registration)
 
-
-def ids_by_match(
-    rows: PatternIndex[_Kind] | None, ids_max: int, listed: Callable[[_Kind], bool] | None = None
+def ids_by_match[Kind: (Route, Registration)](
+    rows: PatternIndex[Kind] | None, ids_max: int, listed: Callable[[Kind], bool] | None = None
 ) -> dict[str, list[int]]:
     """Return the subscription or registration ids by match policy, filtered by `listed` if given.
 

@@ -15,16 +15,14 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Sequence
 from functools import partial
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from wampha.routing.ports import Ports
 from wampha.routing.runtime.life_cycle import Part
 from wampha.state.commands import Command, Outcome
 
-_Fact = TypeVar("_Fact")
 
-
-class LogWriter(Part, ABC, Generic[_Fact]):
+class LogWriter[Fact](Part, ABC):
     """The base class for batched writes to the replicated log. Each subclass writes one kind of item (*fact*)."""
 
     def __init__(self, ports: Ports, *, repeats: str, bytes_max: int, facts_max: float = math.inf) -> None:
@@ -41,19 +39,19 @@ class LogWriter(Part, ABC, Generic[_Fact]):
         self._counters: Final = ports.counters
         self._outbox: Final = ports.outbox
         self._clock: Final = ports.clock
-        self._waiting: Final[deque[_Fact]] = deque()
-        self._batch: Sequence[_Fact] = ()  # the batch that is not yet known to be applied
+        self._waiting: Final[deque[Fact]] = deque()
+        self._batch: Sequence[Fact] = ()  # the batch that is not yet known to be applied
         self._command: Command | None = None  # carries the last batch
         self._number = 0  # this incarnation's last batch number
         self._proposed = False  # a proposal is in flight
         self._stopped = False
 
     @abstractmethod
-    def _size(self, fact: _Fact) -> int:
+    def _size(self, fact: Fact) -> int:
         """Return the size in bytes of one queued item."""
 
     @abstractmethod
-    def _command_of(self, batch: Sequence[_Fact]) -> Command:
+    def _command_of(self, batch: Sequence[Fact]) -> Command:
         """Return the command that carries `batch` under the current batch number."""
 
     @abstractmethod
@@ -61,7 +59,7 @@ class LogWriter(Part, ABC, Generic[_Fact]):
         """Return the number of this node's last batch that the replicated tables have applied."""
 
     @abstractmethod
-    def _took_effect(self, batch: Sequence[_Fact]) -> None:
+    def _took_effect(self, batch: Sequence[Fact]) -> None:
         """Let the subclass finish a batch that this node's tables have now applied. Other nodes may still lack it."""
 
     @abstractmethod
@@ -94,7 +92,7 @@ class LogWriter(Part, ABC, Generic[_Fact]):
         """Return the command with which to propose the pending batch again."""
         return command
 
-    def _next(self) -> list[_Fact]:
+    def _next(self) -> list[Fact]:
         """Remove the items of the next batch from the queue and return them."""
         batch = [self._waiting.popleft()]
         bytes_left = self._bytes_max - self._size(batch[0])

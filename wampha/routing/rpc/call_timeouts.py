@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from wampha.base.clock import Cancellable, Clock
 
@@ -13,32 +13,29 @@ _AHEAD_MAX_S: Final = 3600.0  # longest timer delay; later deadlines are checked
 _SPARE: Final = 64  # ended timeouts that may stay in the heap before it is rebuilt
 
 
-_Call = TypeVar("_Call")
-
-
-class Timeout(Generic[_Call]):
+class Timeout[Call]:
     """The deadline for one call's next result."""
 
     __slots__ = ("deadline", "open", "pending", "seconds")
 
-    def __init__(self, pending: _Call, seconds: float, now: float) -> None:
+    def __init__(self, pending: Call, seconds: float, now: float) -> None:
         self.pending = pending  # deleted at the end, or a reference cycle would keep the call's payload
         self.seconds: Final = seconds
         self.deadline = now + seconds
         self.open = True
 
 
-class Timeouts(Generic[_Call]):
+class Timeouts[Call]:
     """The call timeouts of one node.
 
     A restarted or ended timeout stays in the heap until its old deadline. The heap is rebuilt when half of its entries
     have ended. So each call costs one push, and the heap has about twice as many entries as open timeouts at most.
     """
 
-    def __init__(self, *, clock: Clock, expired: Callable[[_Call], None]) -> None:
+    def __init__(self, *, clock: Clock, expired: Callable[[Call], None]) -> None:
         self._clock: Final = clock
         self._expired: Final = expired  # called once for each call that times out, after its timeout has ended
-        self._heap: list[tuple[float, int, Timeout[_Call]]] = []  # sorted by deadline when pushed, then by age
+        self._heap: list[tuple[float, int, Timeout[Call]]] = []  # sorted by deadline when pushed, then by age
         self._pushed = 0
         self._open = 0  # timeouts in the heap that have not ended
         self._timer: Cancellable | None = None
@@ -47,18 +44,18 @@ class Timeouts(Generic[_Call]):
     def __len__(self) -> int:
         return self._open
 
-    def start(self, pending: _Call, seconds: float, waited_s: float = 0.0) -> Timeout[_Call]:
+    def start(self, pending: Call, seconds: float, waited_s: float = 0.0) -> Timeout[Call]:
         timeout = Timeout(pending, seconds, self._clock.now() - waited_s)
         self._open += 1
         self._push(timeout)
         self._arm()
         return timeout
 
-    def restart(self, timeout: Timeout[_Call]) -> None:
+    def restart(self, timeout: Timeout[Call]) -> None:
         """Start the call's timeout again from now, for example after a progressive result."""
         timeout.deadline = self._clock.now() + timeout.seconds
 
-    def end(self, timeout: Timeout[_Call]) -> None:
+    def end(self, timeout: Timeout[Call]) -> None:
         """Cancel the timeout. Idempotent."""
         if not timeout.open:
             return
@@ -70,7 +67,7 @@ class Timeouts(Generic[_Call]):
             heapq.heapify(self._heap)
             self._arm()
 
-    def _push(self, timeout: Timeout[_Call]) -> None:
+    def _push(self, timeout: Timeout[Call]) -> None:
         self._pushed += 1
         heapq.heappush(self._heap, (timeout.deadline, self._pushed, timeout))
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from wampha.base.metrics import Counters
 from wampha.errors import AwaitingAuthorization, FeatureNotSupported, InvalidArgument, PayloadSizeExceeded, WampError
@@ -32,7 +32,6 @@ from wampha.routing.sessions.session import Session, audit_fields
 
 ARGUMENT_BYTES_MAX: Final = 512 * KIB  # four times the largest testament; decoding and checking them takes one step
 
-_Kind = TypeVar("_Kind")
 Handler = Callable[["MetaCall"], None]
 Audited = Callable[["MetaCall"], Mapping[str, Any]]
 Shortcut = Callable[[Session, Payload], Payload | None]
@@ -167,11 +166,11 @@ class MetaCall:
     def text(self, position: int, name: str) -> str:
         return self._of_type(self._required(position, name, "a string"), str, name, "a string")
 
-    def required(self, position: int, name: str, kind: type[_Kind], expected: str) -> _Kind:
+    def required[Kind](self, position: int, name: str, kind: type[Kind], expected: str) -> Kind:
         """Return a required argument of type `kind`. `expected` names the type in errors."""
         return self._of_type(self._required(position, name, expected), kind, name, expected)
 
-    def optional(self, position: int, name: str, kind: type[_Kind], expected: str) -> _Kind | None:
+    def optional[Kind](self, position: int, name: str, kind: type[Kind], expected: str) -> Kind | None:
         """Return an argument of type `kind`, or None if absent or null. Position -1 means by keyword only."""
         value = self.given(position, name)
         return None if value is None else self._of_type(value, kind, name, expected)
@@ -194,7 +193,7 @@ class MetaCall:
                 return self.kwargs[key]
         raise InvalidArgument(f"{self.procedure} lacks argument {position + 1}: {name} ({expected}).")
 
-    def _of_type(self, value: Any, kind: type[_Kind], name: str, expected: str) -> _Kind:
+    def _of_type[Kind](self, value: Any, kind: type[Kind], name: str, expected: str) -> Kind:
         if type(value) is not kind:
             raise InvalidArgument(f"{self.procedure}: {name} must be {expected}.")
         return value

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Iterator
-from typing import Final, NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol
 
 from wampha.routing.runtime.life_cycle import Part
 from wampha.state.disposal import DISPOSAL
@@ -20,7 +20,6 @@ _SWEEP_TASKS: Final = 1000  # a lane drops its unwanted tasks each time its leng
 
 # A step may yield the seconds of work that it causes later. Sockets, for example, are written when the iteration ends.
 Steps = Iterator[float | None]
-_Item = TypeVar("_Item")
 
 # The lanes that other parts wait for.
 ENDS: Final = "sessions that must end"  # a kill is answered after these (rule 211)
@@ -28,7 +27,7 @@ ENDS: Final = "sessions that must end"  # a kill is answered after these (rule 2
 NEW_RULES: Final = "sessions that still have the rules from before a reload"
 
 
-def in_steps(items: Iterable[_Item], handle: Callable[[_Item], int | None], size: int = 10) -> Steps:
+def in_steps[Item](items: Iterable[Item], handle: Callable[[Item], int | None], size: int = 10) -> Steps:
     """Pass each item to `handle`, `size` of them in one step. `handle` may return how many more an item counts for.
 
     The first exception is raised only after the last item. A bug in one killed session must not spare the others.

@@ -3,24 +3,21 @@
 from __future__ import annotations
 
 from collections import deque
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Final, Protocol
 
 from wampha_client._scope import Loop, Outcome, Scope, Undo
 
 _SILENT_BEATS_MAX: Final = 3
-
-Message = TypeVar("Message")
-Message_contra = TypeVar("Message_contra", contravariant=True)
 
 
 class Lost(Exception):
     """The error of requests whose connection has ended."""
 
 
-class Listener(Protocol[Message_contra]):
+class Listener[Message](Protocol):
     """The user of a connection."""
 
-    def on_message(self, message: Message_contra, /) -> None: ...
+    def on_message(self, message: Message, /) -> None: ...
 
     def on_beat(self) -> None:
         """Make the node show a sign of life."""
@@ -29,7 +26,7 @@ class Listener(Protocol[Message_contra]):
         """Handle the connection's end. This may be called more than once."""
 
 
-class Channel(Scope, Generic[Message]):
+class Channel[Message](Scope):
     """A connection to one node. Without a listener, it keeps its messages and its end for the next one."""
 
     def __init__(self, loop: Loop, url: str) -> None:

@@ -8,11 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from types import MethodType
-from typing import Any, ParamSpec, cast
-
-from wampha_client._scope import T
-
-_P = ParamSpec("_P")
+from typing import Any, cast
 
 
 class _Future(asyncio.Future[Any]):
@@ -82,10 +78,10 @@ class RequestMethod:
         return repr(self._method)
 
 
-async def _call_and_wait(method: Callable[..., Awaitable[T]], /, *args: Any, **kwargs: Any) -> T:
+async def _call_and_wait[T](method: Callable[..., Awaitable[T]], /, *args: Any, **kwargs: Any) -> T:
     return await method(*args, **kwargs)
 
 
-def typed_as_coroutine(method: Callable[_P, Awaitable[T]]) -> Callable[_P, Coroutine[Any, Any, T] | Any]:
+def typed_as_coroutine[**P, T](method: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T] | Any]:
     """Let type checkers accept a request in `create_task`. Without `Any`, they would refuse one that is not awaited."""
-    return cast("Callable[_P, Any]", method)
+    return cast("Callable[P, Any]", method)

@@ -9,7 +9,7 @@ from contextvars import Context, ContextVar, copy_context
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
-from wampha_client._scope import Interrupted, Loop, Outcome, T, run
+from wampha_client._scope import Interrupted, Loop, Outcome, run
 from wampha_client._values import TIMEOUT, Call, Encoder, Event, Outgoing, WampError, failure
 
 if TYPE_CHECKING:  # the serializers import `LOG`
@@ -19,7 +19,7 @@ LOG: Final = logging.getLogger("wampha_client")
 TIMEOUT_S: Final = 30.0  # unless the program states another
 _NOTE: Final = "Wampha client: "
 
-Hook = Callable[[T], AbstractContextManager[object]]
+type Hook[T] = Callable[[T], AbstractContextManager[object]]
 
 SERVER_URL: Final = ContextVar("wampha_client.server_url", default="")  # for spans; set while hooks run
 
@@ -40,7 +40,7 @@ def _is_ours(note: object) -> bool:
     return isinstance(note, str) and note.startswith(_NOTE)
 
 
-def _entered(hooks: Sequence[Hook[T]], subject: T) -> ExitStack[bool | None]:
+def _entered[T](hooks: Sequence[Hook[T]], subject: T) -> ExitStack[bool | None]:
     """Enter the context manager of each hook, and return one that leaves them all."""
     with ExitStack() as stack:
         for hook in hooks:
@@ -78,7 +78,7 @@ class Host:
         """Run a function of the application with its own context variables."""
         return self.context.copy().run(self.loop.attempt, function, *args)
 
-    def enter(self, hooks: Sequence[Hook[T]], subject: T) -> ExitStack[bool | None]:
+    def enter[T](self, hooks: Sequence[Hook[T]], subject: T) -> ExitStack[bool | None]:
         """Enter the hooks. Call it only in the subject's own copy of the context variables."""
         SERVER_URL.set(self.url)
         return _entered(hooks, subject)

@@ -6,9 +6,9 @@ import math
 import time
 from collections import deque
 from collections.abc import Callable
-from typing import Final, Generic, NamedTuple
+from typing import Final, NamedTuple
 
-from wampha_client._scope import Loop, T, Undo
+from wampha_client._scope import Loop, Undo
 
 _STEP_S: Final = 0.05
 _AHEAD_S: Final = 2 * _STEP_S  # of the node, so that the backlog ends no later than without a pacer
@@ -21,7 +21,7 @@ class Rate(NamedTuple):
     burst: float
 
 
-class Pacer(Generic[T]):
+class Pacer[T]:
     """The messages after a login that the node's rate limit would delay anyway.
 
     The node reads in order, so they wait here instead, where a catch-up and a token's renewal can overtake them.

@@ -6,10 +6,8 @@ from collections.abc import Callable, Sequence
 from random import SystemRandom
 from typing import Final
 
-from wampha_client._scope import T
 
-
-def shuffled(items: Sequence[T]) -> list[T]:
+def shuffled[T](items: Sequence[T]) -> list[T]:
     """Return a copy in random order. Processes differ in it even if they seed `random` alike."""
     return SystemRandom().sample(items, len(items))
 
@@ -40,7 +38,7 @@ class Rotation:
     def note_used(self, address: str) -> None:
         self._used = [each for each in self._used if each != address] + [address]
 
-    def arrange(self, found: Sequence[T], address_of: Callable[[T], str]) -> list[T]:
+    def arrange[T](self, found: Sequence[T], address_of: Callable[[T], str]) -> list[T]:
         """Sort the result of a lookup. The system's preference for IPv6 or IPv4 stays."""
         addresses = [address_of(each) for each in found]
         self._used = [each for each in self._used if each in addresses]

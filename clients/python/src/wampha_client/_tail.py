@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, Generic, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from wampha_client._channel import Channel
 from wampha_client._scope import Outcome, run
@@ -15,24 +15,21 @@ from wampha_client._values import WampError
 FLUSH: Final = "wampha.session.flush"
 _WINDOWS_AHEAD: Final = 4  # of one stream, which wait for a flush; that takes up to two round trips, plus the nodes'
 
-AnyChannel = TypeVar("AnyChannel", bound=Channel[Any])
-Channel_contra = TypeVar("Channel_contra", bound=Channel[Any], contravariant=True)
 
-
-class MovedLink(Protocol[Channel_contra]):
+class MovedLink[AnyChannel: Channel[Any]](Protocol):
     """The session of a tail. Its messages have the type that its connections deliver."""
 
     last_request: int
 
     def guard(self, awaited: Outcome[None]) -> Outcome[None]: ...
-    def handle(self, message: Any, source: Channel_contra, /) -> None: ...
-    def call_now(self, procedure: str, connection: Channel_contra | None = None) -> Outcome[Any]: ...
+    def handle(self, message: Any, source: AnyChannel, /) -> None: ...
+    def call_now(self, procedure: str, connection: AnyChannel | None = None) -> Outcome[Any]: ...
 
     def refused_call(self, message: Any, /) -> int | None:
         """Return the request id if the message is the ERROR for a call."""
 
 
-class Tail(Generic[AnyChannel]):
+class Tail[AnyChannel: Channel[Any]]:
     """The listener of the old connection.
 
     Each message to or from it waits for a later `flush` on the new connection. So a result follows the events that

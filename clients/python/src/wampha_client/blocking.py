@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial, wraps
-from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar
+from typing import Any, Concatenate, Final, Self
 
 from wampha_client import WampError
 from wampha_client._client import BaseClient
@@ -28,16 +28,14 @@ from wampha_client.asyncio import Client as AsyncClient
 
 __all__ = ["Client"]
 
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
 _CLOSE_S: Final = 3.0  # the client waits one second for the router's GOODBYE
 
 
-def _blocking(method: Callable[Concatenate[Any, _P], Awaitable[_T]]) -> Callable[Concatenate[Client, _P], _T]:
+def _blocking[**P, T](method: Callable[Concatenate[Any, P], Awaitable[T]]) -> Callable[Concatenate[Client, P], T]:
     """Turn a method of the asyncio client into one that waits for the answer, with the same parameters."""
 
     @wraps(method)
-    def wait(self: Client, /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
+    def wait(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
         for name, value in kwargs.items():  # a receiver list may be a Django query, which cannot run in the loop
             if isinstance(value, Iterable) and not isinstance(value, str | bytes | Mapping):
                 kwargs[name] = list(value)
@@ -168,9 +166,9 @@ class _Worker:
         self._client: AsyncClient | None = None
         _WORKERS.add(self)
 
-    def run(self, request: Callable[[AsyncClient], Awaitable[_T]]) -> _T:
+    def run[T](self, request: Callable[[AsyncClient], Awaitable[T]]) -> T:
         """Wait for a request's answer. An exception in the waiting thread, such as KeyboardInterrupt, cancels it."""
-        answer: Future[_T] = Future()
+        answer: Future[T] = Future()
         try:
             with self._lock:
                 if self._is_stopped:
@@ -242,14 +240,14 @@ class _Worker:
             await self._client.close()
         await asyncio.gather(*self._requests, return_exceptions=True)
 
-    def _begin(self, request: Callable[[AsyncClient], Awaitable[_T]], answer: Future[_T]) -> None:
+    def _begin[T](self, request: Callable[[AsyncClient], Awaitable[T]], answer: Future[T]) -> None:
         loop = asyncio.get_running_loop()
         task = loop.create_task(self._answer(request, answer))
         self._requests.add(task)
         task.add_done_callback(self._requests.discard)
         answer.add_done_callback(lambda _: _cancel(task) if answer.cancelled() else None)
 
-    async def _answer(self, request: Callable[[AsyncClient], Awaitable[_T]], answer: Future[_T]) -> None:
+    async def _answer[T](self, request: Callable[[AsyncClient], Awaitable[T]], answer: Future[T]) -> None:
         try:
             # A refused login closes the asyncio client. A web server must recover once the router accepts it again.
             if self._client is None or self._client.state == "closed":
@@ -270,7 +268,7 @@ def _process() -> tuple[int, int]:
     return os.getpid(), len(_INHERITED)
 
 
-def _result(future: Future[_T]) -> _T:
+def _result[T](future: Future[T]) -> T:
     """Wait in steps. gevent would refuse an endless wait, since it does not know that another thread ends it."""
     while not future.done():
         with suppress(TimeoutError):

@@ -15,7 +15,7 @@ from zope.interface import directlyProvides
 
 from wampha_client._client import BaseClient
 from wampha_client._route import Tunnel
-from wampha_client._scope import Interrupted, Loop, Outcome, T, Undo
+from wampha_client._scope import Interrupted, Loop, Outcome, Undo
 from wampha_client._socket import Socket, Transport
 
 __all__ = ["Client"]
@@ -118,7 +118,7 @@ class _Loop(Loop):
         timer = self._reactor.callLater(seconds, action)
         return lambda: timer.active() and timer.cancel()
 
-    def future(self, outcome: Outcome[T]) -> Awaitable[T]:
+    def future[T](self, outcome: Outcome[T]) -> Awaitable[T]:
         def cancel(_: object) -> None:
             outcome.cancel()
 

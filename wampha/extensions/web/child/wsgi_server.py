@@ -106,7 +106,7 @@ class WsgiRequest(Request):
     _unpaced_bytes = 0  # sent since the thread last waited
     _has_ended = False  # the connection may already serve another request, so this one must not use it
     _has_surplus = False  # the application has produced data that no client will get
-    _parts: Generator[bytes, None, None] | None = None  # of the body
+    _parts: Generator[bytes] | None = None  # of the body
 
     def __init__(self, connection: NodeConnection, head: RequestHead) -> None:
         super().__init__(connection)  # type: ignore[arg-type]  # it needs only the transport and two addresses
@@ -151,7 +151,7 @@ class WsgiRequest(Request):
         self._parts = self._wanted_parts(self._server.application(environ, start_response))
         return self._parts
 
-    def _wanted_parts(self, body: Iterable[bytes]) -> Generator[bytes, None, None]:
+    def _wanted_parts(self, body: Iterable[bytes]) -> Generator[bytes]:
         """Yield the body's parts until one is surplus. Always close the body (PEP 3333)."""
         try:
             for part in body:

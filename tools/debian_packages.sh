@@ -12,9 +12,9 @@ describe() {
         packages="iproute2 nftables faketime" tests="tests of faults"
         has ip nft faketime ;;
     containers)
-        packages="podman runc conmon netavark aardvark-dns iptables nftables iproute2 mmdebstrap"
+        packages="podman runc conmon netavark aardvark-dns iptables nftables iproute2 mmdebstrap binutils"
         packages="$packages haproxy nginx apache2-bin caddy stunnel4 varnish" tests="tests of containers and proxies"
-        has podman runc conmon iptables mmdebstrap haproxy nginx apache2 caddy stunnel4 varnishd &&
+        has podman runc conmon iptables mmdebstrap strip haproxy nginx apache2 caddy stunnel4 varnishd &&
             [ -e /usr/lib/podman/aardvark-dns ] ;;
     browser)
         packages="chromium-headless-shell fonts-dejavu-core" tests="tests in a browser"

@@ -19,6 +19,9 @@ jobs:
         with:
           fetch-depth: 0 # the tests upgrade from the last release
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
       - run: make venv
       - name: Build the images
         run: |

@@ -19,6 +19,9 @@ jobs:
         with:
           fetch-depth: 0 # tests read earlier releases
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
       - run: make test-newest
 
   python: # fails when a new Python needs new pins

@@ -10,11 +10,17 @@ permissions:
 
 jobs:
   release:
-    runs-on: ubuntu-24.04 # includes Python 3.12 and podman
+    runs-on: ubuntu-24.04 # includes podman
     steps:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       - run: make release-check ONLY=vulnerabilities || { cat build/release-check/*/vulnerabilities.log; exit 1; }
       - run: make release
         env:

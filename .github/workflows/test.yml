@@ -17,7 +17,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.15"] # the oldest and the newest in setup.cfg
+        python: ["3.15"] # as in setup.cfg
     container:
       image: python:${{ matrix.python }}-bookworm # `make tools` installs the tests' tools from Debian 12, as root
       # Tests create network namespaces and run podman. They also need a process 1 that reaps orphans.
@@ -32,7 +32,7 @@ jobs:
         run: git config --system --add safe.directory '*'
       - uses: actions/setup-node@v6 # Debian 12 has only Node.js 18
         with:
-          node-version: 20
+          node-version: 26
       - run: .ci/run
 
   pip: # the usual commands, without make and the lock files
@@ -44,7 +44,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: "3.15"
       - run: pip install -e '.[test]'
       - run: pytest
 

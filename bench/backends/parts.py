@@ -71,7 +71,7 @@ class WampCallers:
         self._requests: Final = itertools.count(1)
         self._procedure: Final = procedure
 
-    async def join(self, cluster: Sequence[Server], stack: contextlib.AsyncExitStack) -> "WampCallers":
+    async def join(self, cluster: Sequence[Server], stack: contextlib.AsyncExitStack) -> WampCallers:
         for node in cluster:
             opening = connect(node.url, subprotocols=[Subprotocol("wamp.2.json")], compression=None, proxy=None)
             self._connections.append(connection := await stack.enter_async_context(opening))

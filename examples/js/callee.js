@@ -1,12 +1,5 @@
 // Registers a procedure.    node callee.js [ws://127.0.0.1:8083/ws]
 
-// Node.js before 22 has no WebSocket.
-globalThis.WebSocket ??= class extends require("websocket").w3cwebsocket {
-  send(data) {
-    if (this.readyState === 1) super.send(data); // sending on a closed socket would end the program
-  }
-};
-
 const autobahn = require("autobahn");
 require("@wampha/client/autobahn").install(autobahn, { heartbeatS: 2 });
 

@@ -1,12 +1,5 @@
 // Calls a procedure twice; the first call fails.    node caller.js [ws://127.0.0.1:8081/ws]
 
-// Node.js before 22 has no WebSocket.
-globalThis.WebSocket ??= class extends require("websocket").w3cwebsocket {
-  send(data) {
-    if (this.readyState === 1) super.send(data); // sending on a closed socket would end the program
-  }
-};
-
 const autobahn = require("autobahn");
 require("@wampha/client/autobahn").install(autobahn);
 

@@ -40,13 +40,13 @@ def _words(text: str) -> list[str]:
 # modules, and modules that need extra shared libraries. All encodings stay, because an HTTP response may name any.
 NOT_OF_THE_LIBRARY = _words("""
     *__pycache__ */test */tests test EXTERNALLY-MANAGED config-* dist-packages site-packages sitecustomize.py
-    cProfile.py distutils doctest.py ensurepip idlelib lib2to3 pickletools.py profile.py pstats.py pydoc.py
+    _pyrepl cProfile.py doctest.py ensurepip idlelib pickletools.py profile.py profiling pstats.py pydoc.py
     pydoc_data trace.py tkinter turtle.py turtledemo unittest venv webbrowser.py
-    ftplib.py imaplib.py mailbox.py multiprocessing nntplib.py smtpd.py sqlite3 telnetlib.py xmlrpc
+    ftplib.py imaplib.py mailbox.py multiprocessing sqlite3 xmlrpc
     _osx_support.py _pydecimal.py _pyio.py asyncio/proactor_events.py asyncio/windows_*
     lib-dynload/_ctypes_test* lib-dynload/_curses* lib-dynload/_dbm* lib-dynload/_gdbm*
     lib-dynload/_multiprocessing* lib-dynload/_sqlite3* lib-dynload/_test* lib-dynload/_tkinter* lib-dynload/_xx*
-    lib-dynload/nis.* lib-dynload/ossaudiodev* lib-dynload/readline* lib-dynload/xx*
+    lib-dynload/readline* lib-dynload/xx*
 """)
 # Left out of the packages: tests, C sources (except those that Autobahn reads), unused Twisted protocols, the clients
 # and servers of websockets, and ujson, which Autobahn uses only on request.

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from tests.chaos.namespaces import PREFIX, Host, run
+from tests.helm import python_image
 from tests.helm.containers import clear_namespace
 from tests.support.nodes import eventually
 
@@ -42,7 +43,7 @@ STAND_INS: Final = {
             'CMD ["--config.file=/etc/prometheus/prometheus.yml","--storage.tsdb.path=/dev/shm/prometheus"]',
         ),
     ),
-    "python:3.11-slim-bookworm": ("bookworm", "python3-venv,ca-certificates", ()),
+    python_image.NAME: (python_image.SUITE, python_image.PACKAGES, ()),
 }
 # Make the engine's tree the root of its mount namespace, because the engine looks up programs from there.
 _ENTER: Final = """
@@ -114,6 +115,8 @@ class Engine:
         with tempfile.TemporaryDirectory(dir=self._folder) as folder:
             tree = Path(folder, "tree")
             _debootstrap(suite, packages, tree)
+            if tag == python_image.NAME:
+                python_image.add_python(tree)
             certificates = tree / _CERTIFICATES.removeprefix("/")
             certificates.parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(_CERTIFICATES, certificates)

@@ -1,4 +1,4 @@
-"""Build images without a registry. The base image is made from Debian packages.
+"""Build images without a registry. The base image is made from Debian packages and this Python.
 
     python -m tests.helm.images [--revision HEAD~1]
 
@@ -15,16 +15,18 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
+from tests.helm import python_image
 from tests.helm.containers import alone, podman, why_impossible
 
 ROOT: Final = Path(__file__).parents[2]
-PYTHON: Final = "localhost/python:3.11-slim-bookworm"  # stands in for the official image that the Dockerfile names
+PYTHON: Final = f"localhost/{python_image.NAME}"  # stands in for the official image that the Dockerfile names
 IMAGE: Final = "localhost/wampha-test"
 CONTEXT: Final = (
     ".dockerignore",
@@ -42,8 +44,6 @@ CONTEXT: Final = (
     "twisted",
     "wampha",
 )
-_PACKAGES: Final = "python3-venv,ca-certificates"
-_SUITE: Final = "bookworm"
 _EPOCH: Final = 1_700_000_000  # modification time of all files in a build
 _CERTIFICATES: Final = Path("/etc/ssl/certs/ca-certificates.crt")  # the host's CA certificates, for pip
 _KEPT: Final = 12  # number of earlier images to keep
@@ -51,13 +51,15 @@ _KEPT: Final = 12  # number of earlier images to keep
 
 def base() -> str:
     """Return the substitute for the official Python image. Building it the first time takes half a minute."""
-    recipe = hashlib.sha256(f"{_SUITE} {_PACKAGES}".encode()).hexdigest()[:12]
+    recipe = hashlib.sha256(Path(python_image.__file__).read_bytes() + sys.version.encode()).hexdigest()[:12]
     tag = f"localhost/wampha-test-python:{recipe}"
     if not exists(tag):
         with tempfile.TemporaryDirectory() as folder:
-            archive = Path(folder) / "base.tar"
-            bootstrap = ["mmdebstrap", "--quiet", "--variant=minbase", f"--include={_PACKAGES}", _SUITE, str(archive)]
-            subprocess.run(bootstrap, check=True, stdin=subprocess.DEVNULL)
+            tree, archive = Path(folder, "tree"), Path(folder, "base.tar")
+            bootstrap = ["mmdebstrap", "--quiet", "--variant=minbase", f"--include={python_image.PACKAGES}"]
+            subprocess.run([*bootstrap, python_image.SUITE, tree], check=True, stdin=subprocess.DEVNULL)
+            python_image.add_python(tree)
+            subprocess.run(["tar", "-C", tree, "-cf", archive, "."], check=True)
             podman("import", archive, tag)
     podman("tag", tag, PYTHON)
     return tag

@@ -22,7 +22,7 @@ from tests.support.sites import HISTORIES, SHIP, SITE_ROLE, ticket_of, uplink_se
 from tests.support.wampclient import EVENT, SUBSCRIBE, ConnectionEndedError
 from wampha import __version__
 
-COMPRESSED_BYTES_MAX: Final = 37_000_000  # currently 35.1 million; the Debian packages change weekly
+COMPRESSED_BYTES_MAX: Final = 42_000_000  # currently 40.2 million; it depends on the build of Python
 UNCHECKED: Final = 0b01  # .pyc header flags: hash-based, never checked against the source
 NAMES: Final = ("node-0", "node-1", "node-2")
 GRACE_S: Final = 30

@@ -6,7 +6,6 @@ import json
 import os
 import re
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -133,18 +132,6 @@ def test_the_examples_retry_with_the_code_of_the_guide(example: str) -> None:
     language = "python" if example.endswith(".py") else "javascript"
     (code,) = (each for each in blocks("docs/build/libraries.md", language) if "TEMPORARY" in each)
     assert code.partition("TEMPORARY")[2] in (ROOT / "examples" / example).read_text()
-
-
-def test_javascript_in_pages_and_examples_survives_sending_on_a_closed_connection() -> None:
-    """autobahn-js sends a procedure's late result even then. An exception would end the program."""
-    files = [ROOT / "README.md", *ROOT.glob("docs/**/*.md"), *ROOT.glob("examples/js/*.js")]
-    setup = re.compile(r"^globalThis\.WebSocket .*?(?=^const )", re.MULTILINE | re.DOTALL)
-    setups = {found for file in files for found in setup.findall(file.read_text())}
-    assert setups
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        late = f"const s = new WebSocket('ws://127.0.0.1:{server.getsockname()[1]}'); s.close(); s.send('late');"
-        for code in setups:
-            run_to_end(["node", "-e", f"delete globalThis.WebSocket; {code} {late} process.exit();"])
 
 
 @pytest.fixture

@@ -44,7 +44,7 @@ def test_an_unsuitable_python_gets_one_line_before_anything_else_starts(tmp_path
     environment = {"PATH": os.environ["PATH"]}
     done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
     advice, _error_of_make = (done.stdout + done.stderr).splitlines()
-    assert advice.startswith("wampha needs Python 3.11 or newer")
+    assert advice.startswith("wampha needs Python 3.15 or newer")
 
 
 def test_make_test_installs_only_the_first_tiers_packages(tmp_path: Path) -> None:

@@ -22,7 +22,6 @@ from tests.support.syntax import imports_of
 TEST_LOCK = "packaging/requirements/requirements-test.lock"
 INBOX_LOCK = "examples/inbox/requirements.lock"
 EXAMPLES = sorted(path for path in (ROOT / "examples").rglob("*.py") if "node_modules" not in path.parts)
-OLDEST = "3.11.2"  # the version in Debian 12
 PYTHONS = re.findall(r"Python :: (3\.\d+)", (ROOT / "setup.cfg").read_text())
 
 
@@ -85,12 +84,11 @@ def test_all_requirements_of_setup_cfg_are_locked(python: str) -> None:
     assert {name for name, versions in requirements.items() if lock[name] not in SpecifierSet(versions)} == set()
     pinned = {name for name, versions in requirements.items() if re.search("[=<]=", versions)}
     assert pinned == {"autobahn", "twisted", "pysyncobj"}
-    assert "26.11.2" in SpecifierSet(requirements["autobahn"]), "the requirements of users of 0.10.0 name it"
 
 
-def test_the_workflow_tests_the_oldest_and_the_newest_python_of_the_classifiers() -> None:
+def test_the_workflow_tests_each_python_of_the_classifiers() -> None:
     workflow = yaml.safe_load((ROOT / ".github/workflows/test.yml").read_text())
-    assert workflow["jobs"]["test"]["strategy"]["matrix"]["python"] == [PYTHONS[0], PYTHONS[-1]]
+    assert workflow["jobs"]["test"]["strategy"]["matrix"]["python"] == PYTHONS
 
 
 def test_the_overrides_of_the_locks_repeat_setup_cfg() -> None:
@@ -134,20 +132,10 @@ def test_the_tools_are_locked() -> None:
 
 @pytest.mark.parametrize("python", PYTHONS)
 def test_the_lock_of_make_test_is_a_part_of_the_development_lock(python: str) -> None:
-    """The audit and the check of Python versions read only the development lock."""
+    """The audit reads only the development lock."""
     wanted = required("options.extras_require", "lint") | required("options.extras_require", "test-core")
     assert wanted.keys() <= locked(TEST_LOCK, python).keys()
     assert locked(TEST_LOCK, python).items() <= locked(LOCKS[1], python).items()
-
-
-def test_locked_packages_support_the_python_of_debian_12() -> None:
-    installed = {dist.metadata["Name"].lower().replace("_", "-"): dist for dist in importlib.metadata.distributions()}
-    shared = locked(LOCKS[1]).items() & locked(LOCKS[1], "3.11").items()
-    known = [installed[name] for name, _ in shared if name in installed]
-    if len(known) <= 100:
-        pytest.skip("needs the locked packages that `make venv` installs")
-    wanted = {dist.name: dist.metadata.get("Requires-Python", "") for dist in known}
-    assert {name: versions for name, versions in wanted.items() if OLDEST not in SpecifierSet(versions)} == {}
 
 
 @pytest.mark.parametrize("example", EXAMPLES, ids=lambda path: path.stem)

@@ -53,7 +53,6 @@ def test_the_document_lists_dependencies() -> None:
     needs = {each["ref"]: each["dependsOn"] for each in made["dependencies"]}
     own = needs[f"pkg:pypi/wampha@{__version__}"]
     assert [ref.partition("@")[0] for ref in own if "/twisted@" in ref or "/autobahn@" in ref] == [
-        "pkg:pypi/autobahn",  # for Python 3.11
         "pkg:pypi/autobahn",
         "pkg:pypi/twisted",
     ]

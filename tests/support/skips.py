@@ -17,7 +17,7 @@ from typing import Any, Final
 import pytest
 
 ROOT: Final = Path(__file__).parents[2]
-NO_JAVASCRIPT: Final = "needs Node.js 20.19 or newer, and the packages that `make js` installs"
+NO_JAVASCRIPT: Final = "needs Node.js 26 or newer, and the packages that `make js` installs"
 NOT_SHARED: Final = "needs shared subscriptions"
 TOO_BUSY: Final = "this machine is too busy to keep a client alive"
 NO_COMPILER: Final = "needs `opa` on the PATH, or the built Rust template; see docs/reference/plugins.md"

@@ -10,7 +10,7 @@ venv: $(READY) # install the router and the development tools into .venv
 # pip checks the hash of its source, and downloads the build tools that it names.
 $(ROUTER): $(LOCKS)/requirements.lock $(LOCKS)/requirements-dev.lock setup.cfg pyproject.toml
 	@$(HAS_NEW_PYTHON) || \
-		{ echo "wampha needs Python 3.11 or newer; install one, and choose it with: make $(MAKECMDGOALS) PYTHON=python3.12" >&2; exit 1; }
+		{ echo "wampha needs Python 3.15 or newer; install one, and choose it with: make $(MAKECMDGOALS) PYTHON=python3.15" >&2; exit 1; }
 	@$(HAS_VENV) || \
 		{ echo "this Python cannot make virtual environments; on Debian: apt-get install python3-venv" >&2; exit 1; }
 	@echo "wampha: installing the router into .venv with" $(PYTHON) "(once, about a minute)"
@@ -40,6 +40,8 @@ $(READY): $(TESTABLE)
 
 # Rarely used tools have separate environments. The fuzzer runs test code, so it also needs the development packages.
 .venv-fuzz/.ready: $(LOCKS)/requirements-dev.lock
+# Atheris has no build for Python 3.15 yet.
+.venv-fuzz/.ready: PYTHON = python3.14
 .venv-buildbot/.ready .venv-frameworks/.ready .venv-fuzz/.ready .venv-release/.ready: .venv-%/.ready: $(LOCKS)/requirements-%.lock
 	$(PYTHON) -m venv --clear .venv-$*
 	.venv-$*/bin/python tools/install.py $(addprefix -r ,$^)
@@ -62,7 +64,7 @@ $(READY): $(TESTABLE)
 .PHONY: new-node
 new-node:
 	@[ -n "$(HAS_NODE)" ] || \
-		{ echo "this target needs npm, and Node.js 20.19, 22.12 or newer (found: $$(node --version 2>/dev/null || echo none)); see https://nodejs.org/en/download" >&2; exit 1; }
+		{ echo "this target needs npm, and Node.js 26 or newer (found: $$(node --version 2>/dev/null || echo none)); see https://nodejs.org/en/download" >&2; exit 1; }
 
 # The JavaScript clients of the integration tests, and our own package.
 .PHONY: js
@@ -70,7 +72,7 @@ js: $(JS)/node_modules/.package-lock.json $(JS_CLIENT)/dist/node.js
 
 %/node_modules/.package-lock.json: %/package.json %/package-lock.json
 	@command -v node >/dev/null && command -v npm >/dev/null || \
-		{ echo "this target needs npm, and Node.js 20.19 or newer; on Debian 13: apt-get install nodejs npm" >&2; exit 1; }
+		{ echo "this target needs npm, and Node.js 26 or newer; see https://nodejs.org/en/download" >&2; exit 1; }
 	npm ci --prefix $* --no-audit --no-fund $(if $(filter $(JS),$*),,--ignore-scripts)
 	touch $@
 

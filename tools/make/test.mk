@@ -50,7 +50,7 @@ test-rest: linux forget-skips $(TESTABLE) # run the second tier: all of `make te
 	@$(MAKE) --no-print-directory --jobs=4 pure others
 	@$(GROUPS) report
 	@$(BIN)/python -m tests.support.skips $(SKIPPED)
-	@[ -n "$(HAS_NODE)" ] || echo "The lint of JavaScript was skipped too: it needs npm, and Node.js 20.19, 22.12 or newer."
+	@[ -n "$(HAS_NODE)" ] || echo "The lint of JavaScript was skipped too: it needs npm, and Node.js 26 or newer."
 	@echo "make release-check runs the long tests and the simulator's planted faults."
 
 .PHONY: record-groups

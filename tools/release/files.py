@@ -121,7 +121,7 @@ def build(scratch: Path, tag: str | None) -> Path:
     check_versions((ROOT / "helm/wampha/Chart.yaml").read_text(), __version__, tag)
     check_client_versions(ROOT / "clients", __version__)
     if not shutil.which("npm"):
-        raise ReleaseError("Cannot build the JavaScript client: npm is not installed. Install Node.js 20 or later.")
+        raise ReleaseError("Cannot build the JavaScript client: npm is not installed. Install Node.js 26 or later.")
     notes = release_notes((ROOT / "CHANGELOG.md").read_text(), __version__, tag)
     engine, source, output = find_engine(), scratch / "source", scratch / "release"
     run("git", "checkout-index", "--all", f"--prefix={source}/")

@@ -38,7 +38,7 @@ class FakeRouter:
         self.unsubscribed = 0
         self._lock = threading.Lock()
 
-    def __enter__(self) -> "FakeRouter":
+    def __enter__(self) -> FakeRouter:
         self._threads[0].start()
         return self
 

@@ -54,9 +54,3 @@ def test_a_failure_is_blamed_on_a_library_only_if_its_version_differs(monkeypatc
     install(monkeypatch, autobahn="20.12.3")
     with pytest.raises(SystemExit, match=r"no CBORSerializer.*autobahn 20\.12\.3"), explain_incompatibility():
         raise AttributeError("no CBORSerializer")
-
-
-def test_the_older_autobahn_gets_no_warning_on_a_newer_python(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(TESTED, "autobahn", "26.12.1")
-    install(monkeypatch, autobahn="26.11.2")
-    assert version_warnings() == []

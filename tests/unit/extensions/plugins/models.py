@@ -72,7 +72,7 @@ class Command(BaseModel):
 
 class Comment(BaseModel):
     text: str
-    replies: list["Comment"] = []
+    replies: list[Comment] = []
 
 
 class Scores(BaseModel):

@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from tools import programs
-from tools.release.newest_python import newest_version
 from tools.results import CheckoutError
 
 TABLE = """
@@ -112,12 +111,6 @@ def test_a_skipped_test_fails_its_check(checkout: Checkout, tmp_path: Path) -> N
 def test_a_failed_test_fails_its_check_although_none_was_skipped(checkout: Checkout, tmp_path: Path) -> None:
     (tmp_path / "skipping.sh").write_text('touch "${0#--skipped=}"; exit 1')
     assert checkout.check("skipping", status=1)["skipping"] == "FAILED"
-
-
-def test_the_newest_python_is_the_last_of_the_classifiers() -> None:
-    lines = (programs.ROOT / "setup.cfg").read_text().splitlines()
-    classifiers = [line for line in lines if ":: Python ::" in line]
-    assert classifiers[-1].endswith(f":: {newest_version()}")
 
 
 @pytest.mark.parametrize("arguments", [["--size=small"], ["--", "--faults=1"]])

@@ -16,6 +16,7 @@ import os
 import py_compile
 import re
 import shutil
+import ssl
 import subprocess
 import sys
 import sysconfig
@@ -151,9 +152,9 @@ def lay_authorities(folder: Path) -> None:
     target = within(folder, CA_FILE)
     target.parent.mkdir(parents=True)
     shutil.copyfile(CA_FILE, target)
-    # Debian's OpenSSL looks here in a component that does not inherit SSL_CERT_FILE.
-    default = folder / "usr" / "lib" / "ssl" / "cert.pem"
-    default.parent.mkdir()
+    # OpenSSL looks here in a component that does not inherit SSL_CERT_FILE.
+    default = within(folder, Path(ssl.get_default_verify_paths().openssl_cafile))
+    default.parent.mkdir(parents=True)
     default.symlink_to(CA_FILE)
 
 

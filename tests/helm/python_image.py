@@ -28,4 +28,5 @@ def add_python(tree: Path) -> None:
         shutil.copy(library, local / "lib", follow_symlinks=False)
     binaries = [local / "bin" / name, *(path for path in local.rglob("*.so*") if not path.is_symlink())]
     subprocess.run(["strip", *binaries], check=True)  # the original has no symbols either
+    subprocess.run(["chmod", "-R", "go-w", local], check=True)
     subprocess.run(["ldconfig", "-r", tree], check=True)

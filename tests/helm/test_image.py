@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import struct
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -78,7 +79,7 @@ def test_every_module_is_precompiled(root: Path) -> None:
     sources = list(root.glob("**/lib/**/*.py"))
     assert len(sources) > 1000
     for source in sources:
-        compiled = source.parent / "__pycache__" / f"{source.stem}.cpython-311.pyc"
+        compiled = source.parent / "__pycache__" / f"{source.stem}.{sys.implementation.cache_tag}.pyc"
         flags = struct.unpack("<I", compiled.read_bytes()[4:8])[0]
         assert flags == UNCHECKED, source
 

@@ -39,6 +39,11 @@ def pem(*issued: Issued) -> bytes:
     return b"".join(each.certificate.public_bytes(Encoding.PEM) for each in issued)
 
 
+def issue_ca(name: str) -> Chain:
+    """Return a root with the key usage that Python's strict verification demands."""
+    return issue(name, IS_CA, x509.KeyUsage(False, False, False, False, False, True, True, False, False))
+
+
 def save(folder: Path, name: str, chain: Chain) -> dict[str, str]:
     """Write or replace a key and its chain, and return their settings."""
     certificate, key = folder / f"{name}.pem", folder / f"{name}.key"

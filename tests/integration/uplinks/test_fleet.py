@@ -16,7 +16,6 @@ from typing import Any, Final
 import pytest
 
 from tests.integration.uplinks.talkers import CALLS, OK, PLAIN, STORED, Direction, Talker
-from tests.integration.uplinks.test_logins import issue_ca
 from tests.support import pki
 from tests.support.nodes import REALM, START_S, NodeProcess, eventually
 from tests.support.ports import free_ports
@@ -31,7 +30,7 @@ PAUSE_S: Final = 5.0
 
 def listen_with_tls(hub: Site) -> dict[str, Any]:
     """Give each node a listener with TLS. Return the settings with which an uplink dials them."""
-    ca = issue_ca("company")
+    ca = pki.issue_ca("company")
     tls = pki.save(hub.folder, "hub", pki.issue("localhost", by=ca))
     ports = free_ports(len(hub.nodes))
     for node, port in zip(hub, ports, strict=True):

@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import pytest
-from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from tests.support import pki
@@ -24,8 +23,6 @@ from tests.support.wampclient import EVENT
 
 PRIVATE_KEY: Final = bytes(range(32))
 PROXY_LOGIN: Final = "user:proxy-password"
-# Python 3.13 verifies strictly, and demands these.
-SIGNS: Final = x509.KeyUsage(False, False, False, False, False, True, True, False, False)
 
 
 class Scene(NamedTuple):
@@ -33,10 +30,6 @@ class Scene(NamedTuple):
     proxy: CompanyProxy
     counted: Wire  # only the uplink with the wrong ticket uses it
     started: float
-
-
-def issue_ca(name: str) -> pki.Chain:
-    return pki.issue(name, pki.IS_CA, SIGNS)
 
 
 def add_uplink(sites: Sites, name: str, urls: list[str], **login: Any) -> None:
@@ -62,14 +55,14 @@ def add_tls_listener(sites: Sites, folder: Path, port: int, ca: pki.Chain) -> No
 def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
     folder = tmp_path_factory.mktemp("logins")
     port, closed_port = free_ports(2)
-    ca = issue_ca("company")
+    ca = pki.issue_ca("company")
     with Sites(folder, stored=False) as sites:
         add_tls_listener(sites, folder, port, ca)
         proxy = sites.proxy.run(CompanyProxy(port))
         counted = Wire(sites.proxy, [sites.hub.first.port])
         urls = [f"wss://localhost:{port}/ws"]
         trust = {"ca": [str(folder / "ca.pem")]}
-        distrust = {"ca": [pki.save(folder, "other", issue_ca("other"))["certificate"]]}
+        distrust = {"ca": [pki.save(folder, "other", pki.issue_ca("other"))["certificate"]]}
         certificate = pki.save(folder, "site", pki.issue("certificate", by=ca))
         sites.edge.uplinks.clear()
         for name in ("ticket", "list", "proxied", "distrusting", "wrong"):

@@ -24,10 +24,10 @@ from wampha.transport.timeouts import Deadlines
 _TCP_INFO: Final = Struct("=2xBB20xI40xII64xI")
 _PROBES: Final = 127  # the maximum (MAX_TCP_KEEPCNT), so that we decide when to give up, not Linux
 _PROBES_PER_TIMEOUT: Final = 5  # probes per `ping_timeout_s`
-# Headers that reverse proxies add. Without them, nginx is recognized by the lower-case `Connection: upgrade` from its
-# manual; clients send `Upgrade`.
+# Headers that reverse proxies add.
 _PROXY_HEADERS: Final = ("x-forwarded-for", "x-forwarded-proto", "x-real-ip", "forwarded", "via")
-_NGINX_CONNECTION: Final = "upgrade"
+# Without them, nginx is recognized by this spelling from its manual. Node.js sends `connection`, and others `Upgrade`.
+NGINX_LINE: Final = b"\r\nConnection: upgrade\r\n"
 KEEPALIVE_MIN_S: Final = 1.0  # the shortest idle time that TCP keep-alive supports
 _FIRST_CHECK_S: Final = 0.02  # most clients respond within this time
 _PROBE_INTERVAL_S: Final = 0.2
@@ -72,7 +72,7 @@ def tcp_status(transport: Any) -> TcpStatus | None:
 
 def through_proxy(headers: Mapping[str, str]) -> bool:
     """Return True if the request's headers reveal a proxy. TCP's status then describes the proxy, not the client."""
-    return not headers.keys().isdisjoint(_PROXY_HEADERS) or headers.get("connection") == _NGINX_CONNECTION
+    return not headers.keys().isdisjoint(_PROXY_HEADERS)
 
 
 def enable_keepalive(transport: Any, *, interval_s: float, timeout_s: float) -> None:

@@ -68,13 +68,14 @@ def test_tcp_responses_do_not_count_behind_a_proxy(header: str) -> None:
     assert transport.disconnecting
 
 
-def test_nginx_is_recognized_by_its_connection_header() -> None:
+@pytest.mark.parametrize(("line", "is_proxy"), [(b"Connection: upgrade", True), (b"connection: upgrade", False)])
+def test_nginx_differs_from_node_js_by_its_connection_header(line: bytes, is_proxy: bool) -> None:
     bench = Bench()
     transport = bench.connect(bench.websocket)
-    transport.protocol.dataReceived(websocket_request().replace(b"Connection: Upgrade", b"Connection: upgrade"))
+    transport.protocol.dataReceived(websocket_request().replace(b"Connection: Upgrade", line))
     transport.system = System()
     bench.pass_time(32.0)
-    assert transport.disconnecting
+    assert transport.disconnecting == is_proxy
 
 
 def test_a_client_without_pings_that_does_not_read_is_kept_only_for_the_busy_timeout() -> None:

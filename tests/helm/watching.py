@@ -25,6 +25,7 @@ from tests.helm.pods import of_kind
 from tests.helm.scraper import Prometheus, hurried
 from tests.support.nodes import ALL_RIGHTS, Cluster, eventually
 from tests.support.pki import Issued, issue
+from tests.support.sites import HISTORIES, SHIP, SITE_ROLE, ticket_of, uplink_settings
 from tests.support.wampclient import ABORT, CALL, EVENT, HELLO, ROLES, ConnectionEndedError, Session, connect
 from tests.support.watched import Watched
 from wampha.cli.configure.certs import CA, Authority, write
@@ -35,6 +36,12 @@ DAYS: Final = 10  # until the nodes' certificates expire
 HOT: Final = "test.hot"
 QUEUE: Final = {"name": "mail", "uri": "test.job", "call": "test.worker"}
 DEAF: Final = "deaf"  # a realm that drops events for slow clients
+LINKED: Final = ("edge", "hub")  # realms with an uplink between them
+UPLINK: Final = {"realm": "edge", "remote_realm": "hub"}
+PRINCIPALS: Final = {
+    "joe": {"ticket": "good", "role": ALL_RIGHTS["name"]},
+    SHIP: {"ticket": ticket_of(SHIP), "role": SITE_ROLE["name"]},
+}
 EXPIRES: Final = {("WamphaCertificateExpires", name) for name in "abc"}
 
 
@@ -65,9 +72,9 @@ class Scene:
             node.settings["cluster"]["tls"] = tls
             node.settings["realms"][0]["queues"] = [QUEUE]
             node.settings["realms"].append({"name": DEAF, "roles": [ALL_RIGHTS], "slow_clients": "drop_newest"})
-            node.settings["listeners"][0]["auth"]["ticket"] = {
-                "principals": {"joe": {"ticket": "good", "role": ALL_RIGHTS["name"]}}
-            }
+            node.settings["listeners"][0]["auth"]["ticket"] = {"principals": PRINCIPALS}
+            node.settings["realms"] += [{"name": name, "roles": [SITE_ROLE], "history": HISTORIES} for name in LINKED]
+            node.settings["uplinks"] = [{**uplink_settings([each.url for each in self.cluster]), **UPLINK}]
             node.settings["limits"] = {
                 "client_queue_bytes_max": 65536,
                 "message_bytes_max": 65536,

@@ -29,7 +29,8 @@ def page(node: NodeProcess, path: str) -> str:
         with urlopen(f"http://127.0.0.1:{port}{path}", timeout=10) as response:
             return response.read().decode()
     except HTTPError as error:
-        return error.read().decode()
+        with error:
+            return error.read().decode()
     except OSError:
         return ""
 

@@ -171,7 +171,7 @@ class Connection:
         self.socket.settimeout(left)
         try:
             data = self.socket.recv(1 << 18)
-        except ConnectionResetError:
+        except ConnectionError:  # OpenSSL may write an alert during a read, and find the pipe broken
             raise ConnectionEndedError from None
         finally:
             self.socket.settimeout(WAIT_S)

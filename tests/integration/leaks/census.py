@@ -13,6 +13,7 @@ import os
 import re
 import signal
 import sys
+import tempfile
 import tomllib
 import traceback
 from array import array
@@ -46,7 +47,8 @@ def is_supported() -> bool:
 def _allocated_bytes() -> int:
     """Return the bytes in use in Python's and glibc's allocators, including cycles that the collector cannot see."""
     sys._clear_type_cache()
-    os.dup2(os.memfd_create("statistics"), _STDERR)
+    with tempfile.TemporaryFile() as statistics:
+        os.dup2(statistics.fileno(), _STDERR)
     sys._debugmallocstats()
     (small,) = re.findall(rb"bytes in allocated blocks\s*=\s*([\d,]+)", os.pread(_STDERR, 1 << 16, 0))
     mallinfo = ctypes.CDLL(None).mallinfo2

@@ -17,7 +17,13 @@ from tests.support.wampclient import CALL
 
 _PROGRAM: Final = Path(__file__).with_name("package_user")
 # Without these options, V8 allocates for each function that becomes hot, and frees the code of cold ones.
-_STEADY_HEAP: Final = ("--no-opt", "--no-sparkplug", "--no-lazy-feedback-allocation", "--no-flush-bytecode")
+_STEADY_HEAP: Final = (
+    "--no-opt",
+    "--no-maglev",
+    "--no-sparkplug",
+    "--no-lazy-feedback-allocation",
+    "--no-flush-bytecode",
+)
 PACKAGES: Final = {
     "asyncio": (sys.executable, f"{_PROGRAM}.py", "asyncio"),
     "twisted": (sys.executable, f"{_PROGRAM}.py", "twisted"),

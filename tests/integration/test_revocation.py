@@ -132,7 +132,7 @@ def test_an_issuing_ca_is_trusted_without_its_siblings(site: Site) -> None:
 
 def test_outgoing_connections_trust_an_issuing_ca(site: Site) -> None:
     context = tls_context(pem(LAPTOPS[0]).decode())
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # these certificates lack key identifiers
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # these CAs state no key usage
     site.dial(context, server_hostname="a")
     protocol = SimpleNamespace(factory=SimpleNamespace(wrappedFactory=None))
     prepared = ClientTls("a", [site.folder / "nodes"], None).clientConnectionForTLS(protocol)

@@ -30,9 +30,15 @@ def issue(names: str, *extensions: x509.ExtensionType, by: Chain = (), days: int
     subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, each) for each in names.split()])
     issuer, times = by[0].certificate.subject if by else subject, (in_days(-age_days), in_days(days))
     builder = x509.CertificateBuilder(issuer, subject, key.public_key(), x509.random_serial_number(), *times)
-    for each in (*extensions, x509.SubjectAlternativeName([x509.DNSName(names.rpartition(" ")[2])])):
-        builder = builder.add_extension(each, critical=False)
-    return [Issued(key, builder.sign(by[0].key if by else key, SHA256())), *by]
+    signer = by[0].key if by else key
+    identities = (
+        x509.SubjectAlternativeName([x509.DNSName(names.rpartition(" ")[2])]),
+        x509.SubjectKeyIdentifier.from_public_key(key.public_key()),
+        x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key()),
+    )
+    for each in (*extensions, *identities):
+        builder = builder.add_extension(each, critical=each == IS_CA)
+    return [Issued(key, builder.sign(signer, SHA256())), *by]
 
 
 def pem(*issued: Issued) -> bytes:

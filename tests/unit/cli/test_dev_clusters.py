@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import socket
 import tempfile
@@ -14,6 +15,7 @@ from unittest.mock import Mock, patch
 import click
 import pytest
 
+from tests.support.disk_errors import failing_stat
 from tests.support.ports import free_ports
 from wampha.cli.client.target import Target, router_options
 from wampha.cli.dev_clusters import DevCluster, DevNode, cluster_paused_at, directory_prefix
@@ -121,6 +123,12 @@ def test_operators_commands_find_the_cluster_of_their_directory(machine: Machine
     assert admin.socket_path(None, None) == status_source().ask(only_sockets) == node2
     admin.DEFAULT_SOCKET.touch()
     assert admin.socket_path(None, None) == admin.DEFAULT_SOCKET
+
+
+def test_a_command_for_another_users_node_does_not_act_on_the_cluster(machine: Machine) -> None:
+    machine.start_dev()
+    with failing_stat(admin.DEFAULT_SOCKET, errno.EACCES):
+        assert admin.socket_path(None, None) == admin.DEFAULT_SOCKET
 
 
 def test_a_command_for_a_stopped_node_does_not_act_on_another_files_cluster(machine: Machine, tmp_path: Path) -> None:

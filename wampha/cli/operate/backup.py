@@ -20,6 +20,7 @@ from wampha.cli.operate.admin import socket_options, socket_path
 from wampha.cli.operate.admin_client import open_stream
 from wampha.cli.values import is_terminal, print_note
 from wampha.ledger.disk.backup_file import NAME, TrailerCheck
+from wampha.system.directories import path_exists
 
 _READ_BYTES: Final = 256 * 1024
 _RETRY_S: Final = 1.0
@@ -128,7 +129,7 @@ def _new_file(name: str) -> Iterator[IO[bytes]]:
 
 def _check_replaceable(target: Path) -> None:
     """Raise CommandFailed if `target` is anything but an earlier backup, such as a configuration or a journal."""
-    if not target.exists():
+    if not path_exists(target):
         return
     if target.is_file():
         with target.open("rb") as file:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import shutil
 import sys
 import tempfile
@@ -15,6 +16,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.logger import LogLevel, capturedLogs
 
+from tests.support.disk_errors import failing_stat
 from tests.unit.ledger.storing import JOE, NOW_MS, Process, bequeath, content, event, publications, retained, soon
 from wampha.base.metrics import Counters
 from wampha.errors import StartError
@@ -551,6 +553,17 @@ def test_a_file_that_cannot_be_read_is_left_as_it_is(tmp_path: Path, found: byte
     with pytest.raises(StartError, match=message):
         Process(tmp_path)
     assert (tmp_path / "journal").read_bytes() == found
+
+
+def test_a_disk_error_does_not_pass_for_a_missing_journal(tmp_path: Path) -> None:
+    first = Process(tmp_path)
+    first.keep(retained(1))
+    first.end()
+    with failing_stat(tmp_path / "journal", errno.EIO), pytest.raises(StartError, match="Input/output error"):
+        Process(tmp_path).end()
+    second = Process(tmp_path)
+    assert content(second.machine) == content(first.machine)
+    second.end()
 
 
 def test_startup_fails_if_the_writer_thread_cannot_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -159,7 +159,7 @@ def _form(salt: str, authid: str) -> str:
 def _decoded(text: str, extra: str) -> bytes:
     """Decode canonical base64 whose last two alphabet characters are `extra`. Return b"" for any other text."""
     try:
-        data = base64.b64decode(text, extra.encode())
+        data = base64.b64decode(text.translate(str.maketrans(extra, "+/")))  # `altchars` would warn of a "+"
     except ValueError:
         return b""
     return data if base64.b64encode(data, extra.encode()).decode() == text else b""

@@ -58,6 +58,7 @@ def shown(by: ListenerAuth, method: str, authid: str, answer: ProcedureResult | 
         ("wampcra", drawn("a").hex(), "[0-9a-f]{32}"),
         ("wampcra", drawn("a", 40).hex().upper(), "[0-9A-F]{80}"),
         ("wampcra", b64(drawn("a", 14)), "[A-Za-z0-9+/]{19}="),
+        ("wampcra", "x7Kp+mQ9vLr/Tz8WbN3c", "[A-Za-z0-9+/]{20}"),
         ("wampcra", "x7Kp2mQ9vLr4Tz8WbN3c", "[A-Za-z0-9]{20}"),
         ("wampcra", "3f2b8c1e-9d4a-4e7b-a1c5-0b6d2e8f7a93", "[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f-]{21}"),
         ("scram", b64(drawn("a")), "[A-Za-z0-9+/]{21}[AQgw]=="),

@@ -128,6 +128,7 @@ def _send_directly(url: str, method: str, request: str, login: OperatorLogin, bo
         try:
             context = ssl.create_default_context(cafile=login.ca)
             context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+            context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # it refuses the CA that `openssl req -x509` creates
         except OSError as error:
             raise CommandFailed(Exit.USAGE, f"--ca: cannot use {login.ca}: {error.strerror}") from None
         connection = http.client.HTTPSConnection(host, port, timeout=TIMEOUT_S, context=context)

@@ -119,6 +119,7 @@ def tls_context(ca: str | None) -> ssl.SSLContext:
     """Return a context that trusts only the PEM certificates in `ca`, or else the system's. Raises ssl.SSLError."""
     context = ssl.create_default_context(cadata=None if ca is None else ca.encode("ascii", "ignore").decode() or " ")
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # an issuing CA needs no root
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # it refuses the CA that `openssl req -x509` creates
     return context
 
 

@@ -95,6 +95,17 @@ def test_a_private_ca_is_trusted_only_if_configured_and_https_never_falls_back(
     assert server.fetches == 0
 
 
+def test_a_private_ca_needs_no_key_usage(tmp_path: Path) -> None:
+    """`openssl req -x509` creates such a CA."""
+    key = ec.generate_private_key(ec.SECP256R1())
+    name = x509.Name.from_rfc4514_string("CN=company")
+    builder = certificate_builder(name, name, key).add_extension(x509.BasicConstraints(True, None), critical=True)
+    ca = builder.sign(key, SHA256()).public_bytes(Encoding.PEM).decode()
+    _, context = certificate_for_localhost(tmp_path, issuer=name, issuer_key=key)
+    with Provider(tls=context) as secure:
+        assert fetch(source(secure, ca=ca)).jwks
+
+
 @pytest.mark.filterwarnings("ignore::ResourceWarning")  # Debian 12's Python leaves a proxy's refusal to the collector
 def test_a_proxy_gets_the_request_and_no_error_shows_its_password(server: Provider) -> None:
     requests: list[bytes] = []
@@ -111,12 +122,18 @@ def test_a_proxy_gets_the_request_and_no_error_shows_its_password(server: Provid
     gc.collect()
 
 
-def certificate_for_localhost(folder: Path) -> tuple[str, ssl.SSLContext]:
-    key, name = ec.generate_private_key(ec.SECP256R1()), x509.Name.from_rfc4514_string("CN=localhost")
+def certificate_builder(issuer: x509.Name, name: x509.Name, key: ec.EllipticCurvePrivateKey) -> x509.CertificateBuilder:
     now, day = datetime.now(UTC), timedelta(days=1)
-    builder = x509.CertificateBuilder(name, name, key.public_key(), 1, now - day, now + day)
+    return x509.CertificateBuilder(issuer, name, key.public_key(), 1, now - day, now + day)
+
+
+def certificate_for_localhost(
+    folder: Path, issuer: x509.Name | None = None, issuer_key: ec.EllipticCurvePrivateKey | None = None
+) -> tuple[str, ssl.SSLContext]:
+    key, name = ec.generate_private_key(ec.SECP256R1()), x509.Name.from_rfc4514_string("CN=localhost")
+    builder = certificate_builder(issuer or name, name, key)
     builder = builder.add_extension(x509.SubjectAlternativeName([x509.DNSName("localhost")]), critical=False)
-    pem = builder.sign(key, SHA256()).public_bytes(Encoding.PEM)
+    pem = builder.sign(issuer_key or key, SHA256()).public_bytes(Encoding.PEM)
     (folder / "both.pem").write_bytes(pem + key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(folder / "both.pem")

@@ -51,6 +51,16 @@ def test_a_component_reserves_only_a_procedure_without_a_named_role() -> None:
     assert refused(procedures) == ["open"]
 
 
+def test_only_a_relay_may_register_a_pattern_that_matches_a_reserved_procedure() -> None:
+    procedures = reserved(open=[COMPONENT])
+    procedures.learn()
+    client = session(CLIENT)
+    assert procedures.refusal(client, PREFIX, "op")
+    client.relays = True
+    assert procedures.refusal(client, PREFIX, "op") is None
+    assert procedures.refusal(client, EXACT, "open")
+
+
 def test_a_reload_that_names_a_role_ends_the_reservation() -> None:
     procedures = reserved(open=[COMPONENT])
     procedures.learn()

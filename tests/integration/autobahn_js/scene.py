@@ -75,7 +75,7 @@ class Scene:
         self._tls_ports: Final = free_ports(3)
         self._health_ports: Final = free_ports(3)
         self.tls_urls: Final = [f"wss://localhost:{port}/ws" for port in self._tls_ports]
-        ca = pki.issue("ca", pki.IS_CA)
+        ca = pki.issue_ca("ca")
         device = pki.save(folder, "device", pki.issue("device", by=ca))
         ca_file = pki.save(folder, "ca", ca)["certificate"]
         self.client_tls: Final = {"ca": ca_file, "cert": device["certificate"], "key": device["key"]}

@@ -32,7 +32,7 @@ class Users:
     """One client process for each login method."""
 
     def __init__(self, folder: Path, stack: ExitStack) -> None:
-        ca = pki.issue("ca", pki.IS_CA)
+        ca = pki.issue_ca("ca")
         self._ca_file: Final = pki.save(folder, "ca", ca)["certificate"]
         self._router: Final = pki.save(folder, "router", pki.issue("localhost", by=ca))
         self._device: Final = pki.save(folder, "device", pki.issue("device", by=ca))

@@ -21,6 +21,7 @@ from service_identity import CertificateError
 from service_identity.hazmat import DNSPattern
 
 from wampha.links.authorities import CLIENT_CA, NODE_CA, name_of
+from wampha.system.directories import path_exists
 
 CA: Final = "ca"  # file name of the CA for clients and listeners, without .pem or .key
 CA_OF_NODES: Final = "node-ca"
@@ -60,7 +61,7 @@ class Authority:
     def of(cls, directory: Path, *, nodes: bool) -> Authority:
         """Load the node CA (if `nodes`) or client CA from `directory`, or create it. Raises OSError or ValueError."""
         file, name = (CA_OF_NODES, NODE_CA) if nodes else (CA, CLIENT_CA)
-        if not (directory / f"{file}.pem").exists():
+        if not path_exists(directory / f"{file}.pem"):
             created = cls.new(CA_DAYS, name)
             write(directory, file, created.key, created.certificate)
         authority = cls.load(directory, file)

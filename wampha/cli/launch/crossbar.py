@@ -12,6 +12,7 @@ from wampha import __version__
 from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.config.crossbar.file import NAMES, NODE_DIRECTORY, find, node_directory, read_node
 from wampha.errors import ConfigError
+from wampha.system.directories import path_exists
 
 # A new node has the same realm, ports and paths as a new Crossbar.io node, because tutorials rely on them.
 _ALLOW: Final = dict.fromkeys(("call", "register", "publish", "subscribe"), True)
@@ -38,7 +39,7 @@ def init(appdir: Path) -> None:
     directory = appdir / NODE_DIRECTORY
     for each in (directory, appdir / "web"):
         each.mkdir(parents=True, exist_ok=True)
-    if any((directory / name).exists() for name in NAMES):
+    if any(path_exists(directory / name) for name in NAMES):
         click.echo(f"{directory} already has a configuration, which stays unchanged.")
         return
     file = directory / "config.json"

@@ -55,7 +55,7 @@ def add_tls_listener(sites: Sites, folder: Path, port: int, ca: pki.Chain) -> No
 def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
     folder = tmp_path_factory.mktemp("logins")
     port, closed_port = free_ports(2)
-    ca = pki.issue_ca("company")
+    ca = pki.issue("company", pki.IS_CA)  # without key usage, as from `openssl req -x509`
     with Sites(folder, stored=False) as sites:
         add_tls_listener(sites, folder, port, ca)
         proxy = sites.proxy.run(CompanyProxy(port))

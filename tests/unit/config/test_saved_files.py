@@ -186,6 +186,12 @@ def test_a_secret_in_utf_16_is_refused(tmp_path: Path) -> None:
         secret_value({"ticket": None, "ticket_file": tmp_path / "ticket"}, "ticket", "--ticket")
 
 
+@pytest.mark.parametrize("key", ["data_dir", "run_dir"])
+def test_a_directory_with_an_escaped_nul_is_refused(tmp_path: Path, key: str) -> None:
+    text = f'node: {{{key}: "C:\\0data"}}\n{CLEAN}'
+    assert f"node.{key}: contains the character U+0000" in refusal(tmp_path, text)
+
+
 def test_utf_16_without_a_mark_is_named(tmp_path: Path) -> None:
     assert "UTF-16 without a byte order mark" in refusal(
         tmp_path, CLEAN.replace("ü", "u").replace("ß", "s").encode("utf-16-le")

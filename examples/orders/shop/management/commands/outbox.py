@@ -17,6 +17,7 @@ RETRY_S = 2
 
 class Command(BaseCommand):
     help = __doc__
+    requires_system_checks = ()  # they fail while another process holds SQLite's write lock
 
     def handle(self, **options: object) -> None:
         with Client(settings.WAMPHA_URLS, **settings.WAMPHA_CLIENT) as client:

@@ -24,14 +24,19 @@ class StalledSession(FakeSession):
         self.waiting: Final[list[Callable[[Failure], object]]] = []  # each ends a request
         self.published: Final[list[Publication]] = []
         self.calls: Final[list[Callable[[Answer], object]]] = []  # each takes an answer
+        self.removals = 0  # of subscriptions and registrations
+        self.cancellations = 0  # of calls
         self.current: StalledSession | None = self
         self.down_since = 0.0
 
     async def subscribe(self, uri: str, options: dict[str, Any], on_event: Any, *_: Any) -> Handle:
         self.handlers.append(on_event)
-        return Handle(1, lambda: None)
+        return Handle(1, self._remove)
 
     register = subscribe
+
+    def _remove(self) -> None:
+        self.removals += 1
 
     async def ended(self) -> None:
         await asyncio.Event().wait()
@@ -43,7 +48,10 @@ class StalledSession(FakeSession):
     def call(self, *arguments: Any) -> Callable[[], None]:
         self.calls.append(arguments[-2])
         self.waiting.append(arguments[-1])
-        return lambda: None
+        return self._cancel
+
+    def _cancel(self) -> None:
+        self.cancellations += 1
 
     async def flush(self) -> None:
         await self.ping()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from types import SimpleNamespace
 
+import cbor2
 import pytest
 
 from tests.unit.extensions.uplinks.fake_sessions import ROUTE, settle
@@ -40,6 +41,30 @@ def test_the_status_shows_the_outcome_of_an_event(error: Failure, counter: str, 
     assert [kind for kind, _ in line.status.problems] == problems
 
 
+def test_a_refusal_stays_in_the_status_until_an_event_of_its_topic_crosses() -> None:
+    line = Line(Topics)
+
+    def steps() -> None:
+        line.publish(1)
+        line.target.catch_up(WampError("wamp.error.not_authorized"))
+        line.source.handlers[0](Message("log.other", {}, pack(), 2))
+        line.target.catch_up()
+        assert list(line.status.problems) == [("refused", ROUTE.name)]
+        line.publish(3)
+        line.target.catch_up()
+        assert not line.status.problems
+
+    line.run(steps)
+
+
+@pytest.mark.parametrize("argument", ["text", b"bytes"])
+def test_a_single_argument_leaves_its_list_only_if_it_is_opaque(argument: str | bytes) -> None:
+    plain = ROUTE.publication(Message("log.a", {}, pack(argument), 1))
+    opaque = ROUTE.publication(Message("log.a", {"enc_algo": "mqtt"}, pack(argument), 2))
+    assert plain is not None and cbor2.loads(plain.payload) == [[argument]]
+    assert opaque is not None and cbor2.loads(opaque.payload) == [argument]
+
+
 def test_a_retained_event_crosses_once() -> None:
     line = Line(Topics)
 
@@ -73,9 +98,11 @@ def test_a_stop_passes_on_the_events_under_way_and_waits_for_their_answers() -> 
         line.publish(1)
 
     async def steps() -> None:
+        line.source.removals = 0
         stop = asyncio.create_task(line.way.finish())
         await settle()
         assert line.crossed() == [1] and not stop.done()
+        assert line.source.removals == 1, "later events belong to the successor"
         line.target.catch_up()
         await settle()
         assert stop.done()
@@ -87,7 +114,7 @@ def test_a_stop_passes_on_the_events_under_way_and_waits_for_their_answers() -> 
 # ---- calls
 
 
-def call(line: Line) -> list[Answer]:
+def call(line: Line, procedure: str = "log.run") -> list[Answer]:
     """Start a call, and return the list that gets its answers."""
     answers: list[Answer] = []
 
@@ -95,7 +122,7 @@ def call(line: Line) -> list[Answer]:
         answers.append(answer)
         return True
 
-    message = Message("log.run", {}, pack(), 1)
+    message = Message(procedure, {}, pack(), 1)
     line.target.handlers[0](
         SimpleNamespace(message=message, is_interrupted=False, answer=take, when_interrupted=id, forget=id)
     )
@@ -111,6 +138,29 @@ def test_a_caller_gets_exactly_the_callees_result() -> None:
         line.source.calls[0](result)
         line.source.catch_up()
         assert answers == [result]
+
+    line.run(steps)
+
+
+def test_a_call_continues_after_a_progressive_result() -> None:
+    line = Line(Procedures)
+    part = Answer(None, {"progress": True}, pack(1))
+
+    def steps() -> None:
+        answers = call(line)
+        line.source.calls[0](part)
+        assert (answers, line.source.cancellations) == ([part], 0)
+
+    line.run(steps)
+
+
+@pytest.mark.parametrize("procedure", ["wamp.session.kill", "wampha.history.resume"])
+def test_a_call_of_a_reserved_procedure_never_crosses(procedure: str) -> None:
+    line = Line(Procedures)
+
+    def steps() -> None:
+        assert [each.error for each in call(line, procedure)] == ["wamp.error.no_such_procedure"]
+        assert line.source.calls == []
 
     line.run(steps)
 

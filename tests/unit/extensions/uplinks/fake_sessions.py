@@ -9,7 +9,15 @@ from typing import Any, Final, cast
 from wampha.extensions.uplinks.child.route import Route
 from wampha_client.relay import Failure, Handle, Message, Publication, RelaySession
 
-ROUTE: Final = Route("export", "log.*", None, {"session": 1, "authid": "ship1", "authrole": "uplink"})
+SENDER: Final = {"session": 1, "authid": "ship1", "authrole": "uplink"}
+ROUTE: Final = Route("export", "log.*", None, SENDER)
+
+
+def brought_by(route: Route) -> dict[str, Any]:
+    """Return the details of an event that the uplink itself has published at the route's source."""
+    role = "wampha.uplink.ship1" if route.is_export else "site"
+    origin = {"session": 2, "authid": "sensor", "authrole": "device"}
+    return {"publisher_authid": "ship1", "publisher_authrole": role, "forward_for": [origin, SENDER]}
 
 
 class FakeSession:

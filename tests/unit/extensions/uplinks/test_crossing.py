@@ -13,8 +13,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.unit.extensions.uplinks.fake_sessions import ROUTE, FakeSession, settle
-from wampha.extensions.uplinks.child import backlog, crossing, history, window
+from tests.unit.extensions.uplinks.fake_sessions import ROUTE, FakeSession, brought_by, settle
+from wampha.extensions.uplinks.child import backlog, crossing, gaps, history, window
 from wampha.extensions.uplinks.child.crossing import Crossing
 from wampha.extensions.uplinks.child.end import End
 from wampha.extensions.uplinks.child.history import LIVE_BYTES_MAX, History, Portion
@@ -36,10 +36,10 @@ def event(position: int, size: int = 0) -> Message:
     return Message("log.a", {}, pack("x" * size), position)
 
 
-def page_of(events: list[dict[str, Any]], position: int = 0, *, more: bool = False) -> bytes:
+def page_of(events: list[dict[str, Any]], position: int = 0, *, more: bool = False, is_reset: bool = False) -> bytes:
     fields = {"epoch": "e", "position": position, "last": position, "more": more, "missed": False, "now": NOW}
     common = {"timestamp": NOW, "publication": 1, "topic": "log.a", "details": {}}
-    return pack({"events": [common | each for each in events], "invalid_epoch": False, **fields})
+    return pack({"events": [common | each for each in events], "invalid_epoch": is_reset, **fields})
 
 
 class Source(FakeSession):
@@ -51,11 +51,12 @@ class Source(FakeSession):
         self.limits: Final[list[int]] = []
 
     async def ask_raw(
-        self, _procedure: str, _subscription: int, after: int, _epoch: str, limit: int, **_: int
+        self, _procedure: str, _subscription: int, after: int, epoch: str, limit: int, **_: int
     ) -> bytes:
         self.limits.append(limit)
         end = min(after + limit, self.newest)
-        return page_of([{"publication": each} for each in range(after + 1, end + 1)], end, more=end < self.newest)
+        events = [{"publication": each} for each in range(after + 1, end + 1)]
+        return page_of(events, end, more=end < self.newest, is_reset=epoch != PLACE.epoch)
 
 
 class Rig:
@@ -153,6 +154,33 @@ def test_the_receipt_follows_the_last_confirmation(monkeypatch: pytest.MonkeyPat
     with_rig(test)
 
 
+def test_an_event_that_the_uplink_has_brought_does_not_go_back() -> None:
+    async def test(rig: Rig) -> None:
+        rig.history.on_event(Message("log.a", brought_by(ROUTE), pack(), 1))
+        rig.source.newest = 1
+        await rig.publish(1)
+        assert rig.sent() == [2]
+
+    with_rig(test)
+
+
+def test_a_stop_waits_for_the_batches_under_way_and_records_their_confirmation() -> None:
+    async def test(rig: Rig) -> None:
+        rig.target.holds = True
+        await rig.publish(1)
+        stop = asyncio.create_task(rig.crossing.finish())
+        await settle()
+        assert not stop.done()
+        rig.target.answer()
+        await settle()
+        stop.result()
+        mark = await Marks(ROUTE).read_mark(rig.target.typed, ROUTE.key)
+        receipts = await Marks(ROUTE).read_receipts(rig.source.typed)
+        assert mark is not None and receipts[ROUTE.key].confirmed == mark.number
+
+    with_rig(test)
+
+
 async def refused(rig: Rig, error: BaseException) -> None:
     """Run the crossing until the receiving site has refused its first event."""
     task = asyncio.create_task(rig.crossing.run(rig.history))
@@ -194,6 +222,18 @@ def test_a_new_pattern_starts_before_the_oldest_event_without_a_gap() -> None:
     rig.source.newest = 1 << 53
     start = asyncio.run(find_start(ROUTE, rig.history, rig.source.typed, rig.target.typed))
     assert (start.place.position, start.gap) == (1 << 52, None)
+
+
+@pytest.mark.parametrize(("epoch", "gap"), [(PLACE.epoch, None), ("forgotten", gaps.SENDER_RESET)])
+def test_a_sender_without_a_receipt_reports_a_gap_unless_it_knows_the_marks_epoch(
+    epoch: str, gap: gaps.Gap | None
+) -> None:
+    rig = Rig()
+    rig.source.newest = 9
+    mark = Marks(ROUTE).mark(Mark(1, Place("s", epoch, 5, 5)))
+    rig.target.retained[mark.topic] = mark.payload
+    start = asyncio.run(find_start(ROUTE, rig.history, rig.source.typed, rig.target.typed))
+    assert (start.place.position, start.gap) == (5, gap)
 
 
 def test_both_directions_of_a_pattern_keep_their_receipts_apart() -> None:

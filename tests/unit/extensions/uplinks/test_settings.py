@@ -65,6 +65,7 @@ def test_the_schema_refuses_an_uplink_that_cannot_work(change: dict[str, Any], c
         renaming("log.*", "ship1.log.*"),
         {"proxy": "http://proxy.example.com:3128"},
         {"urls": ["ws://127.0.0.1:9000/ws"]},
+        {"urls": ["wss://hub.example.com:8080/ws"]},
         {"urls": ["ws://hub.example.com/ws"], "ticket": None, "private_key": "5e" * 32},
     ],
 )
@@ -99,10 +100,23 @@ def test_the_check_names_a_conflict_of_two_uplinks(second: dict[str, Any], cause
     assert cause in message
 
 
+def test_uplinks_of_two_realms_share_a_name_only_for_different_remote_realms() -> None:
+    assert messages({}, {"realm": "other"}) == []
+    (message,) = messages({"remote_realm": "other"}, {"realm": "other"})
+    assert "is also the name of" in message
+
+
 def test_only_an_import_of_stored_events_needs_a_data_directory() -> None:
     assert messages({}, node={"data_dir": None}) == []
     (message,) = messages(STORED, node={"data_dir": None})
     assert "needs a data directory" in message
+
+
+@pytest.mark.parametrize(("name", "count"), [("voter", 1), ("observer", 0)])
+def test_an_observer_imports_stored_events_without_a_data_directory(name: str, count: int) -> None:
+    voters = [{"name": "voter", "address": "127.0.0.1:8071"}]
+    cluster = {"name": "c", "listen": "tcp:8071:interface=127.0.0.1", "advertise": "127.0.0.1:8071", "voters": voters}
+    assert len(messages(STORED, node={"name": name, "data_dir": None}, cluster=cluster)) == count
 
 
 def test_a_certificate_needs_its_own_key(tmp_path: Path) -> None:

@@ -92,6 +92,16 @@ def test_the_dry_run_counts_messages_jobs_and_subscribers(site):
     assert site.forecast(history=({"uri": "chat.a", "ordered": True},)) == {"subscribers_disconnected": 1}
 
 
+def test_the_dry_run_applies_a_sessions_own_authid_to_a_permission(site):
+    site.notes_after(commands="commands.{authid}")
+    client, received = site.session("v0")
+    client.send([32, 1, {}, f"commands.{received[0][2]['authid']}"])
+    site.run(0.3)
+    assert received[-1][0] == 33
+    assert site.forecast(commands="commands.{authid}") == {}
+    assert site.forecast(commands="comands.{authid}") == {"subscriptions_revoked": 1}
+
+
 @pytest.mark.slow
 def test_one_node_names_each_store_that_exceeds_a_lowered_limit(site):
     device = site.device("v0")

@@ -203,6 +203,8 @@ def test_the_crash_of_a_container_is_noticed_at_once(nodes: dict[str, Container]
     eventually(lambda: all(_metric(node, "wampha_ready") for node in others), START_S, "a majority that may vote")
     victim.kill()
     eventually(lambda: any(_metric(node, "wampha_early_deaths_total") for node in others), START_S, "an early death")
+    victim.start()  # other tests share these nodes
+    eventually(lambda: _metric(victim, "wampha_ready"), START_S, "the return of the victim")
 
 
 def _metric(node: Container, name: str) -> float:

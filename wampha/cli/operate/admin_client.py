@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import http.client
 import socket
-import ssl
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
@@ -20,6 +19,7 @@ from wampha.cli.client.forward_proxy import ForwardProxy, ProxyFailed, host_and_
 from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.operate.operator_login import OperatorLogin
 from wampha.names.urls import shown_url
+from wampha.system.client_context import client_context
 from wampha.transport.hosts import PROGRAM_HEADER
 
 TIMEOUT_S: Final = 10.0  # a node itself waits up to 1 s for the other nodes
@@ -126,9 +126,7 @@ def _send_directly(url: str, method: str, request: str, login: OperatorLogin, bo
         connection = http.client.HTTPConnection(host, port, timeout=TIMEOUT_S)
     else:
         try:
-            context = ssl.create_default_context(cafile=login.ca)
-            context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-            context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # it refuses the CA that `openssl req -x509` creates
+            context = client_context(cafile=login.ca)
         except OSError as error:
             raise CommandFailed(Exit.USAGE, f"--ca: cannot use {login.ca}: {error.strerror}") from None
         connection = http.client.HTTPSConnection(host, port, timeout=TIMEOUT_S, context=context)

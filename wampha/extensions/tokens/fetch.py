@@ -20,6 +20,7 @@ from wampha.config.endpoints import is_loopback
 from wampha.config.tokens import TokenIssuer, listed, url_problem
 from wampha.extensions.tokens.keys import Jwk, KeysUnusable, public_jwks
 from wampha.extensions.tokens.token import shown
+from wampha.system.client_context import client_context
 
 FETCH_S: Final = 5.0  # for discovery and keys together; a login has 10 s by default
 DOCUMENT_BYTES_MAX: Final = 1 << 20  # per document
@@ -117,10 +118,7 @@ def _opener(source: Source, url: str) -> urllib.request.OpenerDirector:
 
 def tls_context(ca: str | None) -> ssl.SSLContext:
     """Return a context that trusts only the PEM certificates in `ca`, or else the system's. Raises ssl.SSLError."""
-    context = ssl.create_default_context(cadata=None if ca is None else ca.encode("ascii", "ignore").decode() or " ")
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # an issuing CA needs no root
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # it refuses the CA that `openssl req -x509` creates
-    return context
+    return client_context(cadata=None if ca is None else ca.encode("ascii", "ignore").decode() or " ")
 
 
 def _json(url: str, response: Any, deadline: float) -> Any:

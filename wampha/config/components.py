@@ -287,7 +287,7 @@ def _find_module(module: str, directories: Sequence[Path]) -> tuple[Path | None,
 
     The source file is None for a compiled extension, and for a package without `__init__.py`.
     """
-    directories = list(filter(os.path.isdir, directories))  # unlike Path.is_dir, never raises PermissionError
+    directories = list(filter(os.path.isdir, directories))
     for directory in directories:
         if os.path.isfile(source := directory / module / "__init__.py"):
             return source, [directory / module]

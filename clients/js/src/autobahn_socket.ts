@@ -59,7 +59,6 @@ export interface Socket {
 }
 
 export const ABNORMAL = 1006; // a WebSocket close code
-const CONNECTING = 0; // a WebSocket's state
 const UPLOADED_MIN = 2048; // bytes of a long message that leave in one heartbeat, and so count as a sign of life
 const FRAME_HEADER_BYTES = 4; // of RawSocket
 const NEW_STREAMS = "net.client.socket"; // a diagnostics channel of Node.js
@@ -116,13 +115,8 @@ class AutobahnWebSocket implements Socket {
       Reflect.set(globalThis, "WebSocket", Native);
     }
     // With the package `ws`, a failed attempt to move would otherwise end the program.
-    this.#native?.addEventListener?.("error", () => this.#onError());
+    this.#native?.addEventListener?.("error", () => {});
     this.#native?.once?.("upgrade", ({ socket }) => (this.#stream = socket));
-  }
-
-  /** Report a failed attempt to connect. The WebSocket of Node.js 22 never reports its close, so no other URL would follow. */
-  #onError(): void {
-    if (this.#native!.readyState === CONNECTING) this.transport.onclose({ code: ABNORMAL, reason: "", wasClean: false });
   }
 
   get missingName(): string | undefined {

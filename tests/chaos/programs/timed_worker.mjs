@@ -32,7 +32,6 @@ async function serveWithPackage() {
 
 async function serveWithAutobahn() {
   const require = createRequire(new URL("../../integration/js/", import.meta.url));
-  globalThis.WebSocket ??= require("ws"); // Node.js has its own since version 22
   const autobahn = require("autobahn");
   process.on("uncaughtException", console.error); // it throws for a refused connection, and for a result after the close
   for (let turn = 0; ; turn += 1) {

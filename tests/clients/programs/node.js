@@ -18,7 +18,6 @@ const harness = {
 
 function libraryOf() {
   if (library === "autobahn") {
-    globalThis.WebSocket ??= require("websocket").w3cwebsocket; // Node.js has its own since version 22
     return require("autobahn");
   }
   if (library === "kraftfahrstrasse") return require("@verkehrsministerium/kraftfahrstrasse");

@@ -4,7 +4,6 @@
 
 const { createInterface } = require("node:readline");
 const ws = require("ws");
-globalThis.WebSocket ??= ws; // Node.js has its own since version 22
 console.warn = () => {}; // Autobahn|JS warns about each lost connection
 const autobahn = require("autobahn");
 const { Wampy } = require("wampy");

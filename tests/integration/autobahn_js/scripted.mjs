@@ -542,16 +542,6 @@ const failedMoves = {
     same(getEventListeners(await scene.offer(), "error").length, 1);
   },
 
-  async "an error ends an attempt to connect, even if no close follows"() {
-    const scene = new Scene();
-    const fail = (readyState) => Object.assign(sockets.at(-1), { readyState }).dispatchEvent(new Event("error"));
-    fail(0); // as in Node.js 22
-    await wait(1.6);
-    await scene.join();
-    fail(1);
-    same([scene.closes, scene.node.url], [["unreachable"], "ws://b"]);
-  },
-
   async "closing the transport during a move ends both connections"() {
     const scene = await start();
     const next = await scene.pause();

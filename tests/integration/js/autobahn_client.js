@@ -3,8 +3,6 @@
 //     node autobahn_client.js TRANSPORT SERIALIZER PORT-OF-THE-FIRST PORT-OF-THE-SECOND
 "use strict";
 
-globalThis.WebSocket ??= require("ws"); // Node.js has its own since version 22
-
 const autobahn = require("autobahn");
 const { NAMED, PAYLOAD, Queue, failureOf, payloadOf, randomPrefix, sendableBinary } = require("./conversation");
 

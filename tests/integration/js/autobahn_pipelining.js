@@ -6,7 +6,6 @@
 // The last line of the output counts the outcomes.
 "use strict";
 
-globalThis.WebSocket ??= require("ws"); // Node.js has its own since version 22
 const { randomUUID } = require("node:crypto");
 const autobahn = require("autobahn");
 

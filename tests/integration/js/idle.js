@@ -3,8 +3,6 @@
 //     node idle.js TRANSPORT PORT
 "use strict";
 
-globalThis.WebSocket ??= require("ws"); // Node.js has its own since version 22
-
 const autobahn = require("autobahn");
 
 const [transport, port] = process.argv.slice(2);

@@ -4,12 +4,6 @@ import { createRequire } from "node:module";
 import { setTimeout as sleep } from "node:timers/promises";
 
 const require = createRequire(new URL("../../../integration/js/", import.meta.url));
-// Node.js has its own WebSocket only from version 22 on. That one also ignores a message after the close.
-globalThis.WebSocket ??= class extends require("websocket").w3cwebsocket {
-  send(data) {
-    if (this.readyState === this.OPEN) super.send(data);
-  }
-};
 const autobahn = require("autobahn");
 
 const TOPIC = "device.all.news";

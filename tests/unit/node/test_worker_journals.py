@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from tests.support.disk_errors import failing_stat
 from tests.support.settings import settings_from
 from tests.unit.ledger.backups import filled
 from tests.unit.ledger.storing import (
@@ -67,6 +68,15 @@ def test_one_process_gets_the_newest_journal(tmp_path: Path, counts: tuple[int, 
     prepare(tmp_path)
     assert sorted(os.listdir(tmp_path)) == ["journal", "lock"]
     assert (tmp_path / "journal").read_bytes().startswith(HEADS[1])
+    assert stored(tmp_path) == ([1, 2, 3], 1)
+
+
+@pytest.mark.parametrize("name", ["worker-2/voter.json", "journal.incomplete"])
+def test_a_disk_error_stops_the_start(tmp_path: Path, name: str) -> None:
+    left_by_workers(tmp_path, 1, 3, 1)
+    with failing_stat(tmp_path / name, errno.EIO), pytest.raises(StartError, match="Input/output error"):
+        prepare(tmp_path)
+    prepare(tmp_path)
     assert stored(tmp_path) == ([1, 2, 3], 1)
 
 

@@ -30,9 +30,9 @@ def check_directory(settings: Settings, config: Path) -> list[str]:
         return []
     directory = DataDirectory(Path(node.data_dir))
     voter = None
-    if cluster and not worker_directories(directory.path):  # the node merges the journals of its former workers
-        voter = VoterRecord(cluster.name, node.name)
     try:
+        if cluster and not worker_directories(directory.path):  # the node merges the journals of its former workers
+            voter = VoterRecord(cluster.name, node.name)
         if not cluster:
             refuse_lost_journal(directory.path)
         _read(directory, voter)

@@ -18,6 +18,7 @@ from wampha.errors import StartError
 from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.journal_file import FILE
 from wampha.ledger.disk.journal_load import opening
+from wampha.system.directories import path_exists
 from wampha.system.logger import Logger
 
 _SUFFIX: Final = ".wampha-moved"
@@ -46,13 +47,13 @@ class ForwardingFile(NamedTuple):
 
 
 def recover_moved_data(data_dir: Path) -> None:
-    """Copy the data that a forwarding file names to `data_dir`, and remove that file. Raises StartError."""
+    """Copy the data that a forwarding file names to `data_dir`, and remove that file. Raises StartError or OSError."""
     found = read(data_dir)
     place = place_of_data(data_dir)
     if place != data_dir:
         _copy_directory(DataDirectory(place), DataDirectory(data_dir))
         _log.warn(_COPIED, place=place, path=data_dir)
-    elif found and not os.path.exists(data_dir / _MARK):
+    elif found and not path_exists(data_dir / _MARK):
         _log.warn(_LEFT_BEHIND, place=found.place, path=data_dir)
     _remove(data_dir / _MARK)  # a forgotten forwarding file must not lead a new node to this node's data
     if found:
@@ -61,9 +62,12 @@ def recover_moved_data(data_dir: Path) -> None:
 
 
 def place_of_data(data_dir: Path) -> Path:
-    """Return the directory that has the data of a node with this `node.data_dir`, before that node starts."""
+    """Return the directory that has the data of a node with this `node.data_dir`, before that node starts.
+
+    Raises OSError if the disk cannot tell.
+    """
     found = read(data_dir)
-    if found and os.path.exists(found.place / _MARK) and not os.path.exists(data_dir / FILE):
+    if found and not path_exists(data_dir / FILE) and path_exists(found.place / _MARK):
         return found.place
     return data_dir
 

@@ -9,6 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from tests.support.disk_errors import failing_stat
 from tests.unit.ledger.storing import Process, move_as_former_release, publications, retained
 from wampha.errors import StartError
 from wampha.ledger.disk import data_directory, forwarding_file
@@ -43,6 +44,13 @@ def test_a_start_copies_the_nodes_own_files_to_the_configured_path(data: Path, t
     assert (data / "journal").read_bytes() == (tmp_path / "moved/journal").read_bytes()
     assert (data / "lock").stat().st_mtime == 1000
     assert not (data / "notes.txt").exists() and not list(tmp_path.rglob("*.wampha-*"))
+
+
+@pytest.mark.parametrize("name", ["data/journal", "moved/.wampha-forwarded"])
+def test_a_disk_error_decides_nothing(data: Path, tmp_path: Path, name: str) -> None:
+    with failing_stat(tmp_path / name, errno.EIO), pytest.raises(OSError, match="Input/output error"):
+        recover_moved_data(data)
+    assert stored_after_start(data) == [1]
 
 
 def test_a_failed_copy_stops_the_start_and_is_repeated(data: Path) -> None:

@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from wampha.config import directories as default_directories
 from wampha.system import directories
 
 AUTH = {"anonymous": {"role": "guest"}}
@@ -23,7 +24,10 @@ def listener(endpoint: str, **more: Any) -> dict[str, Any]:
 
 
 class Machine:
-    """All below `root` counts as a lasting disk, except for `root / "tmp"`. The user's home is `root / "h"`."""
+    """All below `root` counts as a lasting disk, except for `root / "tmp"`.
+
+    The user's home is `root / "h"`. The system's directories are `root / "etc"` and `root / "var"`.
+    """
 
     def __init__(self, root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.root = root
@@ -37,6 +41,8 @@ class Machine:
         monkeypatch.setenv("TMPDIR", str(root / "tmp"))
         monkeypatch.setattr(directories, "_TEMPORARY_DIRECTORIES", ())
         monkeypatch.setattr(directories, "_mounted_file_systems", lambda: self.file_systems)
+        monkeypatch.setattr(default_directories, "_SYSTEM_DIRECTORY", root / "etc")
+        monkeypatch.setattr(default_directories, "_SYSTEM_DATA", root / "var")
         access = os.access
 
         def limited_access(path: Path, mode: int, **options: Any) -> bool:

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from tests.support.disk_errors import failing_stat
 from tests.support.machine import Machine, listener, pretended_machine
 from tests.unit.ledger.backups import backup_of, filled
 from tests.unit.ledger.storing import Process, move_as_former_release
@@ -82,12 +83,71 @@ def test_a_renamed_file_is_refused_with_both_lines(machine: Machine, path: str) 
     assert start(machine.file(path, listeners=[listener("tcp:9000")])) != store
 
 
+def test_a_moved_file_with_new_ports_is_refused_with_both_lines(machine: Machine) -> None:
+    former = machine.file()
+    store = with_data(former)
+    former.unlink()
+    assert offered(machine.file("app/deploy/c.yaml", listeners=[listener("tcp:9000")]))[0] == store
+
+
+@pytest.mark.parametrize("path", ["app/c.yaml", "etc/c.yaml"])
+@pytest.mark.parametrize("former", [{}, {"data_dir": "old"}, {"data_dir": "old", "run_dir": None}])
+def test_a_changed_data_dir_is_refused_until_the_data_has_moved(
+    machine: Machine, path: str, former: dict[str, str | None]
+) -> None:
+    store = with_data(machine.file(path, node={"run_dir": "run", **former}))
+    file = machine.file(path, node={"run_dir": "run", "data_dir": "new"})
+    with pytest.raises(ConfigError, match=f"former directory {store} has some"):
+        start(file)
+    store.rename(file.with_name("new"))
+    assert start(file) == file.with_name("new")
+
+
+def test_a_relative_data_dir_behind_a_switched_link_is_refused(machine: Machine) -> None:
+    for release in "12":
+        machine.file(f"{release}/c.yaml", node={"data_dir": "data"})
+    current = machine.root / "current"
+    current.symlink_to("1")
+    with_data(current / "c.yaml")
+    current.unlink()
+    current.symlink_to("2")
+    with pytest.raises(ConfigError, match=f"former directory {machine.root}/1/data has some"):
+        start(current / "c.yaml")
+
+
+def test_nodes_that_share_a_file_get_their_own_stated_directories(machine: Machine) -> None:
+    with_data(machine.file(node={"data_dir": "a"}))
+    assert start(machine.file(node={"data_dir": "b"}, listeners=[listener("tcp:9000")])) == machine.root / "app/b"
+
+
+def test_each_test_run_may_state_a_new_temporary_directory(machine: Machine) -> None:
+    (machine.root / "tmp").mkdir()
+    with_data(machine.file(node={"data_dir": str(machine.root / "tmp/1")}))
+    assert start(machine.file(node={"data_dir": str(machine.root / "tmp/2")})) == machine.root / "tmp/2"
+
+
+def test_a_system_file_is_no_later_version_of_a_users_file(machine: Machine) -> None:
+    with_data(machine.file())
+    with_data(machine.file("etc/d.yaml", node={"run_dir": None}, listeners=[listener("tcp:9000")]))
+    assert start(machine.file("etc/c.yaml", node={"run_dir": None, "data_dir": "own"})) == machine.root / "etc/own"
+    (machine.root / "var/journal").unlink()
+    assert start(machine.file("etc/c.yaml", node={"run_dir": None})) == machine.root / "var"
+
+
+def test_a_disk_error_does_not_hide_the_directory_beside_the_file(machine: Machine) -> None:
+    file = machine.file()
+    store = file.with_suffix(".data")
+    store.mkdir()
+    with failing_stat(store, errno.EIO):
+        assert examine(file).settings.node.data_dir == str(store)
+
+
 def test_a_new_data_dir_line_is_refused_until_the_data_has_moved(machine: Machine) -> None:
     store = with_data(machine.file())
     file = machine.file(node={"data_dir": "data"})
     stated = machine.root / "app/data"
     stated.mkdir()
-    with pytest.raises(ConfigError, match=f"default directory {store} has some"):
+    with pytest.raises(ConfigError, match=f"former directory {store} has some"):
         start(file)
     store.rename(stated)
     assert start(file) == stated
@@ -98,11 +158,12 @@ def test_a_new_data_dir_line_starts_empty_once_the_default_directory_is_gone(mac
     assert start(machine.file(node={"data_dir": "data"})) == machine.root / "app/data"
 
 
-def test_a_removed_data_dir_line_is_refused_with_both_lines(machine: Machine) -> None:
-    store = with_data(machine.file(node={"data_dir": "data"}))
-    former, empty = offered(machine.file())
+@pytest.mark.parametrize("path", ["app/c.yaml", "etc/c.yaml"])
+def test_a_removed_data_dir_line_is_refused_with_both_lines(machine: Machine, path: str) -> None:
+    store = with_data(machine.file(path, node={"run_dir": "run", "data_dir": "data"}))
+    former, empty = offered(machine.file(path, node={"run_dir": "run"}))
     assert former == store
-    assert start(machine.file(node={"data_dir": str(empty)})) == empty
+    assert start(machine.file(path, node={"run_dir": "run", "data_dir": str(empty)})) == empty
 
 
 def test_a_copied_project_gets_its_own_data(machine: Machine) -> None:
@@ -178,7 +239,7 @@ def test_check_predicts_the_refusal(machine: Machine) -> None:
     store = with_data(machine.file("1/c.yaml"))
     result = CliRunner().invoke(main, ["check", str(machine.file("2/c.yaml"))])
     assert result.exit_code == 1
-    assert f'data_dir: "{store}"' in result.stdout and f"{machine.root}/1/c.yaml has some" in result.stdout
+    assert f'data_dir: "{store}"' in result.stdout and f"{machine.root}/1/c.yaml had some" in result.stdout
 
 
 def test_data_beside_a_former_file_counts_too(machine: Machine) -> None:
@@ -254,10 +315,11 @@ def test_a_hundred_temporary_files_leave_nothing_in_the_home(machine: Machine) -
     assert not any((machine.root / "h").iterdir())
 
 
-@pytest.mark.parametrize("data_dir", ["data", None])
-def test_stated_directories_leave_nothing_in_the_home(machine: Machine, data_dir: str | None) -> None:
+@pytest.mark.parametrize(("data_dir", "left"), [("data", [".origin"]), (None, [])])
+def test_stated_directories_leave_at_most_a_note(machine: Machine, data_dir: str | None, left: list[str]) -> None:
     claim_default_directories(examine(machine.file(node={"data_dir": data_dir, "run_dir": "run"})))
-    assert not any((machine.root / "h").iterdir()) and os.listdir(machine.root / "app") == ["c.yaml"]
+    assert [each.suffix for each in machine.state.glob("*")] == left
+    assert os.listdir(machine.root / "app") == ["c.yaml"]
 
 
 @pytest.mark.parametrize("variable", ["STATE_DIRECTORY", "XDG_STATE_HOME"])

@@ -5,14 +5,15 @@ from __future__ import annotations
 from http import HTTPStatus
 from typing import Any, Final
 
-from msgspec import Raw, json
+from msgspec import Raw
 
 from wampha.config.paths import CallerPath
-from wampha.extensions.web.bridge.bridge import Bridge, error_document, payload_fields
+from wampha.extensions.web.bridge.bridge import Bridge, error_document, members_of, payload_fields
 from wampha.extensions.web.bridge.json_post import send_json
 from wampha.extensions.web.refusal import Refused
 from wampha.messages.model import Call, Error, InvalidPayload, Publish, Result
 from wampha.messages.payload import Untranscodable
+from wampha.names.uri import is_reserved
 from wampha.routing.replies import CALL
 from wampha.transport.http.local_client import Reply
 
@@ -33,14 +34,14 @@ class Caller(Bridge):
 
     def build_message(self, request_id: int, body: bytes, request: Any) -> Publish | Call | InvalidPayload:
         message = super().build_message(request_id, body, request)
-        if isinstance(message, Call) and message.procedure.startswith("wampha."):  # Crossbar.io has none of these
+        if isinstance(message, Call) and is_reserved(message.procedure):
             self._refuse_unknown_names(body)
         return message
 
     def _refuse_unknown_names(self, body: bytes) -> None:
-        """Raise Refused for a key or option that the bridge would ignore. It may be meant to limit a deletion."""
-        document = json.decode(body.decode(errors="replace"), type=dict[str, Raw])
-        options = json.decode(document.get("options", b"{}")) or {}
+        """Raise Refused for a key or option that the bridge would ignore. It may be meant to limit a kill."""
+        document = members_of(body)
+        options = members_of(bytes(document.get("options", b"")))
         unknown = [name for name in document if name not in _KEYS]
         unknown += [name for name in options if name not in self.OPTIONS]
         if unknown:

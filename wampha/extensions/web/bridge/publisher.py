@@ -6,10 +6,8 @@ from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Any, Final
 
-import msgspec
-
 from wampha.errors import AuthorizationFailed, NotAuthorized, PayloadSizeExceeded, Unavailable
-from wampha.extensions.web.bridge.bridge import Bridge, error_document
+from wampha.extensions.web.bridge.bridge import Bridge, error_document, members_of
 from wampha.extensions.web.bridge.json_post import send_json
 from wampha.extensions.web.refusal import Refused
 from wampha.messages.model import Call, Error, InvalidPayload, Publish, Published
@@ -28,8 +26,7 @@ _STATUS: Final[Mapping[str, HTTPStatus]] = {
 }
 # How long an event may wait: for an authorizer, the session's rate limit, a slow node, or being stored.
 PUBLISH_S: Final = 30.0
-# The receiver lists at the top level of a body, where they don't belong.
-_MISPLACED: Final = msgspec.defstruct("Misplaced", [(name, msgspec.Raw, msgspec.Raw()) for name in RECEIVER_LISTS])
+_KEYS: Final = ("topic", "args", "kwargs", "options")
 
 
 class Publisher(Bridge):
@@ -44,10 +41,9 @@ class Publisher(Bridge):
 
     def build_message(self, request_id: int, body: bytes, request: Any) -> Publish | Call | InvalidPayload:
         message = super().build_message(request_id, body, request)
-        misplaced = msgspec.json.decode(body, type=_MISPLACED)
-        for name in RECEIVER_LISTS:
-            if getattr(misplaced, name):  # every subscriber would get the event
-                raise Refused(HTTPStatus.BAD_REQUEST, f"`{name}` has no effect there. Move it into `options`.")
+        for key, value in members_of(body).items():
+            if key not in _KEYS:
+                _refuse_receiver_lists(key, bytes(value))
         return message
 
     def _options(self, requested: Mapping[str, Any]) -> dict[str, Any]:
@@ -71,3 +67,15 @@ class Publisher(Bridge):
             send_json(request, {"id": reply.publication})
         elif isinstance(reply, Error):
             send_json(request, error_document(reply), _STATUS.get(reply.error, HTTPStatus.BAD_REQUEST))
+
+
+def _refuse_receiver_lists(key: str, value: bytes) -> None:
+    """Raise Refused if a body's unknown key is or contains a receiver list.
+
+    Every subscriber would get the event. Other unknown keys are ignored, as in Crossbar.io.
+    """
+    if LIKE_RECEIVER_LIST.match(key):
+        raise Refused(HTTPStatus.BAD_REQUEST, f"`{key:.80}` has no effect there. Move it into `options`.")
+    for name in members_of(value):
+        if name in RECEIVER_LISTS:
+            raise Refused(HTTPStatus.BAD_REQUEST, f"`{name}` has no effect in `{key:.80}`. Move it into `options`.")

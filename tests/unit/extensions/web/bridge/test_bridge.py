@@ -150,6 +150,11 @@ def test_receivers_can_be_chosen_and_unknown_options_do_not_matter() -> None:
     assert (one.take(), len(other.take())) == ([], 1)
 
 
+def test_a_publication_may_have_unknown_keys_without_a_receiver_list() -> None:
+    document = {"topic": "com.topic", "kwargs": {"exclude": 1}, "exclude_me": True, "id": 1, "meta": {"excluded": 0}}
+    assert Web().ask("/publish", document).status == 200
+
+
 def test_the_role_applies_and_a_denied_event_gets_an_error_status() -> None:
     some = Permission(uri="com.open", match="exact", allow=frozenset(("publish",)))
     web = Web(role="guest", node={"roles": {"guest": Permissions([some])}})
@@ -220,9 +225,10 @@ def test_errors_of_a_call_are_answered_with_200_as_clients_expect() -> None:
 
 
 @pytest.mark.parametrize("extra", [b'"weeks": 4', b'"options": {"weeks": 4}', b'"weeks\xff": 4'])
-def test_only_wamphas_own_procedures_refuse_an_unknown_key_or_option(extra: bytes) -> None:
+@pytest.mark.parametrize("procedure", [b"wampha.history.clear", b"wamp.session.kill_all"])
+def test_only_the_routers_procedures_refuse_an_unknown_key_or_option(procedure: bytes, extra: bytes) -> None:
     web = Web()
-    refused = web.ask("/call", b'{"procedure": "wampha.history.clear", "args": ["com.a"], %b}' % extra)
+    refused = web.ask("/call", b'{"procedure": "%b", %b}' % (procedure, extra))
     assert refused.status == 400 and "'weeks" in document_of(refused)["error"]
     assert web.ask("/call", b'{"procedure": "com.nobody", %b}' % extra).status == 200
 
@@ -351,6 +357,9 @@ def test_a_dynamic_authorizer_is_asked() -> None:
         (b'{"topic": "a", "options": {"eligible_authid": null}}', "eligible_authid is null"),
         (b'{"topic": "a", "options": {"eligible_authids": ["ann"]}}', "eligible_authids"),
         (b'{"topic": "a", "eligible_authid": ["ann"]}', "`eligible_authid` has no effect there. Move it into"),
+        (b'{"topic": "a", "eligible_authids": ["ann"]}', "`eligible_authids` has no effect there"),
+        (b'{"topic": "a", "Options": {"eligible": [1]}}', "`eligible` has no effect in `Options`"),
+        (b'{"topic": "a", "other": {"\\ud800": 1}}', "not a valid JSON request"),
         (b'{"topic": "a", "options": ["x"]}', "`options` must be an object"),
         (b'{"topic": "a", "options": {"x": "\xff"}}', "not a valid JSON request"),
         (b'{"topic": "a", "options": {"x": ' + b"[" * 100_000 + b"]" * 100_000 + b"}}", "not a valid JSON request"),

@@ -25,17 +25,23 @@ class ElementLimitExceeded(ValueError):
     """The message has too many elements of some kind. Nothing else about it has been checked."""
 
 
+def maximum_counts(limits: Limits) -> Counts:
+    """Return the number of elements of each kind that one message may have."""
+    elements_max = limits.message_elements_max
+    return Counts(
+        elements=elements_max,
+        containers=max(CONTAINERS_MAX, elements_max // 3),
+        keys=max(KEYS_MAX, elements_max // 6),
+        tags=limits.message_special_values_max or sys.maxsize,
+    )
+
+
 class ElementLimits:
     """The limits on the elements of one message. Each check raises ElementLimitExceeded, which says what to send."""
 
     def __init__(self, limits: Limits) -> None:
         elements_max = limits.message_elements_max
-        self._max: Final = Counts(
-            elements=elements_max,
-            containers=max(CONTAINERS_MAX, elements_max // 3),
-            keys=max(KEYS_MAX, elements_max // 6),
-            tags=limits.message_special_values_max or sys.maxsize,
-        )
+        self._max: Final = maximum_counts(limits)
         self.counted_bytes: Final = min(elements_max, self._max.containers, 2 * self._max.keys)  # less cannot exceed
         # A message up to this size needs no check. An IP address counts as ten tags, and has at least five bytes.
         self.short_bytes: Final = min(self.counted_bytes, self._max.tags // 2)

@@ -284,6 +284,8 @@ class Transports:
             return authentication.auth(None, part, self._known), [ANY]
         for each in websockets:
             if _anonymous_access(each.auth).role == "anonymous":
+                if ANY not in each.origins:
+                    part.note(f"has the origins of {each.path}; Crossbar.io admits every page here", missing=False)
                 return each.auth, each.origins
         first = websockets[0]
         if any((each.auth, each.origins) != (first.auth, first.origins) for each in websockets):

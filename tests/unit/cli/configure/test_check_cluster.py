@@ -144,7 +144,7 @@ def test_a_crossbar_file_is_told_once_to_convert_before_any_advice_on_settings(t
     assert "note:" not in checked(tmp_path, node(WEB)).output
     store = {"type": "memory", "event-history": [{"uri": "chat"}]}
     data = node(WEB, realms=[{**REALM, "roles": [*REALM["roles"], AUTHORIZED], "store": store}])
-    first, *others = (line for line in checked(tmp_path, data).output.splitlines() if line.startswith("note:"))
+    first, *others = (line for line in checked(tmp_path, data).stdout.splitlines() if line.startswith("note:"))
     assert "wampha convert" in first
     assert "node.data_dir" in others[0] and "convert" not in "".join(others)
     settings, _ = converted(tmp_path, data)

@@ -112,6 +112,7 @@ def test_the_dialed_router_admits_uplinks(tmp_path: Path, more: Any, protocols: 
     principals = {"ship1": {"realm": "realm1", "role": "rlink", "authorized_keys": [KEY]}}
     auth = {"cryptosign": {"type": "static", "principals": principals}, **more}
     realm = {**REALM, "roles": [ROLE, {**ROLE, "name": "rlink"}]}
-    settings, _ = converted(tmp_path, node({"type": "rawsocket", "endpoint": TCP, "auth": auth}, realms=[realm]))
+    settings, notes = converted(tmp_path, node({"type": "rawsocket", "endpoint": TCP, "auth": auth}, realms=[realm]))
+    assert any("roles[1]: admits uplinks, and so cannot share a registration" in note for note in notes)
     assert [role.get("relay") for role in settings["realms"][0]["roles"]] == [None, True]
     assert settings["listeners"][0].get("protocols") == protocols, "no browser gets an anonymous login"

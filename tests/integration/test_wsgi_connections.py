@@ -158,12 +158,16 @@ def ask(client: HTTPConnection, path: str, body: bytes | None = None, method: st
     return response.status, response.read()
 
 
-def sockets_of(pid: int) -> set[str]:
+def descriptors_of(pid: int) -> set[str]:
     targets = set()
     for descriptor in Path(f"/proc/{pid}/fd").iterdir():
         with suppress(FileNotFoundError):
             targets.add(str(descriptor.readlink()))
-    return {target for target in targets if target.startswith("socket:")}
+    return targets
+
+
+def sockets_of(pid: int) -> set[str]:
+    return {target for target in descriptors_of(pid) if target.startswith("socket:")}
 
 
 def state_of(pid: int) -> str:
@@ -272,6 +276,30 @@ def test_an_endless_response_stops_when_its_client_needs_no_more(site: Site, met
     site.assert_serves_others()
 
 
+@pytest.mark.parametrize(("lengths", "body"), [("4", "text"), ("4", ""), ("", "text")])
+def test_head_gets_the_declared_length_and_keeps_both_connections(site: Site, lengths: str, body: str) -> None:
+    """An application may omit the body for HEAD, or leave that to the server."""
+    with site.client() as client:
+        client.request("HEAD", "/given/any", headers={"Status": "200 OK", "Lengths": lengths, "Body": body})
+        connection = client.sock
+        response = client.getresponse()
+        assert (response.status, response.getheader("Content-Length", ""), response.read()) == (200, lengths, b"")
+        assert ask(client, "/echo/next") == (200, b"next")
+        assert client.sock is connection
+
+
+def test_the_program_deletes_the_upload_of_a_client_that_has_left(site: Site) -> None:
+    pid = site.program_pid()
+
+    def has_upload() -> bool:
+        return any(target.endswith("(deleted)") for target in descriptors_of(pid))
+
+    with socket.create_connection(("127.0.0.1", site.node.port), WITHIN_S) as client:
+        client.sendall(b"POST /echo/upload HTTP/1.1\r\nHost: a\r\nContent-Length: 500000\r\n\r\nbeginning")
+        eventually(has_upload, WITHIN_S, "the temporary file", site.node.log)
+    eventually(lambda: not has_upload(), WITHIN_S, "its deletion", site.node.log)
+
+
 def test_each_part_of_a_streamed_response_arrives_at_once(site: Site) -> None:
     with site.client() as client:
         client.request("GET", "/stream/parts")
@@ -342,6 +370,19 @@ def test_a_request_is_not_repeated_after_the_program_has_died(own_site: Site, me
     assert own_site.ask("/die/fatal", method=method)[0] == 502
     own_site.assert_serves_others()
     assert own_site.notes().count("fatal") == 1
+
+
+def test_a_response_fails_if_its_program_dies(own_site: Site) -> None:
+    pid = own_site.program_pid()
+    with own_site.client() as client:
+        client.request("GET", "/stream/cut")
+        response = client.getresponse()
+        assert response.read(5) == b"first"
+        os.kill(pid, signal.SIGKILL)
+        with pytest.raises((IncompleteRead, ConnectionResetError)):
+            response.read()
+    eventually(lambda: own_site.node.log().count("/ was started") == 2, WITHIN_S, "the restart", own_site.node.log)
+    own_site.assert_serves_others()
 
 
 @pytest.mark.parametrize("method", ["GET", "HEAD"])

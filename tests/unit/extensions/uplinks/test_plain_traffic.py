@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from types import SimpleNamespace
+from typing import Any
 
 import cbor2
 import pytest
 
 from tests.unit.extensions.uplinks.fake_sessions import ROUTE, settle
 from tests.unit.extensions.uplinks.stalled_line import Line
+from wampha.extensions.uplinks.child import topics
 from wampha.extensions.uplinks.child.procedures import Procedures
 from wampha.extensions.uplinks.child.route import Route
 from wampha.extensions.uplinks.child.topics import BACKLOG_BYTES_MAX, Topics
 from wampha_client import WampError
-from wampha_client.relay import Answer, Failure, Message, pack, unpack
+from wampha_client.relay import Answer, Failure, Handle, Message, pack, unpack
 
 TOO_LARGE = "wamp.error.payload_size_exceeded"
 
@@ -89,6 +92,40 @@ def test_a_dropped_retained_event_crosses_when_the_line_has_caught_up() -> None:
 
     line.run(steps)
     assert line.crossed() == [1, 2]
+
+
+def test_refused_values_are_tried_in_turn_until_one_crosses(monkeypatch: pytest.MonkeyPatch) -> None:
+    rounds = asyncio.Semaphore(0)
+
+    async def pause(_: float) -> None:
+        await rounds.acquire()
+
+    monkeypatch.setattr(topics, "asyncio", SimpleNamespace(Event=asyncio.Event, sleep=pause))
+    monkeypatch.setattr(topics, "_PROBES_MAX", 1)
+    line = Line(Topics)
+    full = WampError("wamp.error.unavailable")
+    reads = []
+
+    async def subscribe(uri: str, options: dict[str, Any], on_event: Callable[[Message], None], *_: Any) -> Handle:
+        if options.get("get_retained") and uri.startswith("log."):
+            reads.append(uri)
+            for number in (1, 2, 3):
+                if f"log.{number}".startswith(uri):
+                    on_event(Message(f"log.{number}", {"retained": True}, pack(number), number))
+        return Handle(1, lambda: None)
+
+    async def steps() -> None:
+        for _ in range(2):
+            line.target.catch_up(full)
+            rounds.release()
+            await settle()
+        line.target.catch_up()
+        await settle()
+
+    monkeypatch.setattr(line.source, "subscribe", subscribe)
+    line.run(steps)
+    assert reads == ["log.", "log.1", "log.2", "log."]
+    assert line.crossed() == [1, 2, 3, 1, 2, 1, 3]
 
 
 def test_a_stop_passes_on_the_events_under_way_and_waits_for_their_answers() -> None:

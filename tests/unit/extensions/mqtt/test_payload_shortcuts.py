@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 import random
+import tracemalloc
 
 import pytest
 import txaio
 
 from wampha.base.metrics import Counters
 from wampha.errors import ProtocolViolation
+from wampha.extensions.mqtt import payloads
 from wampha.extensions.mqtt.payloads import Value, parsers_of
 from wampha.limits import Limits
 from wampha.messages.model import Publish
@@ -62,6 +64,25 @@ def test_short_json_is_accepted_exactly_if_a_wamp_client_could_publish_it() -> N
         if b"ud800" not in data:
             assert (payload.family is JSON) is _is_published_by_wamp(data), data
         assert VALUE.encode(payload) == data
+
+
+def test_a_long_payload_is_a_string_only_if_all_of_it_is_utf_8() -> None:
+    for start in ("", "a", "ab"):  # the sample ends at each byte of a character
+        text = start + "€" * 10_000
+        assert VALUE.arguments(text.encode()).elements()[0] == [text]
+        assert VALUE.arguments(text.encode() + b"\xff").elements()[0] == [text.encode() + b"\xff"]
+
+
+def test_a_photo_is_recognized_without_a_copy(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(payloads, "_pack", lambda _: b"")
+    photo = b"\xff\xd8" + bytes(1_000_000)
+    tracemalloc.start()
+    try:
+        VALUE.arguments(photo)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < len(photo) / 2
 
 
 @pytest.mark.parametrize("size", [0, 1, 31, 32, 255, 256, 65_535, 65_536])

@@ -73,3 +73,17 @@ def test_a_full_callee_that_reads_slowly_stays() -> None:
         client.resumeProducing()
     assert client.call_bytes > 64 * KIB
     assert not callee.aborted
+
+
+def test_above_the_node_limit_viewers_in_their_reserve_go_before_a_callee_with_a_longer_queue() -> None:
+    bench = Bench(client_queue_bytes_max=64 * KIB, clients_queue_bytes_max=1024 * KIB)
+    callee, *viewers = transports = [bench.open_rawsocket() for _ in range(11)]
+    for transport in transports:
+        transport.full()
+    invoke(bench, 7)
+    for publication in range(100):
+        bench.delivery.deliver(subscribers(bench)[1:], event(b" " * KIB, publication))
+        bench.delivery.flush()
+    bench.clock.advance(0)
+    assert any(each.aborted for each in viewers)
+    assert not callee.aborted

@@ -8,6 +8,7 @@ import random
 import zlib
 from collections.abc import Callable, Iterable
 from functools import cache
+from types import SimpleNamespace
 from typing import Any, Final
 
 import pytest
@@ -34,6 +35,7 @@ TEXT: Final = 0x01
 BINARY: Final = 0x02
 FIN: Final = 0x80
 COMPRESSED: Final = 0x40
+PING: Final = b"\x89\x00"
 PINGRESP: Final = b"\xd0\x00"
 
 
@@ -352,6 +354,16 @@ def test_a_waiting_device_gets_signs_of_life() -> None:
     waiting = next(each for each in scene.fill() if not each.transport.reading)
     scene.run(5)
     assert waiting.transport.taken() == PINGRESP
+
+
+def test_a_waiting_session_gets_signs_of_life_whatever_its_features() -> None:
+    scene = WampScene("websocket")
+    waiting = next(each for each in scene.fill() if not each.transport.reading)
+    for client_handler in scene.bench.router.conversations:
+        client = client_handler.client
+        client_handler.session = SimpleNamespace(realm="realm1", authid="ann", client=client, show_life=client.ping)
+    scene.run(3)
+    assert waiting.transport.taken() == 3 * PING
 
 
 def test_no_sender_is_stalled_while_the_node_has_no_lease() -> None:

@@ -32,6 +32,7 @@ _PIPELINE_BYTES_MAX: Final = 64 * KIB  # of a session's messages; above this, th
 _PORTION_S: Final = 0.005  # time for waiting messages per event-loop iteration; one event may have very many receivers
 _LOOK_AHEAD: Final = 128  # waiting messages that an authorizer may be asked about
 _BEHIND_S: Final = 3.0  # the status names a session whose messages wait this long for earlier authorizations
+_LIFE_SIGN_S: Final = 1.0  # between two signs of life for such a session, whose heartbeats wait too
 _OVERDUE_S: Final = 2.0  # after an early event's start, a declaration waits this long for the plain events before it
 
 
@@ -49,6 +50,8 @@ class Sender(Protocol):
 
     @property
     def permissions(self) -> Rights: ...
+
+    def show_life_to_heartbeat(self) -> None: ...
 
 
 class Step:
@@ -144,6 +147,7 @@ class Pipeline:
     _watchers: tuple[Callable[[], None], ...] = ()  # see `after_change`; few pipelines have any
     _authorized_at = -math.inf  # when the last wait for the authorizer ended; infinity during such a wait
     _first_paused_at = math.inf
+    _showed_life_at = -math.inf
 
     def __init__(self, pipelines: Pipelines, session: Sender) -> None:
         self._ahead: Final[dict[str, dict[Step, None]]] = {}  # kind -> its steps, oldest first
@@ -438,8 +442,13 @@ class Pipeline:
         since = (self._window or self._intake)[0].since
         if self._paused:
             since = min(since, self._first_paused_at)
-        if self.now() >= since + _BEHIND_S:
-            self.session.permissions.report_backlog()
+        now = self.now()
+        if now < since + _BEHIND_S:
+            return
+        self.session.permissions.report_backlog()
+        if now >= self._showed_life_at + _LIFE_SIGN_S:
+            self._showed_life_at = now
+            self.session.show_life_to_heartbeat()
 
     def _ask_ahead(self) -> None:
         """Ask about the waiting messages. By default, stop at one that could change the authorizer's later answers."""

@@ -19,7 +19,6 @@ from wampha.routing.ports import Ports
 from wampha.routing.pubsub.backends import Backends
 from wampha.routing.rpc.choice.away_callees import AwayCallees
 from wampha.routing.runtime.life_cycle import Part
-from wampha.routing.sessions.life_signs import show_life
 from wampha.routing.sessions.session import Session
 
 _LIGHT_BYTES: Final = 256 * KIB  # a publisher that sends at most this much to full backends in a period never waits
@@ -99,7 +98,7 @@ class PublisherPacing(Part):
             wait.reported_at = now
             self._counters.problems.count(_PAUSED, publisher, topic, f"it waits for the session {backend}")
             if not publisher.client.has_left():  # a write to a closed socket would discard its backlog
-                show_life(publisher)
+                publisher.show_life()
         raise RetryLater(self)
 
     def _on_backends_changed(self) -> None:

@@ -143,7 +143,7 @@ class Scene:
 class WampScene(Scene):
     def __init__(self, kind: str = "rawsocket", **limits: Any) -> None:
         self.kind = kind
-        self.bench = Bench(compression=kind == "compressed", message_bytes_max=LIMIT, **limits)
+        self.bench = Bench(compression=kind == "compressed", **{"message_bytes_max": LIMIT, **limits})
         super().__init__(self.bench.service, self.bench.clock.advance)
 
     def connect(self, size: int) -> tuple[RecordingTransport, bytes]:
@@ -424,6 +424,16 @@ def test_unrouted_messages_do_not_block_the_message_that_they_wait_for(owes_answ
     answer.transport.protocol.has_invocations = lambda: owes_answers
     scene.run(seconds, until_done=[answer])
     assert scene.counters["uploads_paused"] == (0 if owes_answers else 1)
+
+
+def test_a_short_message_in_fragments_passes_unrouted_messages() -> None:
+    scene = WampScene(message_bytes_max=15 * MIB)
+    scene.arrivals.budget_bytes = 8 * MIB
+    scene.hold_back_routing()
+    for _ in range(5):
+        scene.run(5, until_done=scene.start(size=MIB))
+    scene.kind = "fragments"
+    scene.run(1, until_done=scene.start(size=200 * KIB))
 
 
 def test_a_message_above_the_budget_arrives() -> None:

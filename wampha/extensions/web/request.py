@@ -147,8 +147,9 @@ class Request(BaseRequest, server.Request):
         received = buffered + len(data)
         self._buffered = received
         if received > SMALL_BYTES:
-            size = min(self._length or self._bytes_max, self._bytes_max)
-            self.channel.site.service.arrivals.grow(self.channel, received, size - received)
+            arrivals = self.channel.site.service.arrivals
+            size = min(self._length or arrivals.presumed_size(received, self._bytes_max), self._bytes_max)
+            arrivals.grow(self.channel, received, size - received)
 
     @property
     def _too_long(self) -> str:

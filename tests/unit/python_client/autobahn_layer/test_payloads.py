@@ -121,3 +121,13 @@ def test_an_event_for_a_closing_connection_is_logged(scene: Scene, caplog: pytes
     old.lose()
     assert "An event of news was not sent. Its connection has ended." in caplog.text
     caplog.clear()
+
+
+@pytest.mark.parametrize(("heartbeat_s", "fragment_bytes"), [(0.5, 8192), (10, 40_960)])
+def test_a_longer_heartbeat_allows_longer_fragments(scene: Scene, heartbeat_s: float, fragment_bytes: int) -> None:
+    line = scene.connect(heartbeat_s=heartbeat_s)
+    line.backlog = bytearray()
+    scene.session.publish("photo", "x" * 100_000)
+    assert int.from_bytes(line.backlog[2:4]) == fragment_bytes
+    line.carry(len(line.backlog))
+    line.take(PUBLISH)

@@ -12,7 +12,8 @@ from wampha_client.autobahn import _internals
 from wampha_client.autobahn._timers import Timers
 from wampha_client.autobahn._txaio import txaio
 
-_PING_BYTES: Final = 8192  # sent between two WebSocket pings
+_PING_BYTES_MIN: Final = 8192  # sent between two WebSocket pings
+_PING_BYTES_PER_S: Final = 4096  # of the heartbeat's interval; each fragment costs the node time
 _CONTROL_OPCODES_FROM: Final = 8  # RFC 6455, section 5.5
 
 
@@ -90,10 +91,10 @@ class Leg(Channel[Any]):
     def start_beats(self, heartbeat_s: float) -> None:
         if not self._counts_bytes:
             self._counts_bytes = True
-            self._watch_transfers()
+            self._watch_transfers(heartbeat_s)
         super().start_beats(heartbeat_s)
 
-    def _watch_transfers(self) -> None:
+    def _watch_transfers(self, heartbeat_s: float) -> None:
         """Let a slow download or upload count as a sign of life."""
         if hasattr(self.protocol, "dataReceived"):
             self._count_bytes("dataReceived")
@@ -102,12 +103,12 @@ class Leg(Channel[Any]):
             if self.protocol.transport is not None:
                 self.protocol.transport.set_protocol(self.protocol)  # uvloop would keep the former method
         if hasattr(self.protocol, "sendPing"):  # RawSocket cannot interrupt a message
-            self._ping_between_frames()
+            self._ping_between_frames(max(_PING_BYTES_MIN, int(_PING_BYTES_PER_S * heartbeat_s)))
 
-    def _ping_between_frames(self) -> None:
+    def _ping_between_frames(self, ping_bytes: int) -> None:
         """Mix WebSocket pings into the outgoing data, since the heartbeat's own call waits behind all of it."""
         protocol = self.protocol
-        protocol.autoFragmentSize = min(protocol.autoFragmentSize or _PING_BYTES, _PING_BYTES)
+        protocol.autoFragmentSize = min(protocol.autoFragmentSize or ping_bytes, ping_bytes)
         send_frame: Callable[..., object] = protocol.sendFrame
         unpinged_bytes = 0
 
@@ -115,7 +116,7 @@ class Leg(Channel[Any]):
             nonlocal unpinged_bytes
             send_frame(opcode, payload, *args, **kwargs)
             unpinged_bytes += len(payload)
-            if unpinged_bytes >= _PING_BYTES and opcode < _CONTROL_OPCODES_FROM:
+            if unpinged_bytes >= ping_bytes and opcode < _CONTROL_OPCODES_FROM:
                 unpinged_bytes = 0
                 protocol.sendPing()
 

@@ -44,6 +44,7 @@ class CalleesAway(Question, frozen=True, tag="CalleesAway"):
     )  # session id -> registration id -> calls
     full_levels: dict[int, int] = msgspec.field(default_factory=dict)  # session id -> level of its connection
     full_backends: dict[int, tuple[int, ...]] = msgspec.field(default_factory=dict)  # session id -> subscription ids
+    stalled: frozenset[int] = frozenset()  # session ids of the full callees that have stopped reading
 
 
 class CallReturner(Protocol):
@@ -64,6 +65,7 @@ class AwayCallees(Part):
         self._long_calls: Final[dict[int, dict[int, int]]] = {}  # local session id -> registration id -> calls
         self._local_levels: Final[dict[int, int]] = {}  # local session id -> level of its full connection
         self.full_levels: Final[dict[int, int]] = {}  # the same for the callees of all nodes
+        self._stalled: Final[set[int]] = set()  # session ids of the local full callees that have stopped reading
         self._full_backends: Final[dict[int, tuple[int, ...]]] = {}  # local session id -> its subscription ids
         self.full_subscriptions: Final[dict[int, int]] = {}  # subscription id -> such a session id, on any node
         self.subscription_watchers: Final[list[Callable[[], None]]] = []  # called when `full_subscriptions` changes
@@ -150,6 +152,20 @@ class AwayCallees(Part):
         self._merge_levels()
         self._report_soon()
 
+    def is_stalled(self, callee: Callee) -> bool:
+        """Return True if a callee's connection is full, and the callee has stopped reading it."""
+        report = self._reports.get(callee.owner)
+        return callee.session in (self._stalled if report is None else report.stalled)
+
+    def set_stalled(self, session: Session, *, is_stalled: bool) -> None:
+        if is_stalled == (session.id in self._stalled):
+            return
+        if is_stalled:
+            self._stalled.add(session.id)
+        else:
+            self._stalled.remove(session.id)
+        self._report_soon()
+
     def _merge_levels(self) -> None:
         self.full_levels.clear()
         for report in self._reports.values():
@@ -217,7 +233,13 @@ class AwayCallees(Part):
         sessions = tuple(self._local)
         others = [each for each in self._ledger.tables.up if each != own]
         report = CalleesAway(
-            own, sessions, frozenset(self._unresponsive), self._long_calls, self._local_levels, self._full_backends
+            own,
+            sessions,
+            unresponsive=frozenset(self._unresponsive),
+            long_calls=self._long_calls,
+            full_levels=self._local_levels,
+            full_backends=self._full_backends,
+            stalled=frozenset(self._stalled),
         )
         with suppress(Unavailable):  # the list is repeated
             self._cluster_queries.ask(report, partial(self._known, sessions), nodes=others)

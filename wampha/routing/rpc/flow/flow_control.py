@@ -72,7 +72,7 @@ class FlowControl(Group):
         if pending.target is None:
             return
         try:
-            self._pacing.admit_part(pending.caller, part, self.connections.level(pending.target))
+            self._pacing.admit_part(pending.caller, part, pending.target)
         except Unavailable:
             message = "A part of the call was not delivered, because the callee gets calls faster than it reads them."
             self._calls.abort(pending, Canceled(message, {"outcome": "unknown"}))

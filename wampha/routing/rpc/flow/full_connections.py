@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from wampha.base.clock import Cancellable
 from wampha.limits import MIB
@@ -30,6 +30,14 @@ CLOSED: Final = 4  # they have kept growing, although the large calls of all ses
 _DEFAULT_BUDGET_BYTES: Final = 256 * MIB
 _MEMORY_SHARE: Final = 1 / 8  # a buffered call takes its size twice: as a payload, and as a frame
 _CHECK_S: Final = 0.05
+STALLED_AFTER_S: Final = 3.0  # without reading from a full connection
+
+
+class _Reading(NamedTuple):
+    """The progress of a full callee."""
+
+    read_bytes: int
+    read_at: float  # when `read_bytes` last grew, or the connection became full
 
 
 class FullConnections(Part):
@@ -38,7 +46,8 @@ class FullConnections(Part):
     def __init__(self, ports: Ports, away: AwayCallees) -> None:
         self.levels: Final = away.full_levels  # session id -> level; only of full callees
         self._local: Final[dict[Session, int]] = {}  # full callee -> bytes of its unread calls
-        self._local_bytes = 0  # their sum
+        self._readings: Final[dict[Session, _Reading]] = {}  # the same callees -> their progress
+        self._local_bytes = 0  # the sum of the unread calls
         self.memory_bytes = math.inf  # this process's part of the node's memory
         self._away: Final = away
         self._limits: Final = ports.limits
@@ -58,13 +67,25 @@ class FullConnections(Part):
         unread_bytes = session.client.call_bytes
         self._local_bytes -= self._local.pop(session, 0)
         if unread_bytes < self._limits.client_queue_bytes_max:
+            self._readings.pop(session, None)
+            self._away.set_stalled(session, is_stalled=False)
             self._away.set_full_level(session, 0)
             return
         self._local[session] = unread_bytes
         self._local_bytes += unread_bytes
         self._away.set_full_level(session, self._level_of_full(session))
+        self._measure_reading(session)
         if self._timer is None:
             self._timer = self._clock.call_later(_CHECK_S, self._measure_all)
+
+    def _measure_reading(self, session: Session) -> None:
+        """Decide if a full callee has stopped reading."""
+        now = self._clock.now()
+        read_bytes = session.client.read_bytes
+        former = self._readings.get(session)
+        read_at = now if former is None or read_bytes > former.read_bytes else former.read_at
+        self._readings[session] = _Reading(read_bytes, read_at)
+        self._away.set_stalled(session, is_stalled=now >= read_at + STALLED_AFTER_S)
 
     def _level_of_full(self, session: Session) -> int:
         """Return the level of a full connection. It depends on all full connections of this process."""
@@ -90,6 +111,10 @@ class FullConnections(Part):
 
     def level(self, callee: Callee) -> int:
         return self.levels.get(callee.session, 0)
+
+    def reads_backlog(self, callee: Callee) -> bool:
+        """Return True if the callee's connection is full, and the callee still reads it."""
+        return self.level(callee) >= FULL and not self._away.is_stalled(callee)
 
     def emptiest(self, row: Registration, callees: Sequence[Callee]) -> Sequence[Callee]:
         """Return those of `callees` that have the lowest level. Return all if the policy names one callee."""

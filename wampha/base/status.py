@@ -91,6 +91,26 @@ class ArrivalsStatus(TypedDict):
     waiting: Sum[int]  # connections that wait for room in the budget
 
 
+class StorageStatus(TypedDict, total=False):
+    """A journal's state. A standalone node's first three workers each have one."""
+
+    path: First[str]
+    position: First[list[int]]
+    failure: AnyMessage
+    damage: AnyMessage
+    erased: Annotated[int, min]  # the last deletion that has left the files
+    kept: Annotated[list[str], _joined]  # the paths of the journals that are set aside
+    journal_bytes: First[int]
+    free_bytes: First[int | None]
+    sync_s: Max[float]
+    lags: Annotated[bool, any]
+
+
+def _merged_storage(parts: Sequence[StorageStatus | None]) -> StorageStatus | None:
+    journals = [part for part in parts if part]
+    return merged(StorageStatus, journals) if journals else None
+
+
 class TurnsStatus(TypedDict):
     """The event loop's iterations. Busy time is the workers' average, so 100 % means that all are saturated."""
 
@@ -210,7 +230,7 @@ class NodeStatus(TypedDict, total=False):
     late_s: Max[float]
     recovering: First[bool]
     storing: First[bool]
-    storage: First[dict[str, Any] | None]
+    storage: Annotated[StorageStatus | None, _merged_storage]
     log_entries: First[int]
     oldest_release: First[str | None]  # that can still join the cluster
     committed: First[int]

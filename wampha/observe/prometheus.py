@@ -101,7 +101,7 @@ class Family(NamedTuple):
     labels: tuple[str, ...] = ()
 
 
-def _from_storage(key: str) -> Callable[[Reading], float | None]:
+def _from_storage(key: Literal["journal_bytes", "free_bytes"]) -> Callable[[Reading], float | None]:
     return lambda now: (now.status.get("storage") or {}).get(key)
 
 

@@ -86,6 +86,9 @@ def node_status(
         cause = _absence(worker_name(name, number), timed_out, linked)
         down.append(Problem("worker_down", f"worker {number} {cause}", str(number)))
     _merge_problems(node, down, statuses)
+    lacks_journal = alone and any(number <= VOTERS for number in absent)
+    if lacks_journal and (storage := node.get("storage")):
+        node["storage"] = {**storage, "erased": 0}  # that worker's files may have all deleted data
     lacks_worker = any(number <= count for number in absent)
     node["ready"] = not lacks_worker and all(status["ready"] for status in statuses)
     return node

@@ -157,3 +157,28 @@ def test_rows_of_lists_name_the_node() -> None:
 def test_a_node_is_ready_only_if_all_its_workers_are(is_ready: bool) -> None:
     reports = [report("a", workers=2), report("worker-2.a", workers=2, ready=is_ready)]
     assert node_status("a", reports)["ready"] is is_ready
+
+
+def journal(**changes: Any) -> dict[str, Any]:
+    return {"erased": 7, "failure": None, "kept": [], **changes}
+
+
+def test_a_standalone_node_reports_the_journals_of_all_its_workers() -> None:
+    """`wampha stored --delete` reads these fields to say where the deleted data may still be."""
+    statuses = [
+        report("a", workers=4, storage=journal(kept=["journal.damaged"])),
+        report("worker-2.a", storage=journal(kept=["worker-2/journal.unused-1"])),
+        report("worker-3.a", storage=journal(erased=5, failure="the disk is full")),
+        report("worker-4.a", storage=None),
+    ]
+    kept = ["journal.damaged", "worker-2/journal.unused-1"]
+    assert node_status("a", statuses, alone=True)["storage"] == journal(erased=5, failure="the disk is full", kept=kept)
+
+
+@pytest.mark.parametrize(("absent", "alone", "erased"), [(3, True, 0), (4, True, 7), (3, False, 7)])
+def test_a_deletion_is_unfinished_while_a_worker_with_a_journal_is_absent(
+    absent: int, alone: bool, erased: int
+) -> None:
+    others = [report(f"worker-{number}.a") for number in (2, 3, 4) if number != absent]
+    statuses = [report("a", workers=4, storage=journal()), *others]
+    assert node_status("a", statuses, alone=alone)["storage"] == journal(erased=erased)

@@ -151,6 +151,16 @@ def test_retained_events_count_only_if_their_limit_was_changed(limits, estimate)
     assert store_size.store_memory(settings) == estimate
 
 
+@pytest.mark.parametrize(
+    ("history", "stored"),
+    [({}, 4_096_000), ({"limit": 100_000}, 32 * MIB), ({"limit": 10, "bytes_max": 20 * MIB}, 20 * MIB)],
+)
+def test_a_history_with_the_default_size_counts_by_its_events(history, stored):
+    realm = {"name": "realm1", "history": [{"uri": "log", **history}]}
+    settings = Settings.model_validate({"realms": [realm], "listeners": []})
+    assert store_size.store_memory(settings) == 1.5 * stored
+
+
 def test_automatic_workers_leave_room_for_their_stores(tmp_path, monkeypatch):
     monkeypatch.setattr("os.sched_getaffinity", lambda _: range(16), raising=False)
     (tmp_path / "memory.max").write_text(str(1024 * MIB))

@@ -334,7 +334,11 @@ GAUGES: Final[tuple[Family, ...]] = (
         ("realm",),
     ),
     _of_stores("wampha_store_bytes", "bytes", "size of a store; for a realm template, that of the fullest realm"),
-    _of_stores("wampha_store_limit_bytes", "bytes_max", "the limit for `wampha_store_bytes`"),
+    _of_stores(
+        "wampha_store_limit_bytes",
+        "bytes_max",
+        "the limit for `wampha_store_bytes`; large events and the reserve for small users can exceed it",
+    ),
     Family("wampha_nodes", "cluster members that are up, as seen by this node", lambda now: now.status.get("nodes")),
     Family(
         "wampha_raft_has_leader",

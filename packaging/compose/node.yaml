@@ -31,5 +31,5 @@ listeners:
     # Docker picks the Compose network from these ranges. Only the load balancer and other containers in it reach this port.
     trusted_proxies: {addresses: [10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16, "fd00::/8"], header: proxy-protocol}
     # Only this machine's pages, because DNS rebinding defeats the default. Some WAMP libraries name the service as their origin.
-    origins: ["*://localhost:*", "*://*.localhost:*", "*://127.0.0.1:*", "*://balancer:*"]
+    origins: ["*://localhost:*", "*://*.localhost:*", "*://127.0.0.1:*", "*://[::1]:*", "*://balancer:*"]
     auth: {anonymous: {role: anonymous}}

@@ -22,6 +22,7 @@ from tests.support.nodes import error_lines, eventually
 from tests.support.wampclient import EVENT, ConnectionEndedError, Session
 from tools.chart import generate
 from wampha.config.load import load
+from wampha.transport.browsers import LOCAL_ORIGINS
 
 ROOT: Final = Path(__file__).parents[2]
 FOLDER: Final = ROOT / "packaging" / "compose"
@@ -44,6 +45,7 @@ def test_the_configuration_fits_each_of_three_nodes() -> None:
         assert voters[name] == settings.cluster.advertise
         assert set(voters) == set(found)
         assert settings.limits.acknowledge_on_disk and settings.cluster.require_intact_majority
+        assert set(LOCAL_ORIGINS) <= set(settings.listeners[0].origins)
 
 
 def test_every_mounted_file_is_there() -> None:

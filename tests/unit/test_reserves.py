@@ -122,6 +122,35 @@ def test_a_lower_topic_limit_needs_no_reserve():
     assert counts_after(history, ("room.a", 99), ("room.b", 300)) == {"room.a": 1, "room.b": 99}
 
 
+def test_get_events_hides_no_gap_behind_the_reserve():
+    world = world_with({"uri": "room.*", "limit": 20})
+    peer = world.client("a")
+
+    def answer(request):
+        world.run(0.1)
+        (found,) = [each for each in peer.take() if each.request == request]
+        return found
+
+    def publish(topic, number):
+        return answer(peer.publish(topic, Payload.of([number]), acknowledge=True)).publication
+
+    def get_events(pattern, **filters):
+        subscription = answer(peer.subscribe(pattern, match="prefix")).subscription
+        found = answer(peer.ask("wamp.subscription.get_events", subscription, **filters))
+        return found.error if isinstance(found, Error) else [each["args"][0] for each in found.payload.elements()[0]]
+
+    seen = publish("room.quiet", "old")
+    for number in range(19):
+        publish("room.busy", number)
+    assert get_events("room.", after_publication=seen) == list(range(19))
+    for number in range(19, 30):
+        publish("room.busy", number)
+    publish("room.quiet", "new")
+    assert get_events("room.", after_publication=seen) == "wamp.error.invalid_argument"
+    assert get_events("room.") == [*range(10, 30), "new"]
+    assert get_events("room.", topic="room.quiet") == get_events("room.q") == ["old", "new"]
+
+
 # ---- connections
 
 

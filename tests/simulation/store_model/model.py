@@ -130,10 +130,11 @@ class Retained:
     def may_refuse(self, event: Event, size_max: int, rivals: Sequence[Event]) -> bool:
         """`rivals` were acknowledged at the same time, and may have taken the room first."""
         others = [each for each in self.events.values() if each.topic != event.topic]
-        others += [each for each in rivals if each.retain and each.topic != event.topic]
-        if event.topic not in self.events and len({each.topic for each in others}) >= self.topics_max:
+        racing = [each for each in rivals if each.retain and each.topic != event.topic]
+        if event.topic not in self.events and len({each.topic for each in others + racing}) >= self.topics_max:
             return True
-        return event.size > size_max or _weight_max([event, *filter(event.may_share_budget, others)]) > self.bytes_max
+        counted = [event, *filter(event.may_share_budget, others), *racing]  # a race ignores the budgets (rule 545)
+        return event.size > size_max or _weight_max(counted) > self.bytes_max
 
 
 @dataclass

@@ -203,6 +203,16 @@ def test_the_image_has_the_wampha_command(image: str) -> None:
     assert run_once(image, "--entrypoint", '["wampha", "--version"]').output == f"wampha {__version__}"
 
 
+def test_a_file_in_any_directory_keeps_its_data_on_the_volume(image: str, tmp_path: Path) -> None:
+    realm = {"name": "realm1", "roles": [{"name": "guest"}], "history": [{"uri": "news"}]}
+    listener = {"endpoint": "tcp:8080", "auth": {"anonymous": {"role": "guest"}}}
+    (tmp_path / "router.yaml").write_text(json.dumps({"realms": [realm], "listeners": [listener]}))
+    tmp_path.chmod(0o755)
+    check = json.dumps(["wampha", "check", "/app/router.yaml"])
+    ended = run_once(image, "--volume", f"{tmp_path}:/app:ro", "--entrypoint", check)
+    assert ended.status == 0 and "/var/lib/wampha/router-" in ended.output, ended.output
+
+
 def test_an_invalid_configuration_is_reported_in_one_line(image: str, tmp_path: Path) -> None:
     (tmp_path / "config.yaml").write_text("realms: []\nlisteners: []\n")
     tmp_path.chmod(0o755)

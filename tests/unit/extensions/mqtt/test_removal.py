@@ -7,6 +7,7 @@ from unittest.mock import patch
 import pytest
 
 from tests.support.core import ALL
+from tests.support.disruptions import disruption_counts, largest_share
 from tests.support.mqtt_node import MqttNode
 from tests.unit.extensions.mqtt.durable import KEPT, inboxes, publish, returned, subscriber, taken
 from tests.unit.routing.meta.keyed import ROUTER
@@ -54,6 +55,42 @@ def test_each_session_counts_once(node, call):
     assert ask(node, "wamp.session.kill_by_authrole", "admin", durable=True) == [0]
     assert ask(node, *call, durable=True) == [2]
     assert not inboxes(node)
+
+
+def spared(node):
+    return [(each["procedure"], each["target"], each["sessions"]) for each in node.audited("durable_sessions_spared")]
+
+
+@pytest.mark.parametrize(
+    ("call", "target"), [(("wamp.session.kill_by_authrole", "user"), "user"), (("wamp.session.kill_all",), "")]
+)
+def test_a_kill_without_the_keyword_reports_the_sessions_that_it_spares(node, call, target):
+    offline(node, "first")
+    offline(node, "second")
+    subscriber(node, name="online")
+    assert ask(node, *call) == [1]
+    assert spared(node) == [(call[0], target, 2)]
+    assert largest_share(node.core.counters, "durable_sessions_spared").cause == "it spared 2 session(s)"
+
+
+def test_a_kill_that_has_the_keyword_or_matches_no_offline_session_reports_nothing(node):
+    (authid, _), _ = offline(node, "first"), offline(node, "second")
+    ask(node, "wamp.session.kill_by_authid", "nobody")
+    ask(node, "wamp.session.kill_by_authid", authid, durable=False)
+    ask(node, "wamp.session.kill_by_authid", authid, durable=True)
+    assert spared(node) == []
+    assert "durable_sessions_spared" not in disruption_counts(node.core.counters)
+
+
+def test_simultaneous_kills_share_a_search(node):
+    authids = [offline(node, name)[0] for name in ("first", "second")]
+    durables = node.core.router.inboxes
+    with patch.object(durables, "search", wraps=durables.search) as search:
+        for authid in authids:
+            node.core.join().ask("wamp.session.kill_by_authid", authid)
+        node.pass_time(0.3)
+    assert search.call_count == 1
+    assert spared(node) == [("wamp.session.kill_by_authid", authid, 1) for authid in authids]
 
 
 def test_the_audit_log_names_the_target_and_no_other_argument(node):

@@ -36,11 +36,13 @@ def problems(url: str, config: Path | None, as_json: bool, login: OperatorLogin)
         wampha problems
         wampha problems -c config.yaml
     """
-    response = StatusSource(url, config).ask(lambda where: fetch_list(where, "/problems", login))
+    source = StatusSource(url, config)
+    response = source.ask(lambda where: fetch_list(where, "/problems", login))
     with reading_response():
         Printer().line(to_json(response) if as_json else "\n".join(_lines(response)))
     if not as_json:
         print_note("This list omits notes. `wampha status` shows if clients are delayed, refused or disconnected.")
+    source.warn_if_unconfirmed()
 
 
 def _lines(response: Mapping[str, Any]) -> list[str]:

@@ -108,7 +108,7 @@ class MissedMessages:
     # ---- marking
 
     def mark(self, realm: str, inboxes: Iterable[Inbox]) -> None:
-        """Record that these long-closed inboxes miss an event that never entered a queue."""
+        """Record that these closed inboxes miss an event that never entered a queue."""
         self._unmarked.update({(realm, inbox.name): inbox.holder for inbox in inboxes})
         self.continue_marking()
 

@@ -21,6 +21,7 @@ class Origin(msgspec.Struct, frozen=True, kw_only=True):
     data_dir: str | None
     run_dir: str | None = None
     endpoints: tuple[str, ...]  # of the file's listeners
+    member: str | None = None  # the node's name, if it is in a cluster
 
 
 def notes_in(state_directory: Path) -> list[Path]:

@@ -70,7 +70,7 @@ def test_a_new_path_is_refused_with_both_lines_and_each_works(machine: Machine, 
     former, empty = offered(file)
     assert former == store and empty.parent == machine.state and empty != store
     assert sorted(machine.root.rglob("*")) == before
-    for directory in (former, empty):
+    for directory in (empty, former):
         assert start(machine.file(f"autumn/{name}", node={"data_dir": str(directory)})) == directory
 
 
@@ -159,11 +159,48 @@ def test_a_new_data_dir_line_starts_empty_once_the_default_directory_is_gone(mac
 
 
 @pytest.mark.parametrize("path", ["app/c.yaml", "etc/c.yaml"])
-def test_a_removed_data_dir_line_is_refused_with_both_lines(machine: Machine, path: str) -> None:
+@pytest.mark.parametrize("states_default", [False, True])
+def test_a_return_to_the_default_directory_is_refused(machine: Machine, path: str, states_default: bool) -> None:
+    default = start(machine.file(path, node={"run_dir": "run"}))
     store = with_data(machine.file(path, node={"run_dir": "run", "data_dir": "data"}))
-    former, empty = offered(machine.file(path, node={"run_dir": "run"}))
-    assert former == store
-    assert start(machine.file(path, node={"run_dir": "run", "data_dir": str(empty)})) == empty
+    line = {"data_dir": str(default)} if states_default else {}
+    file = machine.file(path, node={"run_dir": "run", **line})
+    with pytest.raises(ConfigError, match=f"former directory {store} has some"):
+        start(file)
+    store.rename(machine.root / "aside")
+    assert start(file) == default
+
+
+def test_a_return_to_a_directory_with_an_empty_journal_is_refused(machine: Machine) -> None:
+    Process(start(machine.file(node={"data_dir": "trial"}))).end()
+    store = with_data(machine.file(node={"data_dir": "data"}))
+    with pytest.raises(ConfigError, match=f"former directory {store} has some"):
+        start(machine.file(node={"data_dir": "trial"}))
+
+
+def test_a_run_in_memory_does_not_hide_the_former_directory(machine: Machine) -> None:
+    store = with_data(machine.file(node={"data_dir": "data"}))
+    claim_default_directories(examine(machine.file(node={"data_dir": None})))
+    with pytest.raises(ConfigError, match=f"former directory {store} has some"):
+        start(machine.file())
+
+
+def test_another_member_of_a_cluster_may_share_the_file_and_the_listener(machine: Machine) -> None:
+    voters = [{"name": "a", "address": "127.0.0.1:8071"}]
+    cluster = {"name": "c", "listen": "tcp:8071", "advertise": "127.0.0.1:8071", "secret": "s" * 32, "voters": voters}
+    store = with_data(machine.file(node={"name": "a", "data_dir": "a"}, cluster=cluster))
+    with pytest.raises(ConfigError, match=f"former directory {store} has some"):
+        start(machine.file(node={"name": "a", "data_dir": "b"}, cluster=cluster))
+    observer = {**cluster, "advertise": "127.0.0.2:8071"}
+    assert start(machine.file(node={"name": "b", "data_dir": "b"}, cluster=observer)) == machine.root / "app/b"
+
+
+def test_a_moved_project_that_has_started_again_is_not_gone(machine: Machine) -> None:
+    store = with_data(machine.file())
+    os.utime(store.with_suffix(".origin"), (0, 1))
+    (machine.root / "app").rename(machine.root / "live")
+    start(machine.root / "live/c.yaml")
+    assert start(machine.file("blog/c.yaml", listeners=[listener("tcp:9000")])) != store
 
 
 def test_a_copied_project_gets_its_own_data(machine: Machine) -> None:
@@ -364,7 +401,7 @@ def test_a_note_of_format_1_is_read_and_written(machine: Machine) -> None:
     store = with_data(file)
     local = sample.replace("/var/lib/shop/c-5d41402a", str(store.with_suffix("")))
     local = local.replace("/srv/shop", str(machine.root))
-    assert json.loads(store.with_suffix(".origin").read_text()) == json.loads(local)
+    assert json.loads(store.with_suffix(".origin").read_text()) == {**json.loads(local), "member": None}
     store.with_suffix(".origin").write_text(local)
     assert offered(machine.file("releases/42/c.yaml"))[0] == store
     assert start(machine.file("blog/c.yaml", listeners=[listener("tcp:9000")])) != store

@@ -30,6 +30,8 @@ _STATE: Final = re.compile(
 )
 _COPY: Final = re.compile(r"[._~-]")  # follows the original's name in node.log.1, users.db-wal and config.yaml~
 _NUMBERED: Final = re.compile(r"[._-]\d[\d_-]*(?=\.log)")  # as in node.1.log
+_STEM_END: Final = re.compile(r"[._~ -]")  # as in config.old.yaml and "config (1).yaml"
+_YAML: Final = (".yaml", ".yml")
 _BEFORE_A_NAME: Final = re.compile(r"=|:///")  # as in --users=FILE and sqlite:///FILE
 _NAME_LENGTH: Final = 1024  # longer strings are taken for data
 # Each request looks up this many missing files of one program. Further ones are recognised by their name only.
@@ -182,7 +184,8 @@ class PrivateFilter:
             return True
         if stat.S_ISDIR(status.st_mode):
             return False
-        return (status.st_dev, status.st_ino) in self._files or self._has_private_name(path)
+        is_private_file = (status.st_dev, status.st_ino) in self._files
+        return is_private_file or self._has_private_name(path) or self._is_yaml_variant(path)
 
     def _is_importable(self, path: Path, served: list[Path]) -> bool:
         """Return True if the path is below a served import root, or inside a program's package."""
@@ -214,6 +217,18 @@ class PrivateFilter:
                 if is_copy and (is_beside or is_rotated_log):
                     return True
         return False
+
+    def _is_yaml_variant(self, path: Path) -> bool:
+        """Return True for a file such as `config.old.yaml` beside a private `config.yaml`.
+
+        With other extensions, such a name is often public, as `app.min.js` is beside a program's `app.js`.
+        """
+        name = comparable_name(path.name)
+        if not name.endswith(_YAML):
+            return False
+        originals = [name[: found.start()] + suffix for found in _STEM_END.finditer(name) for suffix in _YAML]
+        known = [each for original in originals for each in self._private.by_name.get(original, ())]
+        return bool(_identities(os.path.dirname(each) or "." for each in known) & _identities((path.parent,)))
 
 
 def is_state_name(name: str) -> bool:

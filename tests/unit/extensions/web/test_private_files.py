@@ -73,6 +73,13 @@ def test_only_pages_are_served_although_the_other_files_appear_later(tmp_path: P
     assert public(tmp_path, private) == set(PAGES)
 
 
+def test_a_variant_of_the_configuration_is_private_beside_it(tmp_path: Path) -> None:
+    private = configure(tmp_path, ".").read().private
+    others = {"configurator.yaml", "config.app.js", "openapi.yaml", "docs/config.old.yaml"}
+    write(tmp_path, "config.old.yaml", "config (1).yaml", "config-prod.yml", *others)
+    assert public(tmp_path, private) == others
+
+
 def test_a_directory_of_pages_keeps_its_own_python_files(tmp_path: Path) -> None:
     write(tmp_path, "www/browser.py", "www/linked.py", "www/pkg/settings.py", "www/pkg/a.css")
     (tmp_path / "backend.py").symlink_to("www/linked.py")

@@ -115,9 +115,28 @@ def test_a_relative_data_dir_behind_a_switched_link_is_refused(machine: Machine)
         start(current / "c.yaml")
 
 
-def test_nodes_that_share_a_file_get_their_own_stated_directories(machine: Machine) -> None:
-    with_data(machine.file(node={"data_dir": "a"}))
-    assert start(machine.file(node={"data_dir": "b"}, listeners=[listener("tcp:9000")])) == machine.root / "app/b"
+def test_nodes_that_share_a_file_get_their_own_directories(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
+    file = machine.file(node={"data_dir": {"env": "DATA"}}, listeners=[{**listener(""), "endpoint": {"env": "AT"}}])
+    for name, endpoint in (("a", "tcp:8080"), ("b", "tcp:9000")):
+        monkeypatch.setenv("DATA", name)
+        monkeypatch.setenv("AT", endpoint)
+        assert with_data(file) == machine.root / "app" / name
+    monkeypatch.setenv("DATA", "c")
+    with pytest.raises(ConfigError, match=f"former directory {machine.root}/app/b has some"):
+        start(file)
+
+
+def test_a_changed_data_dir_is_refused_with_new_ports_too(machine: Machine) -> None:
+    store = with_data(machine.file(node={"data_dir": "a"}))
+    with pytest.raises(ConfigError, match=f"former directory {store} has some"):
+        start(machine.file(node={"data_dir": "b"}, listeners=[listener("tcp:9000")]))
+
+
+def test_a_relative_data_dir_in_a_new_release_is_refused_with_both_lines(machine: Machine) -> None:
+    store = with_data(machine.file("1/c.yaml", node={"data_dir": "data"}))
+    former, empty = offered(machine.file("2/c.yaml", node={"data_dir": "data"}))
+    assert (former, empty) == (store, machine.root / "2/data")
+    assert start(machine.file("2/c.yaml", node={"data_dir": str(empty)})) == empty
 
 
 def test_each_test_run_may_state_a_new_temporary_directory(machine: Machine) -> None:
@@ -185,14 +204,19 @@ def test_a_run_in_memory_does_not_hide_the_former_directory(machine: Machine) ->
         start(machine.file())
 
 
-def test_another_member_of_a_cluster_may_share_the_file_and_the_listener(machine: Machine) -> None:
+def test_another_member_of_a_cluster_may_share_the_file_and_the_listener(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
     voters = [{"name": "a", "address": "127.0.0.1:8071"}]
     cluster = {"name": "c", "listen": "tcp:8071", "advertise": "127.0.0.1:8071", "secret": "s" * 32, "voters": voters}
-    store = with_data(machine.file(node={"name": "a", "data_dir": "a"}, cluster=cluster))
+    node = {"name": "a", "data_dir": {"env": "DATA"}}
+    monkeypatch.setenv("DATA", "a")
+    store = with_data(machine.file(node=node, cluster=cluster))
+    monkeypatch.setenv("DATA", "b")
     with pytest.raises(ConfigError, match=f"former directory {store} has some"):
-        start(machine.file(node={"name": "a", "data_dir": "b"}, cluster=cluster))
+        start(machine.file(node=node, cluster=cluster))
     observer = {**cluster, "advertise": "127.0.0.2:8071"}
-    assert start(machine.file(node={"name": "b", "data_dir": "b"}, cluster=observer)) == machine.root / "app/b"
+    assert start(machine.file(node={**node, "name": "b"}, cluster=observer)) == machine.root / "app/b"
 
 
 def test_a_moved_project_that_has_started_again_is_not_gone(machine: Machine) -> None:

@@ -90,6 +90,12 @@ def test_a_moved_file_with_new_ports_is_refused_with_both_lines(machine: Machine
     assert offered(machine.file("app/deploy/c.yaml", listeners=[listener("tcp:9000")]))[0] == store
 
 
+def test_a_deleted_project_stops_no_new_one_with_other_ports(machine: Machine) -> None:
+    store = with_data(machine.file())
+    shutil.rmtree(machine.root / "app")
+    assert start(machine.file("blog/c.yaml", listeners=[listener("tcp:9000")])) != store
+
+
 @pytest.mark.parametrize("path", ["app/c.yaml", "etc/c.yaml"])
 @pytest.mark.parametrize("former", [{}, {"data_dir": "old"}, {"data_dir": "old", "run_dir": None}])
 def test_a_changed_data_dir_is_refused_until_the_data_has_moved(

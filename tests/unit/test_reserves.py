@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest.mock import patch
+
 import pytest
 from twisted.internet.address import IPv4Address
 
@@ -11,6 +13,7 @@ from wampha.base.metrics import Counters
 from wampha.limits import KIB, Limits
 from wampha.messages.model import Error, Published, Registered, Subscribed
 from wampha.messages.payload import Payload
+from wampha.state.history import History
 from wampha.transport.connection_limits import FULL, ConnectionLimit, DescriptorReserve
 
 
@@ -148,7 +151,10 @@ def test_get_events_hides_no_gap_behind_the_reserve():
     publish("room.quiet", "new")
     assert get_events("room.", after_publication=seen) == "wamp.error.invalid_argument"
     assert get_events("room.") == [*range(10, 30), "new"]
-    assert get_events("room.", topic="room.quiet") == get_events("room.q") == ["old", "new"]
+    with patch.object(History, "highest_topic_count", side_effect=AssertionError("it visits all topics")):
+        assert get_events("room.", topic="room.quiet") == get_events("room.q") == ["old", "new"]
+    with patch("wampha.routing.meta.history_search._FEW_TOPICS", 1):
+        assert get_events("room.") == [*range(10, 30), "new"]
 
 
 # ---- connections

@@ -1,13 +1,14 @@
 """Show the offline durable sessions that a kill has matched, but spared because it lacked the keyword `durable`.
 
 The same kill ends an offline session in memory, so its caller may believe that the queue is gone. The inboxes have no
-index by user. So the search follows the kill in steps, and serves all kills that have arrived since the last search.
+index by user. So the search follows the kill after a delay, runs in steps, and serves all kills of that time.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection
+from functools import partial
 from typing import Final
 
 from wampha.base.disruptions import Reason, User
@@ -18,6 +19,7 @@ from wampha.state.inbox_table import Inbox
 from wampha.state.session_updates import AUTHID, AUTHROLE, EVERYBODY, Kill
 
 _STEP: Final = 500  # inboxes
+_DELAY_S: Final = 0.00002  # before a search, for each inbox; so steady kills take about 3 % of the node's time
 _SPARED: Final = Reason(
     "durable_sessions_spared",
     "kills spared matching durable MQTT sessions of offline clients, which keep their subscriptions and queues",
@@ -52,22 +54,24 @@ class SparedSessions:
 
     def report(self, kill: Kill, caller: User, killed: Collection[int]) -> None:
         """Soon give the status and the audit log the number of durable sessions that a finished kill has spared."""
-        if self._inboxes.table(kill.realm) is None:
+        table = self._inboxes.table(kill.realm)
+        if table is None:
             return
-        search = self._searches.setdefault(kill.realm, _Search())
+        if kill.realm not in self._searches:
+            self._searches[kill.realm] = _Search()
+            self._ports.clock.call_later(_DELAY_S * len(table.inboxes), partial(self._start, kill.realm))
+        search = self._searches[kill.realm]
         search.callers[kill.of, kill.value] = caller
         search.killed.update(killed)
-        if self not in self._ports.work:
-            self._ports.work.run_later(self, Task(self._search_all()))
 
-    def _search_all(self) -> Steps:
-        while self._searches:
-            realm = next(iter(self._searches))
-            search = self._searches.pop(realm)
-            yield from in_steps(self._inboxes.search(realm), search.examine, _STEP)
-            for (of, value), count in search.spared.items():
-                self._show(search.callers[of, value], of, value, count)
-                yield None
+    def _start(self, realm: str) -> None:
+        self._ports.work.run_later(self, Task(self._steps(realm, self._searches.pop(realm))))
+
+    def _steps(self, realm: str, search: _Search) -> Steps:
+        yield from in_steps(self._inboxes.search(realm), search.examine, _STEP)
+        for (of, value), count in search.spared.items():
+            self._show(search.callers[of, value], of, value, count)
+            yield None
 
     def _show(self, caller: User, of: str, value: int | str, count: int) -> None:
         procedure = "wamp.session.kill_all" if of == EVERYBODY else f"wamp.session.kill_by_{of}"

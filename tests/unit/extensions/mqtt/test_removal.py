@@ -93,6 +93,22 @@ def test_simultaneous_kills_share_a_search(node):
     assert spared(node) == [("wamp.session.kill_by_authid", authid, 1) for authid in authids]
 
 
+def test_steady_kills_share_a_search_of_many_sessions(node):
+    authid, _ = offline(node, "first")
+    durables = node.core.router.inboxes
+    backend = node.core.join()
+    with (
+        patch("wampha.routing.inboxes.spared._DELAY_S", 1.0),
+        patch.object(durables, "search", wraps=durables.search) as search,
+    ):
+        for _ in range(8):
+            backend.ask("wamp.session.kill_by_authid", authid)
+            node.pass_time(0.1)
+        node.pass_time(1)
+    assert search.call_count == 1
+    assert spared(node) == [("wamp.session.kill_by_authid", authid, 1)]
+
+
 def test_the_audit_log_names_the_target_and_no_other_argument(node):
     ask(node, "wamp.session.kill_by_authid", "pump", durable=True, message="private")
     ask(node, "wamp.session.modify_details", 7, {"private": 1})

@@ -91,3 +91,18 @@ def test_a_testament_with_a_qos_is_queued(is_durable, retain):
     backend.goodbye()
     assert taken(node, connected) == ["off"]
     assert taken(node, returned(node)) == ["off"]
+
+
+def test_a_full_store_lets_the_event_pass_and_the_offline_session_shows_its_loss():
+    node = durable()
+    subscriber(node).disconnect()
+    connected = subscriber(node, name="connected")
+    send(node, "first")
+    node.core.router.store_room.refusal = "The store is full."
+    send(node, "unqueued")
+    node.core.router.store_room.refusal = ""
+    send(node, "last")
+    assert taken(node, connected) == ["first", "unqueued", "last"]
+    assert shown(node) == ["device"]
+    assert node.core.counters["events_not_kept"] == 1
+    assert taken(node, returned(node)) == ["first", "last"]

@@ -145,6 +145,24 @@ def test_a_relative_data_dir_in_a_new_release_is_refused_with_both_lines(machine
     assert start(machine.file("2/c.yaml", node={"data_dir": str(empty)})) == empty
 
 
+def test_a_node_that_has_emptied_its_copy_of_the_data_restarts(machine: Machine) -> None:
+    former = with_data(machine.file("1/c.yaml", node={"data_dir": "data"}))
+    os.utime(former / "journal", (0, 1))
+    shutil.copytree(machine.root / "1", machine.root / "2", symlinks=True)
+    file = machine.root / "2/c.yaml"
+    own = start(file)
+    (own / "journal").unlink()
+    Process(own).end()
+    assert start(file) == own
+
+
+def test_a_trial_on_another_port_does_not_permit_an_empty_start(machine: Machine) -> None:
+    store = with_data(machine.file("1/c.yaml"))
+    os.utime(store / "journal", (0, 1))
+    start(machine.file("2/c.yaml", listeners=[listener("tcp:9000")]))
+    assert offered(machine.file("2/c.yaml"))[0] == store
+
+
 def test_each_test_run_may_state_a_new_temporary_directory(machine: Machine) -> None:
     (machine.root / "tmp").mkdir()
     with_data(machine.file(node={"data_dir": str(machine.root / "tmp/1")}))

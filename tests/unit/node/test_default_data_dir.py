@@ -389,6 +389,17 @@ def test_only_files_that_share_a_listener_are_rivals(
         assert start(file) != store
 
 
+@pytest.mark.parametrize("address", ["8443", "port=8443:interface=127.0.0.1", r"8443:interface=\:\:"])
+def test_a_deleted_certificate_does_not_hide_its_port(machine: Machine, address: str) -> None:
+    store = with_data(machine.file())
+    shutil.rmtree(machine.root / "app")
+    note = store.with_suffix(".origin")
+    endpoint = f"ssl:{address}:privateKey={machine.root}/app/key.pem"
+    note.write_text(json.dumps({**json.loads(note.read_text()), "endpoints": [endpoint]}))
+    assert offered(machine.file("shop/d.yaml", listeners=[listener(f"tcp:{address}")]))[0] == store
+    assert start(machine.file("blog/d.yaml", listeners=[listener("tcp:9000")])) != store
+
+
 @pytest.mark.parametrize("path", ["2/c-2.yaml", "2/d.yaml", "tmp/test/c.yaml"])
 def test_another_name_or_a_temporary_file_starts_empty(machine: Machine, path: str) -> None:
     store = with_data(machine.file("1/c.yaml"))

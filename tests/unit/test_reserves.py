@@ -125,6 +125,19 @@ def test_a_lower_topic_limit_needs_no_reserve():
     assert counts_after(history, ("room.a", 99), ("room.b", 300)) == {"room.a": 1, "room.b": 99}
 
 
+def test_a_stated_topic_limit_is_no_reserve():
+    """These limits equal those of `limit: 20` with its reserve."""
+    world = world_with({"uri": "room.*", "limit": 22, "topic_limit": 20})
+    peer = world.client("a")
+    for topic in ["room.quiet", *["room.busy"] * 25]:
+        peer.publish(topic, Payload.of([topic]))
+    peer.subscribe("room.", match="prefix")
+    world.run(0.1)
+    peer.ask("wamp.subscription.get_events", peer.take()[-1].subscription)
+    world.run(0.1)
+    assert [each["args"][0] for each in peer.one().payload.elements()[0]] == ["room.quiet", *["room.busy"] * 20]
+
+
 def test_get_events_hides_no_gap_behind_the_reserve():
     world = world_with({"uri": "room.*", "limit": 20})
     peer = world.client("a")

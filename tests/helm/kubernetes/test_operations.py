@@ -318,9 +318,18 @@ def check_that_a_crash_is_noticed_at_once(release: Release) -> None:
     release.settle("the crashed voter is back")
 
 
+def _anonymous_step(file: Path) -> tuple[str, ...]:
+    """Return the upgrade step for values that open the default anonymous login to outside clients."""
+    values = yaml.safe_load(file.read_text()) or {}
+    if not any(values.get(name, {}).get("enabled") for name in ("ingress", "httpRoute")):
+        return ()
+    login = "listeners.wamp.auth.anonymous"
+    return (f"--set={login}.enabled=true,{login}.role=anonymous",)
+
+
 def test_the_values_of_the_last_release_pass_the_api_server_and_the_check(release: Release) -> None:
     for file in sorted((earlier_chart(release.directory) / "ci").glob("*.yaml")):
-        values = "--values", file, "--set=persistence.enabled=true"
+        values = "--values", file, "--set=persistence.enabled=true", *_anonymous_step(file)
         objects = yaml.safe_load_all(release.output("helm", "template", RELEASE, CHART, *values))
         custom = ("cert-manager.io", "monitoring.coreos.com", "gateway.networking.k8s.io")
         known = [

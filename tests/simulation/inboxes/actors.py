@@ -104,6 +104,8 @@ class Session:
             self._send(
                 ("publish", packet_id, Message.of(event), qos) if event and is_publish else ("pubrel", packet_id)
             )
+        if not held.state:  # as an MQTT session does, so that the epoch is stored before the first filter
+            self._save()
         if self.client.wanted == JOBS:
             self._subscribe()
         self._fill()

@@ -62,7 +62,8 @@ def test_helm_upgrade_loses_nothing_and_volumes_are_added_afterwards(release: Re
             assert "Upgrade with persistence.enabled=false" in release.refusal(values, helm=helm)
         assert pods_and_file(release) == before
         tag = f"--set=image.tag={image()['image']['tag']}"
-        release.output("helm", "upgrade", RELEASE, CHART, "--reuse-values", tag, "--wait")
+        upgrade_step = "--set=listeners.wamp.auth.anonymous.enabled=true"  # the Service admits outside clients
+        release.output("helm", "upgrade", RELEASE, CHART, "--reuse-values", tag, upgrade_step, "--wait")
         check_upgraded(release)
         add_volumes(release, values)
     release.kill_all_pods()

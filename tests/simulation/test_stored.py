@@ -16,9 +16,8 @@ from tests.support.wampclient import EVENT, PUBLISH, SUBSCRIBE
 SEEDS = range(60)  # searched if a change to the router's timing makes the named seed miss its mutant
 DIRECTED = "move-ignores-the-log"  # few seeds notice this mutant, so it has its own scene
 FIRST_SEEDS = {  # 0 for the others
-    "retained-event-is-repeated": 1,
     "snapshot-delivers-nothing": 3,
-    "snapshot-disconnects-nobody": 5,
+    "snapshot-disconnects-nobody": 1,
 }
 
 

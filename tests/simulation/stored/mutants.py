@@ -46,8 +46,12 @@ def _wrap(owner: object, name: str, wrapper: Callable[..., Any]) -> Callable[[Pa
     return _set(owner, name, lambda *args, **kwargs: wrapper(original, *args, **kwargs))
 
 
-def _retain_skips_history(prepare: Any, self: Retention, publication: Any, specs: Any) -> Any:
-    return prepare(self, publication, () if publication.retained else specs)
+def _retain_skips_history(prepare: Any, self: Retention, publication: Any, specs: Any, posts: bool) -> Any:
+    return prepare(self, publication, () if publication.retained else specs, posts)
+
+
+def _ignores_size(_self: Retention, _event: Any, _options: Any, specs: Any, **_: Any) -> Any:
+    return specs
 
 
 def _position_ignores_backlog(init: Any, self: ResumeApi, *args: Any, **kwargs: Any) -> None:
@@ -89,7 +93,7 @@ MUTANTS = {
     "link-overtakes-log": Mutant(_set(LinkOrder, "applied", lambda *_: None), CALM, ("P3",)),
     "early-event-ignores-its-turn": Mutant(_set(EarlyEventWaits, "holds", lambda *_: False), CALM, ("P3",)),
     "large-event-is-delivered": Mutant(
-        _set(Retention, "_check_storable", lambda *_, **__: None), CALM, ("unstored", "acknowledged")
+        _set(Retention, "_specs_with_room", _ignores_size), CALM, ("unstored", "acknowledged")
     ),
     "session-ids-are-accepted": Mutant(_wrap(Retention, "specs", _ignores_lists), CALM, ("unstored", "acknowledged")),
     "testament-is-not-sealed": Mutant(

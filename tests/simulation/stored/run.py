@@ -44,6 +44,7 @@ class Cluster(World):
     def __init__(self, seed: int, *, small_log: bool, small_history: bool) -> None:
         super().__init__(seed, 3, seed % 2, **({"log_entries_max": 16} if small_log else {}))
         self.limits["client_queue_bytes_max"] = 128 * 1024
+        self.limits["kept_event_bytes_max"] = 64 * 1024  # below the size of an unstorable event
         self.network.window_bytes = 32 * 1024
         self.watch.check_nothing_left = lambda host: None  # type: ignore[method-assign]  # a migration leaves a timer
         self._history_limit = 12 if small_history else 100_000

@@ -94,6 +94,7 @@ def test_a_dropped_retained_event_crosses_when_the_line_has_caught_up() -> None:
     assert line.crossed() == [1, 2]
 
 
+@pytest.mark.limit("_PROBES_MAX")
 def test_refused_values_are_tried_in_turn_until_one_crosses(monkeypatch: pytest.MonkeyPatch) -> None:
     rounds = asyncio.Semaphore(0)
 

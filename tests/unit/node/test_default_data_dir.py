@@ -90,6 +90,16 @@ def test_a_moved_file_with_new_ports_is_refused_with_both_lines(machine: Machine
     assert offered(machine.file("app/deploy/c.yaml", listeners=[listener("tcp:9000")]))[0] == store
 
 
+def test_a_file_that_goes_later_stops_no_restart(machine: Machine) -> None:
+    blog = machine.file("blog/c.yaml", listeners=[listener("tcp:9000")])
+    own = start(blog)
+    os.utime(own.with_suffix(".origin"), (0, 1))
+    shop = machine.file()
+    with_data(shop)
+    shop.unlink()
+    assert start(blog) == own
+
+
 def test_a_deleted_project_stops_no_new_one_with_other_ports(machine: Machine) -> None:
     store = with_data(machine.file())
     shutil.rmtree(machine.root / "app")

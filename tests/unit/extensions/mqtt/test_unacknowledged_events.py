@@ -106,3 +106,13 @@ def test_a_full_store_lets_the_event_pass_and_the_offline_session_shows_its_loss
     assert shown(node) == ["device"]
     assert node.core.counters["events_not_kept"] == 1
     assert taken(node, returned(node)) == ["first", "last"]
+
+
+def test_a_plain_testament_is_not_queued():
+    node = MqttNode(options=ON, permissions=(ALL, *ROUTER))
+    subscriber(node).disconnect()
+    backend = node.core.join()
+    backend.ask("wamp.session.add_testament", "cmd", ["off"], {})
+    node.pass_time(0.3)
+    backend.goodbye()
+    assert taken(node, returned(node)) == []

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.default_rules import limits_with
 from tests.support.disruptions import disruption_counts, largest_share
 from tests.support.mqtt import Message, publish_packet
 from tests.unit.extensions.mqtt.durable import durable, inboxes, publish, returned, subscriber, successor, taken
+from tests.unit.extensions.mqtt.full_queues import LARGE, each_limit, each_queue, small_node
 from wampha.limits import KIB, Limits
 from wampha.messages.model import Published
 from wampha.messages.payload import Payload
@@ -15,16 +15,8 @@ from wampha.state.stored_event import OVERHEAD_BYTES
 
 HOUR_S = 3600
 WEEK_S = 7 * 24 * HOUR_S
-LARGE = "x" * 70 * KIB
 ONLY_WITH_ITS_TOPIC = "x" * (64 * KIB - OVERHEAD_BYTES - 2)  # the payload alone would fit
 TOO_LARGE = "wamp.error.payload_size_exceeded"
-
-each_limit = pytest.mark.parametrize("limit", ["kept_event_bytes_max", "client_queue_bytes_max"])
-each_queue = pytest.mark.parametrize("topic_filter", ["#", "$share/printers/cmd"])
-
-
-def small_node(limit="kept_event_bytes_max"):
-    return durable(limits_with(**{"kept_event_bytes_max": 128 * KIB, limit: 64 * KIB}))
 
 
 def leave(node, topic_filter="cmd", name="laptop"):

@@ -5,16 +5,14 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from tests.support.default_rules import limits_with
 from tests.support.mqtt_node import MqttNode
 from tests.unit.extensions.mqtt.durable import durable, inboxes, publish, returned, subscriber, successor, taken
+from tests.unit.extensions.mqtt.full_queues import FLOOD, SMALL, is_notified, shown
 from wampha.extensions.mqtt.durable import _State
 from wampha.extensions.mqtt.wire.packets import Filter
 from wampha.limits import KIB
 from wampha.routing.inboxes import missed, sweep
 
-SMALL = limits_with(client_queue_bytes_max=64 * KIB)
-FLOOD = [str(number) * 20 * KIB for number in range(5)]
 TOO_LARGE = "x" * 70 * KIB
 WEEK = {"session_expiry": 7 * 24 * 3600}
 GROUP = "$share/g/cmd"
@@ -28,19 +26,6 @@ def leave(node, topic_filter="cmd", name="device"):
 
 def wait(node, seconds):
     node.pass_time(seconds, seconds)
-
-
-def shown(node):
-    """Return the client ids in the status after the next sweep."""
-    node.pass_time(0.7)
-    status = node.core.router.inboxes.missed.status()
-    kinds = [each.kind for each in node.core.counters.problems.current()]
-    assert ("mqtt_messages_missed" in kinds) == bool(status["missed_sessions"])
-    return sorted(each.split("'")[1] for each in status["missed_clients"])
-
-
-def is_notified(client):
-    return client.connack.properties.get("user") == [("wampha_missed", "true")]
 
 
 def miss_by_flood(node):

@@ -8,8 +8,16 @@ from tests.support.core import ALL
 from tests.support.disruptions import disruption_counts
 from tests.support.mqtt_node import MqttNode
 from tests.unit.extensions.mqtt.durable import ON, durable, returned, subscriber, successor, taken
-from tests.unit.extensions.mqtt.test_large_messages import LARGE, each_limit, each_queue, small_node
-from tests.unit.extensions.mqtt.test_missed_messages import FLOOD, SMALL, is_notified, shown
+from tests.unit.extensions.mqtt.full_queues import (
+    FLOOD,
+    LARGE,
+    SMALL,
+    each_limit,
+    each_queue,
+    is_notified,
+    shown,
+    small_node,
+)
 from tests.unit.routing.meta.keyed import ROUTER
 from wampha.messages.payload import Payload
 

@@ -25,6 +25,7 @@ from wampha.errors import AwaitingAuthorization, PipelineBusy, RetryLater
 from wampha.limits import KIB
 from wampha.routing.order.kinds import ADD, END, EVENT, FORCE, PASSES, STORE, UNNOTICED, Kinds
 from wampha.routing.ports import Client, Ports
+from wampha.routing.rules.client_features import LIFE_SIGN_S
 from wampha.routing.rules.permissions import Rights
 from wampha.routing.runtime.life_cycle import Part
 
@@ -32,7 +33,6 @@ _PIPELINE_BYTES_MAX: Final = 64 * KIB  # of a session's messages; above this, th
 _PORTION_S: Final = 0.005  # time for waiting messages per event-loop iteration; one event may have very many receivers
 _LOOK_AHEAD: Final = 128  # waiting messages that an authorizer may be asked about
 _BEHIND_S: Final = 3.0  # the status names a session whose messages wait this long for earlier authorizations
-_LIFE_SIGN_S: Final = 1.0  # between two signs of life for such a session, whose heartbeats wait too
 _OVERDUE_S: Final = 2.0  # after an early event's start, a declaration waits this long for the plain events before it
 
 
@@ -446,7 +446,7 @@ class Pipeline:
         if now < since + _BEHIND_S:
             return
         self.session.permissions.report_backlog()
-        if now >= self._showed_life_at + _LIFE_SIGN_S:
+        if now >= self._showed_life_at + LIFE_SIGN_S:
             self._showed_life_at = now
             self.session.show_life_to_heartbeat()
 

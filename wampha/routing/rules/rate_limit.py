@@ -16,12 +16,12 @@ from wampha.base.clock import Cancellable, Clock
 from wampha.base.metrics import Counters
 from wampha.errors import TooFast
 from wampha.routing.ports import Outbox
+from wampha.routing.rules.client_features import LIFE_SIGN_S
 
 _BATCH_S: Final = 0.05  # a paused session waits for this much allowance, so that not every message needs a timer
 _UPKEEP_PER_S: Final = 5.0  # the client libraries make one call per heartbeat, and a few after a login
 _UPKEEP_BURST: Final = 20
 _SHOWN_S: Final = 5.0  # the list of sessions shows one as throttled for this long after its last wait
-_LIFE_SIGN_S: Final = 1.0  # a throttled client's heartbeats wait behind its backlog, so it needs another sign of life
 _ROUNDING: Final = 1e-6  # in intervals; keeps floating-point error from delaying a message
 
 
@@ -115,7 +115,7 @@ class RateLimiter:
         now = self._clock.now()
         if not self.is_throttling():
             self._throttled_since = now
-        if now >= max(self._throttled_since, self._showed_life_at) + _LIFE_SIGN_S:
+        if now >= max(self._throttled_since, self._showed_life_at) + LIFE_SIGN_S:
             self._showed_life_at = now
             self._show_life()
         if self._timer is None:

@@ -1,49 +1,24 @@
 """Find this node's subscribers for which publishers must wait (protocol rule 611).
 
 A *backend* serves calls, or asks for reliable delivery in its own protocol. Any other subscriber may be a viewer of a
-live feed. A backend must also read at least `BACKEND_BYTES_PER_S`, so that none slows a publisher below that speed.
+live feed. A backend must also read fast (`rules/reading_credit.py`), so that none slows a publisher much.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-import attrs
-
 from wampha.base.clock import Cancellable
-from wampha.limits import MIB
 from wampha.routing.ports import Ports
 from wampha.routing.rpc.choice.away_callees import AwayCallees
+from wampha.routing.rules.reading_credit import Reader
 from wampha.routing.rules.slow_policy import QUEUE_STEPS
 from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.sessions.session import Session
 
-BACKEND_BYTES_PER_S: Final = MIB
 _TRIAL_S: Final = 0.5  # the first credit, because a fast publisher fills a queue before its reader's speed shows
-_LONGEST_REST_S: Final = 5.0  # the highest credit; a backend may be busy this long with one event
-_DEBT_S: Final = 2.0  # the lowest credit is minus this, so that a slow viewer's single bursts earn no wait
 _RESUME_SHARE: Final = 0.75  # of a full queue
 _CHECK_S: Final = 0.05
-
-
-@attrs.define
-class _Reader:
-    """A subscriber that is behind. Reading earns it *credit*, a time for which publishers wait, and time uses it up."""
-
-    read_bytes: int
-    read_at: float  # when `read_bytes` last grew
-    credit_s: float = _TRIAL_S  # at `read_at`
-
-    def update(self, read_bytes: int, now: float) -> None:
-        if read_bytes > self.read_bytes:
-            earned_s = (read_bytes - self.read_bytes) / BACKEND_BYTES_PER_S
-            credit_s = self.credit_s + earned_s - (now - self.read_at)
-            self.credit_s = max(-_DEBT_S, min(credit_s, _LONGEST_REST_S))
-            self.read_at = now
-        self.read_bytes = read_bytes
-
-    def is_fast(self, now: float) -> bool:
-        return now < self.read_at + self.credit_s
 
 
 def _is_viewer(session: Session) -> bool:
@@ -55,7 +30,7 @@ class Backends(Part):
     """The local subscribers that are behind. `AwayCallees` reports the backends with a full queue to all nodes."""
 
     def __init__(self, ports: Ports, away: AwayCallees) -> None:
-        self._readers: Final[dict[Session, _Reader]] = {}
+        self._readers: Final[dict[Session, Reader]] = {}
         self._full: Final[dict[Session, tuple[int, ...]]] = {}  # backend that publishers wait for -> subscription ids
         self._away: Final = away
         self._limits: Final = ports.limits
@@ -70,7 +45,7 @@ class Backends(Part):
             return
         now = self._clock.now()
         read_bytes = session.client.read_bytes
-        reader = self._readers.setdefault(session, _Reader(read_bytes, now))
+        reader = self._readers.setdefault(session, Reader(read_bytes, now, _TRIAL_S))
         reader.update(read_bytes, now)
         if session in self._full:
             lacks_room = self.is_nearly_full(session)

@@ -44,7 +44,7 @@ class CalleesAway(Question, frozen=True, tag="CalleesAway"):
     )  # session id -> registration id -> calls
     full_levels: dict[int, int] = msgspec.field(default_factory=dict)  # session id -> level of its connection
     full_backends: dict[int, tuple[int, ...]] = msgspec.field(default_factory=dict)  # session id -> subscription ids
-    stalled: frozenset[int] = frozenset()  # session ids of the full callees that have stopped reading
+    stalled: frozenset[int] = frozenset()  # session ids of the full callees that read slowly, or not at all
 
 
 class CallReturner(Protocol):
@@ -65,7 +65,7 @@ class AwayCallees(Part):
         self._long_calls: Final[dict[int, dict[int, int]]] = {}  # local session id -> registration id -> calls
         self._local_levels: Final[dict[int, int]] = {}  # local session id -> level of its full connection
         self.full_levels: Final[dict[int, int]] = {}  # the same for the callees of all nodes
-        self._stalled: Final[set[int]] = set()  # session ids of the local full callees that have stopped reading
+        self._stalled: Final[set[int]] = set()  # session ids of the local full callees that read slowly
         self._full_backends: Final[dict[int, tuple[int, ...]]] = {}  # local session id -> its subscription ids
         self.full_subscriptions: Final[dict[int, int]] = {}  # subscription id -> such a session id, on any node
         self.subscription_watchers: Final[list[Callable[[], None]]] = []  # called when `full_subscriptions` changes
@@ -153,7 +153,7 @@ class AwayCallees(Part):
         self._report_soon()
 
     def is_stalled(self, callee: Callee) -> bool:
-        """Return True if a callee's connection is full, and the callee has stopped reading it."""
+        """Return True if a callee's connection is full, and the callee reads it slowly, or not at all."""
         report = self._reports.get(callee.owner)
         return callee.session in (self._stalled if report is None else report.stalled)
 

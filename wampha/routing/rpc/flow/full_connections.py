@@ -11,13 +11,15 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import Final
 
 from wampha.base.clock import Cancellable
 from wampha.limits import MIB
 from wampha.routing.ports import Ports
 from wampha.routing.rpc.choice.away_callees import AwayCallees
 from wampha.routing.rpc.choice.invocation_policy import SPREADING
+from wampha.routing.rules.reading_credit import Reader
+from wampha.routing.rules.slow_policy import QUEUE_STEPS
 from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.sessions.session import Session
 from wampha.state.tables import Callee, Registration
@@ -30,14 +32,7 @@ CLOSED: Final = 4  # they have kept growing, although the large calls of all ses
 _DEFAULT_BUDGET_BYTES: Final = 256 * MIB
 _MEMORY_SHARE: Final = 1 / 8  # a buffered call takes its size twice: as a payload, and as a frame
 _CHECK_S: Final = 0.05
-STALLED_AFTER_S: Final = 3.0  # without reading from a full connection
-
-
-class _Reading(NamedTuple):
-    """The progress of a full callee."""
-
-    read_bytes: int
-    read_at: float  # when `read_bytes` last grew, or the connection became full
+FIRST_CREDIT_S: Final = 3.0  # more than a subscriber's, because a callee may be at work on its first large call
 
 
 class FullConnections(Part):
@@ -46,7 +41,7 @@ class FullConnections(Part):
     def __init__(self, ports: Ports, away: AwayCallees) -> None:
         self.levels: Final = away.full_levels  # session id -> level; only of full callees
         self._local: Final[dict[Session, int]] = {}  # full callee -> bytes of its unread calls
-        self._readings: Final[dict[Session, _Reading]] = {}  # the same callees -> their progress
+        self._readers: Final[dict[Session, Reader]] = {}  # the callees that were full, until they have caught up
         self._local_bytes = 0  # the sum of the unread calls
         self.memory_bytes = math.inf  # this process's part of the node's memory
         self._away: Final = away
@@ -67,7 +62,7 @@ class FullConnections(Part):
         unread_bytes = session.client.call_bytes
         self._local_bytes -= self._local.pop(session, 0)
         if unread_bytes < self._limits.client_queue_bytes_max:
-            self._readings.pop(session, None)
+            self._forget_if_caught_up(session)
             self._away.set_stalled(session, is_stalled=False)
             self._away.set_full_level(session, 0)
             return
@@ -79,13 +74,17 @@ class FullConnections(Part):
             self._timer = self._clock.call_later(_CHECK_S, self._measure_all)
 
     def _measure_reading(self, session: Session) -> None:
-        """Decide if a full callee has stopped reading."""
+        """Decide if a full callee reads too slowly for its callers to wait."""
         now = self._clock.now()
         read_bytes = session.client.read_bytes
-        former = self._readings.get(session)
-        read_at = now if former is None or read_bytes > former.read_bytes else former.read_at
-        self._readings[session] = _Reading(read_bytes, read_at)
-        self._away.set_stalled(session, is_stalled=now >= read_at + STALLED_AFTER_S)
+        reader = self._readers.setdefault(session, Reader(read_bytes, now, FIRST_CREDIT_S))
+        reader.update(read_bytes, now)
+        self._away.set_stalled(session, is_stalled=not reader.is_fast(now))
+
+    def _forget_if_caught_up(self, session: Session) -> None:
+        """Keep a callee's credit while it is behind. Otherwise a slow one would get a new credit after each call."""
+        if session.client.call_bytes < self._limits.client_queue_bytes_max // QUEUE_STEPS:
+            self._readers.pop(session, None)
 
     def _level_of_full(self, session: Session) -> int:
         """Return the level of a full connection. It depends on all full connections of this process."""
@@ -113,7 +112,7 @@ class FullConnections(Part):
         return self.levels.get(callee.session, 0)
 
     def reads_backlog(self, callee: Callee) -> bool:
-        """Return True if the callee's connection is full, and the callee still reads it."""
+        """Return True if the callee's connection is full, and the callee reads it fast."""
         return self.level(callee) >= FULL and not self._away.is_stalled(callee)
 
     def emptiest(self, row: Registration, callees: Sequence[Callee]) -> Sequence[Callee]:
@@ -129,6 +128,10 @@ class FullConnections(Part):
             return 0
         levels = map(self.level, self._away.present(row) or row.callees)
         return min(levels) if row.policy in SPREADING else max(levels)
+
+    def ticked(self) -> None:
+        for session in list(self._readers):
+            self._forget_if_caught_up(session)
 
     def stop(self) -> None:
         if self._timer is not None:

@@ -161,13 +161,31 @@ def test_get_events_hides_no_gap_behind_the_reserve():
     assert get_events("room.", after_publication=seen) == list(range(19))
     for number in range(19, 30):
         publish("room.busy", number)
+    assert get_events("room.") == list(range(10, 30))
     publish("room.quiet", "new")
     assert get_events("room.", after_publication=seen) == "wamp.error.invalid_argument"
     assert get_events("room.") == [*range(10, 30), "new"]
     with patch.object(History, "highest_topic_count", side_effect=AssertionError("it visits all topics")):
         assert get_events("room.", topic="room.quiet") == get_events("room.q") == ["old", "new"]
-    with patch("wampha.routing.meta.history_search._FEW_TOPICS", 1):
+    with patch("wampha.routing.meta.history_search._FEW_TOPICS", 0):
         assert get_events("room.") == [*range(10, 30), "new"]
+        assert get_events("room.q") == ["old", "new"]
+
+
+def test_a_busy_topic_hides_nothing_from_a_caller_that_may_not_receive_it():
+    denied = {"uri": "room.busy", "allow": {"publish": True}}
+    role = {**ROLE, "permissions": [*ROLE["permissions"], denied]}
+    history = {"uri": "room.*", "limit": 20}
+    realm = {"name": "app", "roles": [role], "history": [history], "pattern_subscriptions": "filtered"}
+    world = World("a", realm=realm)
+    peer = world.client("a")
+    for topic in ["room.quiet", *["room.busy"] * 25]:
+        peer.publish(topic, Payload.of([topic]))
+    peer.subscribe("room.", match="prefix")
+    world.run(0.1)
+    peer.ask("wamp.subscription.get_events", peer.take()[-1].subscription)
+    world.run(0.1)
+    assert [each["args"][0] for each in peer.one().payload.elements()[0]] == ["room.quiet"]
 
 
 # ---- connections

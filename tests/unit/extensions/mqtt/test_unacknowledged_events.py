@@ -7,7 +7,7 @@ import pytest
 from tests.support.core import ALL
 from tests.support.disruptions import disruption_counts
 from tests.support.mqtt_node import MqttNode
-from tests.unit.extensions.mqtt.durable import ON, durable, returned, subscriber, successor, taken
+from tests.unit.extensions.mqtt.durable import ON, durable, returned, stalled, subscriber, successor, taken
 from tests.unit.extensions.mqtt.full_queues import (
     FLOOD,
     LARGE,
@@ -19,7 +19,9 @@ from tests.unit.extensions.mqtt.full_queues import (
     small_node,
 )
 from tests.unit.routing.meta.keyed import ROUTER
+from wampha.messages.model import Error
 from wampha.messages.payload import Payload
+from wampha.state.commands import ExtendedHistorySpec
 
 
 def send(node, *texts, qos=1):
@@ -111,6 +113,7 @@ def test_a_full_store_lets_the_event_pass_and_the_offline_session_shows_its_loss
     node.core.router.store_room.refusal = ""
     send(node, "last")
     assert taken(node, connected) == ["first", "unqueued", "last"]
+    connected.disconnect()
     assert shown(node) == ["device"]
     assert node.core.counters["events_not_kept"] == 1
     assert taken(node, returned(node)) == ["first", "last"]
@@ -124,3 +127,28 @@ def test_a_plain_testament_is_not_queued():
     node.pass_time(0.3)
     backend.goodbye()
     assert taken(node, returned(node)) == []
+
+
+@pytest.mark.parametrize(
+    ("topic", "options"), [("cmd", {"acknowledge": True}), ("cmd", {"retain": True}), ("logged", {})]
+)
+def test_a_full_store_refuses_an_event_that_needs_more_than_a_queue(topic, options):
+    node = MqttNode(options=ON, histories=[ExtendedHistorySpec("exact", "logged", 9, 10**6)])
+    connected = subscriber(node, topic)
+    backend = node.core.join()
+    node.core.router.store_room.refusal = "The store is full."
+    backend.publish(topic, Payload.of(["refused"]), _mqtt={"qos": 1}, **options)
+    assert taken(node, connected) == []
+    assert [type(each) for each in backend.take()] == [Error] * ("acknowledge" in options)
+
+
+def test_a_full_store_does_not_concern_a_plain_event_behind_a_queued_one():
+    node = durable()
+    connected = subscriber(node)
+    backend = node.core.join()
+    with stalled(node):
+        backend.publish("cmd", Payload.of(["queued"]), _mqtt={"qos": 1})
+        node.core.router.store_room.refusal = "The store is full."
+        backend.publish("cmd", Payload.of(["plain"]))
+    assert sorted(taken(node, connected)) == ["plain", "queued"]
+    assert node.core.counters["events_not_kept"] == 0

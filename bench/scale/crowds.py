@@ -130,6 +130,13 @@ def configure() -> tuple[Server, dict[str, Any]]:
     return server, forbidden
 
 
+def ignore_descriptors(node: Node) -> None:
+    """Let the node admit any number of clients, because these sockets need no file descriptors."""
+    descriptors: Any = node.client_listeners.descriptors
+    descriptors.has_place = lambda: True
+    descriptors.admits = lambda _: True
+
+
 def routes(node: Node) -> int:
     return sum(each.size for each in node.ledger.tables.routes.values())
 
@@ -149,7 +156,7 @@ def fill(loop: Loop, node: Node, sessions: int) -> None:
 def measure(sessions: int, report: Report) -> None:
     server, forbidden = configure()
     loop, node = Loop(report), embedded.start(server)
-    node.client_listeners.descriptors.has_place = lambda: True  # these sockets need no file descriptors
+    ignore_descriptors(node)
     loop.run("start", node.ledger.serving, counts=False)
 
     def is_done() -> bool:
@@ -209,7 +216,7 @@ def measure_realms(realms: int, report: Report, stack: ExitStack) -> None:
     other.launch()
     loop = Loop(report)
     node = embedded.start(own)
-    node.client_listeners.descriptors.has_place = lambda: True
+    ignore_descriptors(node)
     loop.run("start", lambda: len(node.ledger.tables.kept.ordering.declared) > 1, counts=False)
     hello = {"roles": {"publisher": {}, "subscriber": {"features": {"subscription_revocation": True}}}}
     requests = [[16, 1, {}, "orders.new"], [32, 2, {}, "orders.new"], [32, 3, {}, "news"]]

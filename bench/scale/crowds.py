@@ -33,6 +33,7 @@ from twisted.python.failure import Failure
 from bench.rig import embedded
 from bench.rig.command import SHORT, Report, new_parser
 from bench.rig.embedded import GOAL_MS, reactor, run_and_exit
+from bench.rig.errors import BenchError
 from bench.rig.process import Server
 from bench.rig.routers import Wampha
 from wampha.node.node import Node
@@ -61,6 +62,8 @@ class Client:
         self.protocol.makeConnection(self)
         bodies = [json.dumps(message).encode() for message in messages]
         self.protocol.dataReceived(b"\x7f\xf1\0\0")
+        if not self.is_open:
+            raise BenchError("The node has refused a client.")
         self.protocol.dataReceived(b"".join(struct.pack(">I", len(body)) + body for body in bodies))
 
     def write(self, data: bytes) -> None:

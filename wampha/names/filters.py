@@ -23,7 +23,7 @@ def matches(pattern: str, uri: str) -> bool:
 
 
 class _Node(msgspec.Struct, gc=False):
-    """A node of the tree. The garbage collector tracks neither it nor its dictionary."""
+    """A node of the tree. The garbage collector does not track it."""
 
     next: dict[str, _Node] | None = None  # by component
     pattern: str | None = None  # the filter that ends here

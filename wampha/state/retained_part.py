@@ -28,8 +28,8 @@ _NO_MATCHES: Final = _Matches(0, ())
 class RetainedRange:
     """A range of a realm's retained topics. Each method takes at most about a millisecond.
 
-    The garbage collector tracks neither stored events nor a dictionary that holds only those. It would need 0.5 s for
-    500,000 tuples. So only a topic with several events has a tuple.
+    The garbage collector does not track stored events, but would need 0.5 s for 500,000 tuples. So only a topic with
+    several events has a tuple.
     """
 
     __slots__ = (

@@ -22,8 +22,7 @@ _OWNERS: Final = attrgetter("owners")
 class Route(msgspec.Struct, eq=False, gc=False):
     """A subscription to (realm, match, topic), with the nodes that have subscribers for it.
 
-    Python's garbage collector does not track routes, or dictionaries that hold only routes. Scanning a million of them
-    would block the node for 0.3 s.
+    Python's garbage collector does not track routes. Scanning a million of them would block the node for 0.3 s.
     """
 
     id: int  # the subscription id, derived from the log index that created the route

@@ -65,7 +65,9 @@ def test_uncollected_pauses_and_restores_the_collector() -> None:
 # Prints how many of 40,000 new objects a collection would visit, and if an exempted cycle is alive, at each size.
 EXEMPTING = """
 import gc, weakref
-from wampha.system.memory import Exemptions
+from wampha.system import memory
+
+memory._MANY_BLOCKS = 10**9
 
 class Cycle:
     def __init__(self):
@@ -73,7 +75,7 @@ class Cycle:
 
 timers, kept, cycle = [], [], Cycle()
 alive, sessions = weakref.ref(cycle), 0
-Exemptions(lambda: sessions, lambda _, call: timers.append(call)).check()
+memory.Exemptions(lambda: sessions, lambda _, call: timers.append(call)).check()
 for sessions, checks in ((2999, 1), (3000, 1), (3000, 1), (299, 29), (300, 40), (0, 29), (299, 1)):
     kept += [[] for _ in range(40_000)]
     for _ in range(checks):
@@ -114,3 +116,33 @@ for sessions, stored, growth in ((3000, 0, 0), (6000, 0, 1.1), (6000, 10**8, 1.1
 @pytest.mark.slow
 def test_a_large_node_collects_exempted_cycles_if_its_memory_doubles_without_more_sessions() -> None:
     assert subprocess.run([sys.executable, "-c", LEAKING], capture_output=True, text=True, check=True).stdout == "11110"
+
+
+# Prints if a collection would visit the newest table, and if an exempted cycle is alive, after each step.
+GROWING = """
+import gc, sys, weakref
+from wampha.system import memory
+
+class Cycle:
+    def __init__(self):
+        self.own = self
+
+memory._REVIEW_CHECKS = 1
+tables, cycle = [], Cycle()
+alive = weakref.ref(cycle)
+exemptions = memory.Exemptions(lambda: 0, lambda *_: None)
+for rows, is_emptied in ((200_000, 0), (200_000, 0), (1000, 0), (0, 1), (350_000, 0), (800_000, 0)):
+    if is_emptied:
+        tables.clear()
+    tables.append(dict.fromkeys(range(1000, 1000 + rows)))
+    exemptions.check()
+    if len(tables) == 2:
+        cycle = None
+    print(int(any(each is tables[-1] for each in gc.get_objects())), int(alive() is not None), end=", ")
+"""
+
+
+def test_a_node_without_sessions_exempts_its_growing_tables_and_still_ends_a_leak() -> None:
+    """A collection of the tables of a million clients would block it for most of a second."""
+    told = subprocess.run([sys.executable, "-c", GROWING], capture_output=True, text=True, check=True)
+    assert told.stdout == "1 1, 0 1, 1 1, 1 1, 0 1, 0 0, "

@@ -146,3 +146,24 @@ def test_a_node_without_sessions_exempts_its_growing_tables_and_still_ends_a_lea
     """A collection of the tables of a million clients would block it for most of a second."""
     told = subprocess.run([sys.executable, "-c", GROWING], capture_output=True, text=True, check=True)
     assert told.stdout == "1 1, 0 1, 1 1, 1 1, 0 1, 0 0, "
+
+
+# Prints the sessions at which the node collects its exempted objects. The memory doubles before each check.
+REVIEWING = """
+import gc
+from wampha.system import memory
+
+memory._REVIEW_CHECKS = 1
+memory._memory = lambda: (blocks, 1)
+memory.sys.getallocatedblocks = lambda: blocks
+gc.unfreeze = lambda: print(sessions, end=" ")
+blocks = 10_000
+exemptions = memory.Exemptions(lambda: sessions, lambda *_: None)
+for sessions, blocks in ((1, 20_000), (2, 40_000), (3, 400_000), (2000, 800_000), (2001, 1_600_000)):
+    exemptions.check()
+"""
+
+
+def test_a_node_with_few_sessions_pauses_only_if_it_is_large_and_no_new_sessions_explain_its_growth() -> None:
+    told = subprocess.run([sys.executable, "-c", REVIEWING], capture_output=True, text=True, check=True)
+    assert told.stdout == "2001 "

@@ -167,3 +167,30 @@ for sessions, blocks in ((1, 20_000), (2, 40_000), (3, 400_000), (2000, 800_000)
 def test_a_node_with_few_sessions_pauses_only_if_it_is_large_and_no_new_sessions_explain_its_growth() -> None:
     told = subprocess.run([sys.executable, "-c", REVIEWING], capture_output=True, text=True, check=True)
     assert told.stdout == "2001 "
+
+
+# Prints how often eight checks count the blocks, and how many collections one large growth causes.
+COUNTING = """
+import gc
+from wampha.system import memory
+
+def count_blocks():
+    calls.append("count")
+    return blocks
+
+calls, blocks = [], 0
+memory.sys.getallocatedblocks = count_blocks
+memory._MANY_OBJECTS = 10**9
+gc.collect = lambda: calls.append("collect")
+exemptions = memory.Exemptions(lambda: sessions, lambda *_: None)
+for sessions, blocks in ((2999, 299_999), (3000, 299_999), (3000, 300_000)):
+    calls.clear()
+    for _ in range(8):
+        exemptions.check()
+    print(calls.count("count"), calls.count("collect"), end=", ")
+"""
+
+
+def test_a_node_counts_its_blocks_once_a_second_and_collects_before_it_exempts() -> None:
+    told = subprocess.run([sys.executable, "-c", COUNTING], capture_output=True, text=True, check=True)
+    assert told.stdout == "8 0, 2 0, 3 1, "

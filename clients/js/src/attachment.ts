@@ -2,10 +2,11 @@ import { Lost } from "./connection.js";
 import type { Host } from "./host.js";
 import type { Link } from "./link.js";
 import { Flag, ignore, Scope } from "./scope.js";
-import { hasUri, UNAVAILABLE, WampError } from "./values.js";
+import { CANCELED, hasUri, UNAVAILABLE, WampError } from "./values.js";
 
-// The procedure may belong to this client's previous session, or to another backend that will stop.
-const TEMPORARY = [UNAVAILABLE, "wamp.error.authorization_failed", "wamp.error.procedure_already_exists"];
+// A router cancels the open calls of a session just before it ends that session. A procedure may belong to this
+// client's previous session, or to another backend that will stop.
+const TEMPORARY = [UNAVAILABLE, CANCELED, "wamp.error.authorization_failed", "wamp.error.procedure_already_exists"];
 
 /** Something that the client sets up again in each session. Its scope ends when it is removed or refused. */
 export abstract class Attachment extends Scope {

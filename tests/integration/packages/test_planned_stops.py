@@ -22,6 +22,7 @@ MOVE: Final = "wampha.session.move"
 STAY: Final = "wampha.session.stay"
 FLUSH: Final = "wampha.session.flush"
 CANCELED: Final = "wamp.error.canceled"
+SUBSCRIBED: Final = 33
 REGISTERED: Final = 65
 SESSION: Final = 77
 REGISTRATION: Final = 5
@@ -40,15 +41,19 @@ class Scene:
         self.hello: dict[str, Any] = {}  # the details of the latest one
 
     def start(self, nodes: str = "abc", **plan: Any) -> Peer:
-        """Start the client, and return its first connection. The node `x` refuses the WebSocket handshake."""
+        """Start the client with its procedure, and return its first connection."""
+        self.launch(nodes, {}, registers=True, **plan)
+        return self.log_in()
+
+    def launch(self, nodes: str, feeds: dict[str, str], **plan: Any) -> None:
+        """Start the client. The node `x` refuses the WebSocket handshake."""
         options = {"subprotocols": [Subprotocol("wamp.2.json")], "process_request": _refuse_x}
         server = self._stack.enter_context(serve(self._keep, "127.0.0.1", 0, **options))
         threading.Thread(target=server.serve_forever, daemon=True).start()
         self._stack.callback(self._ended.set)
         urls = [f"ws://127.0.0.1:{server.socket.getsockname()[1]}/{self._library}/{node}" for node in nodes]
-        self.client = Followers(self._folder, {self._library: [urls]}, {}, heartbeat_s=60, registers=True, **plan)
+        self.client = Followers(self._folder, {self._library: [urls]}, feeds, heartbeat_s=60, **plan)
         self._stack.enter_context(self.client)
-        return self.log_in()
 
     def _keep(self, connection: ServerConnection) -> None:
         self._peers.put(Peer(connection, 0))
@@ -343,3 +348,14 @@ def test_a_client_that_closes_during_a_move_sends_its_last_messages_first(scene:
     answer(old, FLUSH)
     answer(new, FLUSH)
     assert new.next(START_S)[0] == GOODBYE
+
+
+def test_a_catch_up_that_the_end_of_its_session_cancels_goes_on_in_the_next(scene: Scene) -> None:
+    scene.launch("abc", {"news": "exact"}, cursor={"position": 10, "epoch": "e"})
+    for _ in range(2):
+        peer = scene.accept()
+        peer.send(WELCOME, SESSION, LOGIN)
+        peer.send(SUBSCRIBED, peer.next(START_S)[1], 5)
+        peer.send(ERROR, CALL, expect(peer, "wampha.history.resume"), {}, CANCELED)
+        scene.errors(1)  # so the client has read the error before the end
+        peer.close()

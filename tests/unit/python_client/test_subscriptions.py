@@ -169,6 +169,17 @@ def test_rewind_and_earlier_go_back_without_a_gap(network: Network) -> None:
         assert [each.cursor.position for each in earlier.result] == [last - 1, last]
 
 
+def test_earlier_goes_on_after_the_end_of_its_session_has_canceled_it(network: Network) -> None:
+    line = network.connect()
+    earlier = ordered_reader(network, line).feed.earlier(2)
+    line.refuse(CALL, "wamp.error.canceled")
+    line = network.fail_over(line)
+    line.confirm(SUBSCRIBE, SUBSCRIPTION)
+    send_page(line, 10, [])
+    send_page(line, 10, [9, 10])
+    assert [each.cursor.position for each in earlier.result] == [9, 10]
+
+
 def test_a_retained_event_that_the_history_brings_arrives_once(network: Network) -> None:
     line = network.connect()
     reader = Reader(network, get_retained=True)

@@ -12,8 +12,9 @@ from wampha_client._values import CANCELED, UNAVAILABLE, Event, WampError, failu
 if TYPE_CHECKING:  # the layer for Autobahn must load without `websockets`
     from wampha_client._link import Link
 
-# The procedure may belong to this client's previous session, or to another backend that will stop.
-_TEMPORARY: Final = (UNAVAILABLE, "wamp.error.authorization_failed", "wamp.error.procedure_already_exists")
+# A router cancels the open calls of a session just before it ends that session. A procedure may belong to this
+# client's previous session, or to another backend that will stop.
+_TEMPORARY: Final = (UNAVAILABLE, CANCELED, "wamp.error.authorization_failed", "wamp.error.procedure_already_exists")
 
 
 class Subscription(Protocol):

@@ -16,6 +16,7 @@ from wampha_client import WampError
 from wampha_client.relay import Lost, RelayClient, RelaySession
 
 UNAVAILABLE: Final = "wamp.error.unavailable"
+CANCELED: Final = "wamp.error.canceled"  # a router cancels a session's calls just before it ends that session
 _REPLACED: Final = "wampha.close.replaced"
 _STATES: Final[tuple[Kind, ...]] = ("down", "refused")
 _LOOK_S: Final = 1.0  # between two looks at the reason why there is no session
@@ -167,6 +168,8 @@ class FarEnd(End):
         try:
             await session.ask("wampha.session.claim", self._key, **keywords)
         except WampError as error:
+            if error.uri == CANCELED:
+                return False
             if error.uri != UNAVAILABLE:  # Crossbar.io has no keys
                 return True
             if self._has_twin:

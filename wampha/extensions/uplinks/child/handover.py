@@ -6,7 +6,7 @@ import asyncio
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from wampha.extensions.uplinks.child.end import UNAVAILABLE, End
+from wampha.extensions.uplinks.child.end import CANCELED, UNAVAILABLE, End
 from wampha.extensions.uplinks.child.way import race
 from wampha_client import WampError
 from wampha_client.relay import Lost, Message, Publication, RelaySession, pack, unpack
@@ -39,6 +39,8 @@ class Handover:
             try:
                 await session.ask(_CLAIM, self._key, if_free=True)
             except WampError as error:
+                if error.uri == CANCELED:
+                    continue
                 return error.uri == UNAVAILABLE
             except Lost:
                 continue

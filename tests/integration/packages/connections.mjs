@@ -180,6 +180,29 @@ const checks = {
     await assert.rejects(few.earlier(), { uri: "wamp.error.canceled" });
   },
 
+  async "scroll-back goes on after the end of its session has canceled it"() {
+    const { WebSocket } = await import(new URL("../node_modules/ws/wrapper.mjs", `file://${process.argv[2]}`));
+    let isEnding = false;
+    class Canceling extends WebSocket {
+      send(data) {
+        if (!isEnding || !data.includes("wampha.history.resume")) return super.send(data);
+        isEnding = false;
+        setImmediate(() => {
+          this.emit("message", JSON.stringify([8, 48, JSON.parse(data)[1], {}, "wamp.error.canceled"]), false);
+          this.terminate();
+        });
+      }
+    }
+    const client = create(url, { WebSocket: Canceling });
+    await client.publish("jobs.js.canceled", [1]);
+    const room = client.subscribe("jobs.js.canceled", assert.fail);
+    await room.ready();
+    const { id } = client.session;
+    isEnding = true;
+    assert.deepEqual((await room.earlier()).map(({ args }) => args[0]), [1]);
+    assert.notEqual(client.session.id, id);
+  },
+
   async "a star in a topic gives one warning"() {
     const client = create(url);
     for (const topic of ["user.ann.*", "user.bob.*"]) await client.subscribe(topic, () => {}).ready();

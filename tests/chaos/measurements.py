@@ -214,12 +214,12 @@ MEASUREMENTS: Final = {
     ),
     "power": Measurement(
         "Stops of all voters",
-        "Three voters with `node.data_dir` are killed while clients set and clear retained events. The other cases add "
+        "Three voters are killed while clients set and clear retained events. The other cases add "
         "an outdated voter, a founder that dies, a new disk and full disks.",
         (
             Line("acknowledged changes", "acknowledged changes", total=True),
             Line("age of the oldest lost change, all voters killed", "age of", "all killed"),
-            Line("age of the oldest lost change, journals cut as by a power failure", "age of", "power failure"),
+            Line("the same after a power failure, with `acknowledge_on_disk: false`", "age of", "power failure"),
             Line("age of the oldest lost change, other cases", "age of", "(?!all killed|power failure)"),
             Line("time until all voters serve", "time until all serve, worst", "all killed|power failure"),
             Line("time until two voters serve without the third", "time until two serve, worst", "outdated"),

@@ -200,9 +200,13 @@ class Network:
         self.cut(*((a, b) for one in groups for two in groups if one is not two for a in one for b in two))
 
     def lose(self, share: float, *pairs: tuple[str, str]) -> None:
-        """Drop this share (0 to 1) of the packets that go from the first to the second of each pair, at random."""
+        """Drop this share (0 to 1) of the packets that go from the first to the second of each pair, at random.
+
+        A link that already drops more keeps its share, so that a loss ends no cut. The share 0 heals these links.
+        """
         with self._lock:
-            self._dropped.update(dict.fromkeys(pairs, share))
+            for pair in pairs:
+                self._dropped[pair] = max(share, self._dropped.get(pair, 0)) if share else 0
             self._set_rules()
 
     def limit_packets(self, bytes_max: int, *pairs: tuple[str, str]) -> None:

@@ -63,6 +63,14 @@ def test_a_partition_blocks_only_traffic_between_its_sides(network: Network) -> 
     assert reaches(network, "b", "c") and reaches(network, "c", "b")
 
 
+def test_a_loss_of_some_packets_ends_no_cut(network: Network) -> None:
+    network.cut(("a", "b"))
+    network.lose(0.01, ("a", "b"))
+    assert not reaches(network, "a", "b")
+    network.lose(0, ("a", "b"))
+    assert reaches(network, "a", "b")
+
+
 def test_a_cable_that_was_pulled_can_be_put_back(network: Network) -> None:
     network.unplug("a")
     assert not reaches(network, "b", "a")

@@ -202,11 +202,17 @@ class Network:
     def lose(self, share: float, *pairs: tuple[str, str]) -> None:
         """Drop this share (0 to 1) of the packets that go from the first to the second of each pair, at random.
 
-        A link that already drops more keeps its share, so that a loss ends no cut. The share 0 heals these links.
+        A link that already drops more keeps its share, so that a loss ends no cut.
         """
         with self._lock:
             for pair in pairs:
-                self._dropped[pair] = max(share, self._dropped.get(pair, 0)) if share else 0
+                self._dropped[pair] = max(share, self._dropped.get(pair, 0))
+            self._set_rules()
+
+    def mend(self, *pairs: tuple[str, str]) -> None:
+        """Undo the cuts and losses from the first to the second of each pair."""
+        with self._lock:
+            self._dropped.update(dict.fromkeys(pairs, 0))
             self._set_rules()
 
     def limit_packets(self, bytes_max: int, *pairs: tuple[str, str]) -> None:

@@ -67,7 +67,7 @@ def test_a_loss_of_some_packets_ends_no_cut(network: Network) -> None:
     network.cut(("a", "b"))
     network.lose(0.01, ("a", "b"))
     assert not reaches(network, "a", "b")
-    network.lose(0, ("a", "b"))
+    network.mend(("a", "b"))
     assert reaches(network, "a", "b")
 
 

@@ -114,7 +114,7 @@ class Round:
         for _ in range(4):
             self._cluster.network.cut(*pairs)
             time.sleep(chance.uniform(0.3, 3))
-            self._cluster.network.lose(0, *pairs)
+            self._cluster.network.mend(*pairs)
             time.sleep(chance.uniform(0.3, 2))
 
     def _freeze(self, chance: random.Random) -> None:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from unittest.mock import patch
-
 import pytest
 from twisted.internet.address import IPv4Address
 
@@ -13,13 +11,19 @@ from wampha.base.metrics import Counters
 from wampha.limits import KIB, Limits
 from wampha.messages.model import Error, Published, Registered, Subscribed
 from wampha.messages.payload import Payload
-from wampha.state.history import History
 from wampha.transport.connection_limits import FULL, ConnectionLimit, DescriptorReserve
+
+DELETE = "wampha.history.delete"
+INVALID = "wamp.error.invalid_argument"
+
+
+def realm_with(*history):
+    role = {**ROLE, "permissions": [*ROLE["permissions"], {"uri": DELETE, "allow": {"call": True}}]}
+    return {"name": "app", "roles": [role], "history": list(history)}
 
 
 def world_with(*history, **limits):
-    realm = {"name": "app", "roles": [ROLE], "history": list(history)}
-    return World("a", "b", realm=realm, node={"limits": Limits(**limits)})
+    return World("a", "b", realm=realm_with(*history), node={"limits": Limits(**limits)})
 
 
 def granted(world, peer, kind, count):
@@ -138,38 +142,96 @@ def test_a_stated_topic_limit_is_no_reserve():
     assert [each["args"][0] for each in peer.one().payload.elements()[0]] == ["room.quiet", *["room.busy"] * 20]
 
 
-def test_get_events_hides_no_gap_behind_the_reserve():
-    world = world_with({"uri": "room.*", "limit": 20})
-    peer = world.client("a")
+class Rooms:
+    """A client of a realm with a history for all rooms."""
 
-    def answer(request):
-        world.run(0.1)
-        (found,) = [each for each in peer.take() if each.request == request]
+    def __init__(self):
+        self.world = world_with({"uri": "room.*", "limit": 20})
+        self._peer = self.world.client("a")
+
+    def _answer(self, request):
+        self.world.run(0.1)
+        (found,) = [each for each in self._peer.take() if each.request == request]
         return found
 
-    def publish(topic, number):
-        return answer(peer.publish(topic, Payload.of([number]), acknowledge=True)).publication
+    def publish(self, topic, *values):
+        """Return the last publication id."""
+        for value in values:
+            published = self._answer(self._peer.publish(topic, Payload.of([value]), acknowledge=True))
+        return published.publication
 
-    def get_events(pattern, **filters):
-        subscription = answer(peer.subscribe(pattern, match="prefix")).subscription
-        found = answer(peer.ask("wamp.subscription.get_events", subscription, **filters))
+    def events(self, pattern="room.", **filters):
+        subscription = self._answer(self._peer.subscribe(pattern, match="prefix")).subscription
+        found = self._answer(self._peer.ask("wamp.subscription.get_events", subscription, **filters))
         return found.error if isinstance(found, Error) else [each["args"][0] for each in found.payload.elements()[0]]
 
-    seen = publish("room.quiet", "old")
-    for number in range(19):
-        publish("room.busy", number)
-    assert get_events("room.", after_publication=seen) == list(range(19))
-    for number in range(19, 30):
-        publish("room.busy", number)
-    assert get_events("room.") == list(range(10, 30))
-    publish("room.quiet", "new")
-    assert get_events("room.", after_publication=seen) == "wamp.error.invalid_argument"
-    assert get_events("room.") == [*range(10, 30), "new"]
-    with patch.object(History, "highest_topic_count", side_effect=AssertionError("it visits all topics")):
-        assert get_events("room.", topic="room.quiet") == get_events("room.q") == ["old", "new"]
-    with patch("wampha.routing.meta.history_search._FEW_TOPICS", 0):
-        assert get_events("room.") == [*range(10, 30), "new"]
-        assert get_events("room.q") == ["old", "new"]
+    def delete(self, topic, **options):
+        assert not isinstance(self._answer(self._peer.ask(DELETE, topic, options)), Error)
+
+    def reload(self, **history):
+        for name in "ab":
+            self.world.reload(name, realm_with({"uri": "room.*", **history}))
+        self.world.run(1)
+
+
+def test_get_events_hides_no_gap_behind_the_reserve():
+    rooms = Rooms()
+    seen = rooms.publish("room.quiet", "old")
+    rooms.publish("room.busy", *range(20))
+    assert rooms.events(after_publication=seen) == list(range(20))
+    rooms.publish("room.busy", *range(20, 30))
+    assert rooms.events() == list(range(10, 30))
+    rooms.publish("room.quiet", "new")
+    assert rooms.events(after_publication=seen) == INVALID
+    assert rooms.events() == [*range(10, 30), "new"]
+    assert rooms.events(topic="room.busy", after_publication=seen) == INVALID
+    assert rooms.events(topic="room.quiet") == rooms.events("room.q") == ["old", "new"]
+
+
+def test_an_event_that_follows_the_gap_is_returned():
+    rooms = Rooms()
+    rooms.publish("room.quiet", "before")
+    rooms.publish("room.busy", 0)
+    seen = rooms.publish("room.quiet", "after")
+    rooms.publish("room.busy", *range(1, 21))
+    assert rooms.events() == ["after", *range(1, 21)]
+    assert rooms.events(after_publication=seen) == list(range(1, 21))
+
+
+@pytest.mark.parametrize("history", [{"limit": 1000}, {"limit": 5}, {"uri": "room*", "limit": 1000}])
+def test_a_gap_outlasts_a_change_of_the_history(history):
+    rooms = Rooms()
+    seen = rooms.publish("room.quiet", "old")
+    rooms.publish("room.busy", *range(30))
+    rooms.reload(**history)
+    assert rooms.events(after_publication=seen) == INVALID
+    assert rooms.events() == list(range(10, 30))
+
+
+def test_the_newest_gap_of_the_caller_s_topics_counts():
+    rooms = Rooms()
+    rooms.publish("room.a.quiet", "old")
+    rooms.publish("room.b", "dropped")
+    rooms.publish("room.a.busy", *range(21))
+    rooms.reload(limit=300)
+    rooms.publish("room.b", *["b"] * 300)
+    assert rooms.events("room.a") == list(range(1, 21))
+    assert rooms.events() == [*range(1, 21), *["b"] * 300]
+    rooms.publish("room.b", "b")
+    assert rooms.events("room.a") == list(range(1, 21))
+    assert rooms.events() == ["b"] * 300
+
+
+def test_a_gap_outlasts_a_deletion_unless_that_takes_the_whole_topic():
+    rooms = Rooms()
+    seen = rooms.publish("room.quiet", "old")
+    last = rooms.publish("room.busy", *range(30))
+    rooms.delete("room.busy", publication=last)
+    assert rooms.events(after_publication=seen) == INVALID
+    assert rooms.events() == list(range(10, 29))
+    rooms.delete("room.b", match="prefix")
+    assert rooms.events() == ["old"]
+    assert b"room.busy" not in b"".join(rooms.world["b"].ledger.machine.snapshot())
 
 
 def test_a_busy_topic_hides_nothing_from_a_caller_that_may_not_receive_it():

@@ -97,3 +97,13 @@ def test_optional_fields_may_be_appended_only_on_links() -> None:
     appended = {"frame": [*FIELDS["frame"], "new: int, optional"]}
     assert breaks("links", FIELDS, appended) == []
     assert breaks("state", FIELDS, appended) == ["frame"]
+
+
+def test_a_new_hint_may_only_be_appended_to_the_state() -> None:
+    tag, *fields = FIELDS["frame"]
+    hint = {"state.history.Gap": ["tag 1", "topic: str"]}
+    field = "gaps: vartuple[state.history.Gap], optional"
+    released = {"frame": [tag, *fields, field], **hint}
+    assert breaks("state", FIELDS, released) == []
+    assert breaks("state", FIELDS, {"frame": [tag, field, *fields], **hint}) == ["frame"]
+    assert "frame" in breaks("state", released, {**released, "state.history.Gap": ["tag 1", "topic: int"]})

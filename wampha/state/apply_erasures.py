@@ -37,7 +37,7 @@ class ErasureRules:
         elif erase.match in (EXACT, BELOW):
             publication = erase.publication if isinstance(erase, Delete) else 0
             for history, stored in selected(archive, erase.match, erase.topic, publication)[:DROPS_MAX]:
-                history.drop(stored, is_erased=True)
+                history.erase(stored)
                 context.unreported += 1
         else:
             _erase_history(archive, (erase.match, erase.topic))

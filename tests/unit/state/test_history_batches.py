@@ -27,7 +27,7 @@ def contents(history: History) -> list[Any]:
     assert history.large_bytes == sum(weight(stored.event) for stored in history.large)
     names = history.matching_topics("prefix", "", 100)
     counts = history.events.size, history.bytes, history.large_bytes, history.dropped, history.topic_cuts
-    return [list(history.events), counts, topics, names, keys, list(history.large), losses]
+    return [list(history.events), counts, topics, names, keys, list(history.large), losses, history.gaps()]
 
 
 def an_entry(chance: random.Random, index: int) -> list[StoredEvent]:

@@ -13,10 +13,12 @@ import pytest
 
 from tests.support import releases
 from wampha.base.metrics import Counters
+from wampha.base.reserves import with_reserve
 from wampha.state import apply_histories, commands, inbox_requests
 from wampha.state.commands import FAILED_JOBS, JOB_KEYS, JOBS, ExtendedHistorySpec, Incarnation
 from wampha.state.event_table import Archive, EventTable
 from wampha.state.machine import Machine
+from wampha.state.sections.events import HistoriesPiece
 from wampha.state.stored_event import INBOX_COPY, is_inbox_copy, weight
 
 OWNER = Incarnation("a", 1)
@@ -124,6 +126,41 @@ def test_copies_for_some_inboxes_give_equal_snapshots(tmp_path: Path) -> None:
     assert len(copy_sizes) > 10
     _, theirs = replayed_by_last_release(entries, {}, tmp_path)
     assert theirs == snapshots
+
+
+def without_gaps(pieces: list[bytes]) -> list[Any]:
+    decoded = [msgspec.msgpack.decode(piece[1:]) for piece in pieces]
+    tag = HistoriesPiece.__struct_config__.tag
+    return [[tag, [row[:4] for row in piece[1]]] if piece[0] == tag else piece for piece in decoded]
+
+
+def test_histories_with_a_reserve_differ_only_in_their_gaps(tmp_path: Path) -> None:
+    rng = Random(1)
+    machine = Machine(Counters())
+    entries = []
+    snapshots = {}
+    for index in range(1, 400):
+        if index % 40 == 1:
+            limit = rng.choice([10, 30, 60])
+            specs = (ExtendedHistorySpec("prefix", "a.", with_reserve(limit), 10**6, topic_events_max=limit),)
+            topics = [*[rng.choice(["a.x", "a.y"])] * 25, "a.quiet", "a.x"]
+        chosen = rng.choices(topics, k=rng.choice([1, 3, 25]))
+        events = (
+            commands.KeptEvent(rng.randrange(1, 2**53), each, 0, 1, False, b"", b"", 1, 1, b"") for each in chosen
+        )
+        requests = tuple(commands.ExtendedEventToStore("r", event, False, specs, b"") for event in events)
+        command = commands.ExtendedStoreBatch(OWNER, machine.tables.kept.handled_of(OWNER).number + 1, 9, 900, requests)
+        if index == 1:
+            command = commands.Up(OWNER, (), "", "", commands.VERSION)
+        elif index % 25 == 0:
+            command = commands.Erase(OWNER, "r", "exact", rng.choice(["a.x", "a.y"]), 1)
+        entries.append(commands.encode(command))
+        assert machine.apply(index, entries[-1]) is commands.Outcome.OK
+        snapshots[index] = machine.snapshot()
+    installs = {index: snapshots[index] for index in range(7, 400, 7)}
+    _, theirs = replayed_by_last_release(entries, installs, tmp_path)
+    assert theirs != list(snapshots.values())
+    assert list(map(without_gaps, theirs)) == list(map(without_gaps, snapshots.values()))
 
 
 def replayed_by_last_release(entries: list[bytes], installs: dict[int, Any], tmp_path: Path) -> Any:

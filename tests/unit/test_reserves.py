@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import chain
+
 import pytest
 from twisted.internet.address import IPv4Address
 
@@ -11,6 +13,10 @@ from wampha.base.metrics import Counters
 from wampha.limits import KIB, Limits
 from wampha.messages.model import Error, Published, Registered, Subscribed
 from wampha.messages.payload import Payload
+from wampha.routing.meta.history_search import Search
+from wampha.routing.storage import lowered_limits
+from wampha.state.commands import ExtendedHistorySpec
+from wampha.state.stored_event import StoredEvent
 from wampha.transport.connection_limits import FULL, ConnectionLimit, DescriptorReserve
 
 DELETE = "wampha.history.delete"
@@ -124,6 +130,11 @@ def test_a_sole_topic_keeps_exactly_the_limit(uri):
     assert counts_after({"uri": uri, "limit": 100}, ("room.busy", 300)) == {"room.busy": 100}
 
 
+def test_the_history_of_one_topic_has_no_reserve():
+    (spec,) = world_with({"uri": "room.a", "limit": 100})["a"].router.stores.of("app").histories
+    assert (spec.events_max, ExtendedHistorySpec.of(spec).topic_events_max) == (100, 0)
+
+
 def test_a_lower_topic_limit_needs_no_reserve():
     history = {"uri": "room.*", "limit": 100, "topic_limit": 99}
     assert counts_after(history, ("room.a", 99), ("room.b", 300)) == {"room.a": 1, "room.b": 99}
@@ -145,8 +156,8 @@ def test_a_stated_topic_limit_is_no_reserve():
 class Rooms:
     """A client of a realm with a history for all rooms."""
 
-    def __init__(self):
-        self.world = world_with({"uri": "room.*", "limit": 20})
+    def __init__(self, **history):
+        self.world = world_with({"uri": "room.*", "limit": 20, **history})
         self._peer = self.world.client("a")
 
     def _answer(self, request):
@@ -164,6 +175,13 @@ class Rooms:
         subscription = self._answer(self._peer.subscribe(pattern, match="prefix")).subscription
         found = self._answer(self._peer.ask("wamp.subscription.get_events", subscription, **filters))
         return found.error if isinstance(found, Error) else [each["args"][0] for each in found.payload.elements()[0]]
+
+    def resume(self, pattern, **options):
+        subscription = self._answer(self._peer.subscribe(pattern, match="prefix")).subscription
+        ((page,), *_) = self._answer(
+            self._peer.ask("wampha.history.resume", subscription, **options)
+        ).payload.elements()
+        return {**page, "events": [each["args"][0] for each in page["events"]]}
 
     def delete(self, topic, **options):
         assert not isinstance(self._answer(self._peer.ask(DELETE, topic, options)), Error)
@@ -232,6 +250,49 @@ def test_a_gap_outlasts_a_deletion_unless_that_takes_the_whole_topic():
     rooms.delete("room.b", match="prefix")
     assert rooms.events() == ["old"]
     assert b"room.busy" not in b"".join(rooms.world["b"].ledger.machine.snapshot())
+
+
+def test_a_history_that_shrinks_in_steps_leaves_no_gap(monkeypatch):
+    monkeypatch.setattr(lowered_limits, "_EXCESS_MAX", 20)
+    rooms = Rooms(limit=1000)
+    rooms.publish("room.filler", *range(30))
+    seen = rooms.publish("room.quiet", "old")
+    rooms.publish("room.busy", *range(30))
+    rooms.reload(limit=10)
+    rooms.publish("room.busy", 30)
+    assert rooms.events(after_publication=seen) == list(range(31))
+    rooms.publish("room.busy", *range(31, 35))
+    assert rooms.events(after_publication=seen) == INVALID
+    assert rooms.events() == list(range(25, 35))
+
+
+def test_a_rewind_stops_at_a_gap_and_a_catch_up_reports_it():
+    rooms = Rooms(ordered=True)
+    start = rooms.resume("room.")
+    rooms.publish("room.quiet", "old")
+    rooms.publish("room.busy", *range(30))
+    assert rooms.resume("room.", rewind=True)["events"] == list(range(10, 30))
+    assert rooms.resume("room.q", rewind=True)["events"] == ["old"]
+    page = rooms.resume("room.", after=start["position"], epoch=start["epoch"], remaining=True)
+    assert page["missed"]
+    assert page["events"] == ["old", *range(10, 30)]
+
+
+def test_a_search_stops_at_a_gap_that_has_appeared_meanwhile(monkeypatch):
+    rooms = Rooms(limit=50)
+    rooms.publish("room.quiet", "old")
+    rooms.publish("room.busy", *range(50))
+    (history,) = rooms.world["a"].ledger.tables.kept.of("app").histories.values()
+    newest = history.events[-1]
+    choose = Search.choose
+
+    def choose_during_a_publication(search, events, *rest):
+        first = next(events)
+        history.add(StoredEvent(search.index + 1, 0, newest.event), ExtendedHistorySpec("", "", 55, 10**6, False, 50))
+        return choose(search, chain([first], events), *rest)
+
+    monkeypatch.setattr(Search, "choose", choose_during_a_publication)
+    assert rooms.events(reverse=True) == list(range(49, 0, -1))
 
 
 def test_a_busy_topic_hides_nothing_from_a_caller_that_may_not_receive_it():

@@ -99,11 +99,14 @@ def test_optional_fields_may_be_appended_only_on_links() -> None:
     assert breaks("state", FIELDS, appended) == ["frame"]
 
 
-def test_a_new_hint_may_only_be_appended_to_the_state() -> None:
+def test_a_new_hint_may_only_be_appended_to_a_row_of_a_snapshot() -> None:
     tag, *fields = FIELDS["frame"]
+    row = "state.sections.events.Row"
     hint = {"state.history.Gap": ["tag 1", "topic: str"]}
     field = "gaps: vartuple[state.history.Gap], optional"
-    released = {"frame": [tag, *fields, field], **hint}
-    assert breaks("state", FIELDS, released) == []
-    assert breaks("state", FIELDS, {"frame": [tag, field, *fields], **hint}) == ["frame"]
-    assert "frame" in breaks("state", released, {**released, "state.history.Gap": ["tag 1", "topic: int"]})
+    before = {row: [tag, *fields]}
+    released = {row: [tag, *fields, field], **hint}
+    assert breaks("state", before, released) == []
+    assert breaks("state", before, {row: [tag, field, *fields], **hint}) == [row]
+    assert breaks("state", FIELDS, {"frame": [tag, *fields, field], **hint}) == ["frame"]
+    assert row in breaks("state", released, {**released, "state.history.Gap": ["tag 1", "topic: int"]})

@@ -37,8 +37,10 @@ class ErasureRules:
         elif erase.match in (EXACT, BELOW):
             publication = erase.publication if isinstance(erase, Delete) else 0
             for history, stored in selected(archive, erase.match, erase.topic, publication)[:DROPS_MAX]:
-                history.erase(stored)
+                history.drop(stored, is_erased=True)
                 context.unreported += 1
+            for history in archive.histories.values():
+                history.erase_gaps(erase.topic, is_prefix=erase.match == BELOW)
         else:
             _erase_history(archive, (erase.match, erase.topic))
         tables.kept.drop_empty(erase.realm)

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import random
 from itertools import chain
+from types import SimpleNamespace
 
+import msgspec
 import pytest
 
 from tests.support.tiny_blocks import use_tiny_blocks
 from tests.unit.ledger.storing import Process, copy_sample
 from wampha.base.metrics import Counters
+from wampha.ledger.disk.journal_replay import newest_event_index
+from wampha.routing.storage.lowered_limits import without_exceeded
 from wampha.state import snapshot
-from wampha.state.commands import ExtendedHistorySpec, KeptEvent
+from wampha.state.commands import VERSION, ExtendedHistorySpec, KeptEvent
 from wampha.state.history import Gap, History
 from wampha.state.machine import Machine
 from wampha.state.stored_event import StoredEvent
@@ -100,6 +104,46 @@ def test_an_emptied_history_has_no_gap():
     history.add_all(entry(1, ["quiet", *["busy"] * 11]), spec_for(10))
     history.drop_all(list(history.events))
     assert not history.gaps()
+
+
+def test_a_history_without_a_gap_has_the_rows_of_the_last_release():
+    tables = Tables()
+    tables.kept.in_realm("r").history("prefix", "").add_all(entry(1, ["a"] * 11), spec_for(10))
+    _, rows = msgspec.msgpack.decode(snapshot.encode(tables)[1][1:])
+    assert {len(row) for row in rows} == {4}
+
+
+def test_new_events_follow_the_gaps_of_a_damaged_snapshot():
+    tables = Tables()
+    history = tables.kept.in_realm("r").history("prefix", "")
+    history.add_all(entry(1, ["quiet"] * 450), spec_for(5000))
+    for index in (7, 8):
+        history.add_all(entry(index, ["busy"] * 2600), spec_for(5000))
+    decoder = snapshot.Decoder(VERSION)
+    for piece in snapshot.encode(tables)[:2]:
+        decoder.add(piece)
+    assert set(decoder.partial_tables().kept.of("r").histories["prefix", ""].topics) == {"quiet"}
+    assert newest_event_index(decoder.partial_tables()) == 7
+
+
+@pytest.mark.parametrize(
+    ("topic", "is_prefix", "stays"),
+    [("busy", False, False), ("bu", True, False), ("bu", False, True), ("other", True, True)],
+)
+def test_a_deletion_takes_the_gap_of_a_topic_that_had_no_events_left(topic, is_prefix, stays):
+    history = History()
+    history.add_all(entry(1, ["quiet", *["busy"] * 11]), spec_for(10))
+    history.drop_all(list(history.of_topic("busy")))  # like large events, which leave before older small ones
+    history.erase_gaps(topic, is_prefix=is_prefix)
+    assert bool(history.gaps()) == stays
+
+
+def test_a_history_above_its_limit_gets_no_limit_for_each_topic():
+    archive = Tables().kept.in_realm("r")
+    archive.history("prefix", "").add_all(entry(1, [*["quiet"] * 5, *["busy"] * 10]), spec_for(100))
+    stores = SimpleNamespace(is_standalone=False, event_bytes_max=10**6)
+    assert without_exceeded(stores, archive, spec_for(10), "busy").topic_events_max == 0
+    assert without_exceeded(stores, archive, spec_for(10, more=1), "busy").topic_events_max == 10
 
 
 def test_the_sample_of_format_1_is_read_whole(tmp_path):

@@ -48,8 +48,8 @@ def table_sizes(tables: Tables) -> NodeStatus:
 class StatusReport:
     """Adds a digest of the replicated tables to the node's status, so that operators can check that nodes agree.
 
-    Nodes that applied the same log up to the same index have the same digest. Large tables are hashed over many
-    event-loop iterations.
+    Nodes that applied the same log up to the same index have the same digest, unless a rollback has cost one of them
+    its hints (decision 30). Large tables are hashed over many event-loop iterations.
     """
 
     _node: StatusSource

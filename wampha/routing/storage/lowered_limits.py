@@ -21,11 +21,13 @@ def next_step(archive: Archive | None, spec: HistorySpec) -> HistorySpec:
     history = archive.histories.get((spec.match, spec.topic)) if archive else None
     if history is None:
         return spec
-    events_max = max(spec.events_max, len(history.events) - _EXCESS_MAX)
+    events_max = len(history.events) - _EXCESS_MAX
     bytes_max = spec.bytes_max
     if len(history.events) > _EXCESS_MAX:
         bytes_max = max(bytes_max, history.bytes - history.large_bytes - _EXCESS_MAX * OVERHEAD_BYTES)
-    return replace(spec, events_max=events_max, bytes_max=bytes_max)
+    if events_max > spec.events_max:
+        spec = _raised(spec, events_max)
+    return replace(spec, bytes_max=bytes_max)
 
 
 def without_exceeded(stores: Stores, archive: Archive | None, spec: HistorySpec, topic: str) -> HistorySpec:
@@ -34,9 +36,16 @@ def without_exceeded(stores: Stores, archive: Archive | None, spec: HistorySpec,
     if history is None:
         return spec
     if len(history.events) > spec.events_max:
-        spec = replace(spec, events_max=_NO_LIMIT)
+        spec = _raised(spec, _NO_LIMIT)
     if limited_bytes(stores, spec, history) > spec.bytes_max:
         spec = replace(spec, bytes_max=_NO_LIMIT)
     if isinstance(spec, ExtendedHistorySpec) and history.count_of(topic) > spec.topic_events_max:
         spec = replace(spec, topic_events_max=0)
     return spec
+
+
+def _raised(spec: HistorySpec, events_max: int) -> HistorySpec:
+    """Allow more events. This suspends a reserve, whose limit for each topic would now leave unrecorded gaps."""
+    if isinstance(spec, ExtendedHistorySpec) and spec.has_reserve:
+        return replace(spec, events_max=events_max, topic_events_max=0)
+    return replace(spec, events_max=events_max)

@@ -11,12 +11,11 @@ from tests.support.jobs import World
 from tests.support.presence import ROLE
 from wampha.base.metrics import Counters
 from wampha.limits import KIB, Limits
-from wampha.messages.model import Error, Published, Registered, Subscribed
+from wampha.messages.model import Error, Event, Published, Registered, Subscribed
 from wampha.messages.payload import Payload
 from wampha.routing.meta.history_search import Search
 from wampha.routing.storage import lowered_limits
 from wampha.state.commands import ExtendedHistorySpec
-from wampha.state.stored_event import StoredEvent
 from wampha.transport.connection_limits import FULL, ConnectionLimit, DescriptorReserve
 
 DELETE = "wampha.history.delete"
@@ -162,7 +161,7 @@ class Rooms:
 
     def _answer(self, request):
         self.world.run(0.1)
-        (found,) = [each for each in self._peer.take() if each.request == request]
+        (found,) = [each for each in self._peer.take() if not isinstance(each, Event) and each.request == request]
         return found
 
     def publish(self, topic, *values):
@@ -266,6 +265,18 @@ def test_a_history_that_shrinks_in_steps_leaves_no_gap(monkeypatch):
     assert rooms.events() == list(range(25, 35))
 
 
+@pytest.mark.parametrize("history", [{"limit": 100}, {"limit": 110, "topic_limit": 100}])
+def test_a_history_that_shrinks_in_steps_keeps_its_quiet_topics(history, monkeypatch):
+    monkeypatch.setattr(lowered_limits, "_EXCESS_MAX", 20)
+    rooms = Rooms(limit=1000)
+    rooms.publish("room.quiet", "old")
+    rooms.publish("room.busy", *range(160))
+    rooms.reload(**history)
+    rooms.publish("room.busy", *range(160, 165))
+    assert rooms.events("room.q") == ["old"]
+    assert rooms.events("room.b") == list(range(65, 165))
+
+
 def test_a_rewind_stops_at_a_gap_and_a_catch_up_reports_it():
     rooms = Rooms(ordered=True)
     start = rooms.resume("room.")
@@ -278,21 +289,47 @@ def test_a_rewind_stops_at_a_gap_and_a_catch_up_reports_it():
     assert page["events"] == ["old", *range(10, 30)]
 
 
+def publish_during_the_search(rooms, monkeypatch, count):
+    """Let another client publish on the busy topic after the next search has taken its first part."""
+    publisher = rooms.world.client("b")
+    choose = Search.choose
+
+    def interrupted(search, events, *rest):
+        first = next(events)
+        for _ in range(count):
+            publisher.publish("room.busy", Payload.of(["late"]))
+        (history,) = rooms.world["a"].ledger.tables.kept.of("app").histories.values()
+        while b"late" not in history.events[-1].event.data:
+            yield
+        return (yield from choose(search, chain([first], events), *rest))
+
+    monkeypatch.setattr(Search, "choose", interrupted)
+
+
 def test_a_search_stops_at_a_gap_that_has_appeared_meanwhile(monkeypatch):
     rooms = Rooms(limit=50)
     rooms.publish("room.quiet", "old")
     rooms.publish("room.busy", *range(50))
-    (history,) = rooms.world["a"].ledger.tables.kept.of("app").histories.values()
-    newest = history.events[-1]
-    choose = Search.choose
-
-    def choose_during_a_publication(search, events, *rest):
-        first = next(events)
-        history.add(StoredEvent(search.index + 1, 0, newest.event), ExtendedHistorySpec("", "", 55, 10**6, False, 50))
-        return choose(search, chain([first], events), *rest)
-
-    monkeypatch.setattr(Search, "choose", choose_during_a_publication)
+    publish_during_the_search(rooms, monkeypatch, 1)
     assert rooms.events(reverse=True) == list(range(49, 0, -1))
+
+
+@pytest.mark.parametrize("uri", ["room.*", "room.busy"])
+@pytest.mark.parametrize(
+    ("argument", "count", "expected"),
+    [
+        ("after_publication", 1, list(range(2, 50))),
+        ("after_publication", 45, INVALID),
+        ("from_publication", 45, INVALID),
+        ("until_publication", 45, [0, 1]),
+    ],
+)
+def test_a_search_fails_if_the_history_overtakes_it(uri, argument, count, expected, monkeypatch):
+    rooms = Rooms(uri=uri, limit=50)
+    seen = rooms.publish("room.busy", 0, 1)
+    rooms.publish("room.busy", *range(2, 50))
+    publish_during_the_search(rooms, monkeypatch, count)
+    assert rooms.events(**{argument: seen}) == expected
 
 
 def test_a_busy_topic_hides_nothing_from_a_caller_that_may_not_receive_it():

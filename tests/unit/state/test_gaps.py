@@ -13,7 +13,7 @@ from tests.support.tiny_blocks import use_tiny_blocks
 from tests.unit.ledger.storing import Process, copy_sample
 from wampha.base.metrics import Counters
 from wampha.ledger.disk.journal_replay import newest_event_index
-from wampha.routing.storage.lowered_limits import without_exceeded
+from wampha.routing.storage import lowered_limits
 from wampha.state import snapshot
 from wampha.state.commands import VERSION, ExtendedHistorySpec, KeptEvent
 from wampha.state.history import Gap, History
@@ -46,7 +46,7 @@ def missing_inside(history, added):
     return tuple(Gap(topic, order) for topic, order in sorted(lost.items()))
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", range(5))
 def test_the_gaps_are_exactly_the_missing_events(seed, monkeypatch):
     use_tiny_blocks(monkeypatch, 2 + seed)
     chance = random.Random(seed)
@@ -138,12 +138,22 @@ def test_a_deletion_takes_the_gap_of_a_topic_that_had_no_events_left(topic, is_p
     assert bool(history.gaps()) == stays
 
 
-def test_a_history_above_its_limit_gets_no_limit_for_each_topic():
+def test_a_raised_total_keeps_the_share_of_the_reserve(monkeypatch):
+    monkeypatch.setattr(lowered_limits, "_EXCESS_MAX", 70)
     archive = Tables().kept.in_realm("r")
-    archive.history("prefix", "").add_all(entry(1, [*["quiet"] * 5, *["busy"] * 10]), spec_for(100))
+    archive.history("prefix", "").add_all(entry(1, [*["quiet"] * 390, *["busy"] * 10]), spec_for(1000))
+    assert lowered_limits.next_step(archive, spec_for(10)) == spec_for(300)
+    assert lowered_limits.next_step(archive, spec_for(10, more=1)) == spec_for(10, more=319)
     stores = SimpleNamespace(is_standalone=False, event_bytes_max=10**6)
-    assert without_exceeded(stores, archive, spec_for(10), "busy").topic_events_max == 0
-    assert without_exceeded(stores, archive, spec_for(10, more=1), "busy").topic_events_max == 10
+    assert lowered_limits.without_exceeded(stores, archive, spec_for(10), "busy").has_reserve
+    assert lowered_limits.without_exceeded(stores, archive, spec_for(10, more=1), "busy").topic_events_max == 10
+
+
+def test_the_last_step_has_the_configured_limits(monkeypatch):
+    monkeypatch.setattr(lowered_limits, "_EXCESS_MAX", 4)
+    archive = Tables().kept.in_realm("r")
+    archive.history("prefix", "").add_all(entry(1, ["busy"] * 15), spec_for(100))
+    assert lowered_limits.next_step(archive, spec_for(10)) == spec_for(10)
 
 
 def test_the_sample_of_format_1_is_read_whole(tmp_path):

@@ -6,6 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from wampha.base.reserves import with_reserve, without_reserve
 from wampha.routing.storage.large_events import limited_bytes
 from wampha.routing.storage_settings.stores import Stores
 from wampha.state.commands import ExtendedHistorySpec, HistorySpec
@@ -45,7 +46,8 @@ def without_exceeded(stores: Stores, archive: Archive | None, spec: HistorySpec,
 
 
 def _raised(spec: HistorySpec, events_max: int) -> HistorySpec:
-    """Allow more events. This suspends a reserve, whose limit for each topic would now leave unrecorded gaps."""
+    """Allow more events. A reserve keeps its share, because the tables record gaps only with that ratio of limits."""
     if isinstance(spec, ExtendedHistorySpec) and spec.has_reserve:
-        return replace(spec, events_max=events_max, topic_events_max=0)
+        limit = without_reserve(events_max)
+        return replace(spec, events_max=with_reserve(limit), topic_events_max=limit)
     return replace(spec, events_max=events_max)

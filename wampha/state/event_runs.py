@@ -7,7 +7,7 @@ from typing import Final
 from wampha.base.metrics import Cut
 from wampha.state.apply_histories import first_with_key, is_job
 from wampha.state.apply_jobs import move_jobs, room_in
-from wampha.state.commands import EventToStore, ExtendedEventToStore, HistorySpec, MoveJobs
+from wampha.state.commands import EventToStore, ExtendedEventToStore, ExtendedHistorySpec, HistorySpec, MoveJobs
 from wampha.state.event_table import EventTable
 from wampha.state.history import History
 from wampha.state.stored_event import Order, StoredEvent, order_of, weight
@@ -122,7 +122,8 @@ class Runs:
             else:
                 history.add_all(events, spec, self.shared)
             if history.topic_cuts:
-                self._note_cut(run.realm, spec, "topic_limit", history.topic_cuts)
+                setting = "limit" if ExtendedHistorySpec.of(spec).has_reserve else "topic_limit"  # rule 621
+                self._note_cut(run.realm, spec, setting, history.topic_cuts)
                 history.topic_cuts = 0
             if not history.bytes:  # the last event exceeded the history's limit
                 self.shrunk[run.realm] = None

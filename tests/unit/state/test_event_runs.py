@@ -123,6 +123,7 @@ def test_a_large_job_among_many_moved_ones_stays_large() -> None:
         ({"bytes_max": 4 * WEIGHT}, {"bytes_max": 6}),
         ({"topic_events_max": 4}, {"topic_limit": 6}),
         ({"topic_events_max": 4, "events_max": 7}, {"topic_limit": 6}),
+        ({"topic_events_max": 4, "events_max": 4}, {"limit": 6}),
         ({"topic_events_max": 7, "events_max": 4}, {"topic_limit": 3, "limit": 3}),
     ],
 )

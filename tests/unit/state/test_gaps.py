@@ -149,6 +149,14 @@ def test_a_raised_total_keeps_the_share_of_the_reserve(monkeypatch):
     assert lowered_limits.without_exceeded(stores, archive, spec_for(10, more=1), "busy").topic_events_max == 10
 
 
+@pytest.mark.parametrize("excess", [71, 350])
+def test_each_step_has_a_reserve(excess, monkeypatch):
+    monkeypatch.setattr(lowered_limits, "_EXCESS_MAX", excess)
+    archive = Tables().kept.in_realm("r")
+    archive.history("prefix", "").add_all(entry(1, ["busy"] * 400), spec_for(1000))
+    assert lowered_limits.next_step(archive, spec_for(10)).has_reserve
+
+
 def test_the_last_step_has_the_configured_limits(monkeypatch):
     monkeypatch.setattr(lowered_limits, "_EXCESS_MAX", 4)
     archive = Tables().kept.in_realm("r")

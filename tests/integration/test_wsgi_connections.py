@@ -140,6 +140,10 @@ class Site:
     def wait_for_note(self, note: str) -> None:
         eventually(lambda: note in self.notes(), WITHIN_S, note, self.node.log)
 
+    def wait_for_restart(self) -> None:
+        """A dying program closes its sockets one by one, so an earlier request can still reach it, and get 502."""
+        eventually(lambda: self.node.log().count("/ was started") == 2, WITHIN_S, "the restart", self.node.log)
+
     def release(self, name: str) -> None:
         """Let the request with this name continue."""
         (self._directory / name).touch()
@@ -368,6 +372,7 @@ def test_an_invalid_response_gives_502(site: Site, status: str, lengths: str, bo
 @pytest.mark.parametrize("method", ["GET", "POST"])
 def test_a_request_is_not_repeated_after_the_program_has_died(own_site: Site, method: str) -> None:
     assert own_site.ask("/die/fatal", method=method)[0] == 502
+    own_site.wait_for_restart()
     own_site.assert_serves_others()
     assert own_site.notes().count("fatal") == 1
 
@@ -381,7 +386,7 @@ def test_a_response_fails_if_its_program_dies(own_site: Site) -> None:
         os.kill(pid, signal.SIGKILL)
         with pytest.raises((IncompleteRead, ConnectionResetError)):
             response.read()
-    eventually(lambda: own_site.node.log().count("/ was started") == 2, WITHIN_S, "the restart", own_site.node.log)
+    own_site.wait_for_restart()
     own_site.assert_serves_others()
 
 
@@ -393,7 +398,7 @@ def test_a_program_ends_at_sigterm_while_it_responds(own_site: Site, method: str
         client.request(method, "/outlasting/signal")
         own_site.wait_for_note("responding")
         os.kill(pid, signal.SIGTERM)
-        eventually(lambda: own_site.node.log().count("/ was started") == 2, WITHIN_S, "the restart", own_site.node.log)
+        own_site.wait_for_restart()
     own_site.assert_serves_others()
 
 
@@ -416,7 +421,7 @@ def test_no_request_goes_to_a_connection_that_only_a_fork_keeps_open(own_site: S
     try:
         own_site.wait_for_note("forked")
         os.kill(pid, signal.SIGKILL)
-        eventually(lambda: own_site.node.log().count("/ was started") == 2, WITHIN_S, "the restart", own_site.node.log)
+        own_site.wait_for_restart()
         own_site.assert_serves_others()
     finally:
         with suppress(ProcessLookupError):

@@ -16,10 +16,10 @@ from twisted.internet.testing import StringTransport
 from twisted.python.failure import Failure
 
 from tests.fuzz.chunks import pieces
-from tests.fuzz.links import COUNTERS, DIALLED, LIMITS, WITHOUT_TLS, Events, Reports, own_handshake
+from tests.fuzz.links import COUNTERS, DIALLED, LIMITS, Events, Reports, own_handshake, unix_transport
 from tests.unit.links.harness import forward
 from wampha.links.frames import KEEP_ALIVE, encode_batch, framed
-from wampha.links.handshake import VERSIONS, Refusal, refusal
+from wampha.links.handshake import Refusal, refusal
 from wampha.links.link import Link, State
 from wampha.links.stream import Stream
 
@@ -32,12 +32,12 @@ _ROUND_TRIPS: Final = 4  # until both ends are open
 class _End:
     """A data link on a transport in memory."""
 
-    def __init__(self, *, dials: bool, versions: tuple[int, int] = VERSIONS) -> None:
+    def __init__(self, *, dials: bool, is_plain: bool = False) -> None:
         self.messages: list[Any] = []
         self.events = Events(self._carrier)
-        handshake = own_handshake(versions, **DIALLED) if dials else own_handshake(versions)
+        handshake = own_handshake(**DIALLED) if dials else own_handshake()
         self.link = Link(handshake=handshake, events=self.events, limits=LIMITS, counters=COUNTERS)
-        self.wire: Any = StringTransport()
+        self.wire: Any = unix_transport() if is_plain else StringTransport()
         self.wire.protocol = self.link  # until TLS takes its place
         self.link.makeConnection(self.wire)
 
@@ -84,8 +84,8 @@ def interfere(data: bytes) -> bool:
 
 
 def _delivered_without_tls(data: bytes) -> list[Any]:
-    own = _End(dials=False)
-    peer = _End(dials=True, versions=WITHOUT_TLS)
+    own = _End(dials=False, is_plain=True)
+    peer = _End(dials=True, is_plain=True)
     own.exchange(peer, _ROUND_TRIPS)
     peer.wire.write(data)
     own.exchange(peer, 1)

@@ -1,4 +1,4 @@
-"""Let some processes of a run lack lifelines, as nodes of release 0.15.0 can."""
+"""Let some processes of a run lack lifelines, as on a system without TCP-MD5."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from unittest.mock import patch
 
 from tests.simulation import declined
 from tests.simulation.silences import FIRST_SEED
-from wampha.links.handshake import Handshake
+from wampha.links.handshake import UNSEALABLE, Handshake
 
 
 class LifelineChoice:
@@ -35,11 +35,11 @@ class LifelineChoice:
         return self._draw.random() < self.share
 
 
-def empty_routes(names: Container[str]) -> AbstractContextManager[object]:
-    """Let the hellos of these nodes say that they have no lifelines, during the `with` block."""
+def unsealable_routes(names: Container[str]) -> AbstractContextManager[object]:
+    """Let the hellos of these nodes say that they cannot seal a lifeline, during the `with` block."""
 
     def get_route(handshake: Handshake) -> str:
-        return "" if handshake._membership.name in names else vars(handshake)["route"]
+        return UNSEALABLE if handshake._membership.name in names else vars(handshake)["route"]
 
     def set_route(handshake: Handshake, route: str) -> None:
         vars(handshake)["route"] = route

@@ -221,11 +221,12 @@ def test_a_false_proof_fails_the_run_and_a_handshake_withdraws_it(site: Site) ->
 # ---- without a proof
 
 
-def test_one_node_without_lifelines_keeps_the_usual_wait() -> None:
+def test_a_node_without_lifelines_keeps_the_usual_wait() -> None:
     with Site(without=("v1",)) as site:
-        assert site.obstacles("v0") == {"v1 runs release 0.15.0 without cluster.lifelines"}
+        (obstacle,) = site.obstacles("v1")
+        assert obstacle and obstacle.startswith("the system of v1 cannot sign packets")
         assert not site.lifelines_of("v1")
-        assert site.crash("v2") > USUAL_S
+        assert site.crash("v1") > USUAL_S
 
 
 def drop_signed_packets(socket: Socket, *_: object) -> None:

@@ -207,9 +207,6 @@ class Lifelines:
         links = [self._current.get((name, channel)) for channel in CHANNELS]
         if any(link is None or link.via for link in links):
             return "the nodes have no direct link"
-        for link in self._current.values():  # each member must take part (rule 462)
-            if not link.handshake.peer_route:
-                return f"{node_of(link.peer.name)} runs release 0.15.0 without cluster.lifelines"
         if self._works(name):
             return None
         return self._describe_missing(self._current[name, Channel.CONTROL])

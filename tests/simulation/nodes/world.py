@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock, patch
+from unittest.mock import patch
 
 from twisted.internet.defer import Deferred
 from twisted.logger import LogLevel, formatEvent, globalLogPublisher
@@ -26,7 +26,7 @@ from tests.checkers import history as h
 from tests.simulation import declined
 from tests.simulation.declined import keeps_default
 from tests.simulation.disks import Disk, SimulatedDirectory
-from tests.simulation.lifelines import LifelineChoice, empty_routes
+from tests.simulation.lifelines import LifelineChoice, unsealable_routes
 from tests.simulation.nodes.client import Client
 from tests.simulation.nodes.disks import FastDirectory
 from tests.simulation.nodes.editions import PLAIN, Edition
@@ -47,8 +47,7 @@ from wampha.config.schema import Settings
 from wampha.ledger.consensus.pysyncobj_adapter import Options
 from wampha.ledger.disk import incarnation_lock, voter_list_file
 from wampha.ledger.timing import RHO
-from wampha.links.lifelines import ExitEvents, Lifeline
-from wampha.links.links import Links
+from wampha.links.lifelines import Lifeline
 from wampha.node import cluster as cluster_layer
 from wampha.node.node import Node
 from wampha.routing.meta import death_notices
@@ -226,11 +225,6 @@ class World:
     def _simulate_lifelines(self) -> None:
         """Replace the kernel's part, and fail the run if a lifeline proves the exit of a running process."""
         on_lost = Lifeline.connectionLost
-        report_exits_to = Links.report_exits_to
-
-        def report_exits(links: Links, events: ExitEvents) -> None:
-            is_ignored = links._membership.name in self.without_lifelines
-            report_exits_to(links, Mock(ExitEvents) if is_ignored else events)
 
         def check_proof(line: Lifeline, reason: Any) -> None:
             if line.proves_exit and line.transport.peer.process.alive:
@@ -239,8 +233,7 @@ class World:
 
         self._systems.enter_context(patch.multiple(sealed_sockets, route=Socket.route, seal=Socket.seal))
         self._systems.enter_context(patch.object(Lifeline, "connectionLost", check_proof))
-        self._systems.enter_context(patch.object(Links, "report_exits_to", report_exits))
-        self._systems.enter_context(empty_routes(self.without_lifelines))
+        self._systems.enter_context(unsealable_routes(self.without_lifelines))
         if self.lifelines.ignores_watchers:
             self._systems.enter_context(patch.object(death_notices, "would_be_missed", lambda *_: False))
             self._systems.enter_context(patch.object(absent_callees, "would_miss_calls", lambda *_, **__: False))

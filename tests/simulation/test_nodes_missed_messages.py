@@ -13,7 +13,6 @@ from tests.simulation.mqtt_site import KEPT
 from tests.simulation.upgrade_site import UpgradeSite
 from wampha.cli.operate.status import problems
 from wampha.limits import KIB
-from wampha.observe.status.cluster_status import ReportOf
 
 FLOOD = 6 * [20 * KIB * b"x"]
 LIMITS = {"client_queue_bytes_max": 64 * KIB, "message_bytes_max": 64 * KIB}
@@ -66,8 +65,6 @@ def test_a_public_status_and_the_metrics_count_the_sessions_without_their_names(
     with closing(Fleet(show_clients=False)) as site:
         assert len(site.advice()) == 1
         assert "lamp" not in json.dumps(site.get("/status"))
-        leader = site.leader.node.monitor
-        assert "lamp" not in str(leader._cluster_status._report_for(ReportOf(with_tallies=True)))
         count = float(site.leader.name == "v0")
         assert f"wampha_mqtt_missed_sessions {count}" in site.http("GET /metrics", port=9180).body.decode()
         assert sum(host.node.monitor.report()["missed_sessions"] for host in site.running) == 1

@@ -1,4 +1,4 @@
-"""A simulated cluster whose nodes start with the settings of release 0.15.0, and are upgraded one by one."""
+"""A simulated cluster whose nodes start with everything in memory, and get disks one by one."""
 
 from __future__ import annotations
 

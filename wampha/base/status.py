@@ -250,7 +250,6 @@ class NodeStatus(TypedDict, total=False):
     sessions: Sum[int]
     detached: SumByKey
     moves: SumByKey
-    move_sessions: First[bool]  # only release 0.15.0 reads it, for its advice on `wampha rebalance`
     slow: Annotated[SlowStatus, partial(merged, SlowStatus)]
     arrivals: Annotated[ArrivalsStatus, partial(merged, ArrivalsStatus)]
     call_bytes: Sum[int]  # of the large payloads that are kept for pending calls

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from tests.support.core import Cluster, Peer
 from tests.support.disruptions import disruption_counts
@@ -355,13 +354,6 @@ def test_a_relay_replaces_no_registration(hub: Hub, monkeypatch: pytest.MonkeyPa
         assert hub.offered(hub.site(node), "app.run", force_reregister=True) == TAKEN
     assert hub.offered(site, "app.share", invoke="roundrobin") == "wamp.error.invalid_argument"
     assert hub.offered(hub.twin(site, "b", monkeypatch), "app.run", force_reregister=True) == TAKEN
-
-
-def test_a_relay_cannot_register_while_a_node_would_rank_it_first(hub: Hub) -> None:
-    nodes = hub["a"].ledger.tables.nodes
-    nodes[hub["b"].incarnation] = replace(nodes[hub["b"].incarnation], version="0.15.0")
-    assert hub.offered(hub.site("a"), "app.run") == "wamp.error.unavailable"
-    assert hub.offered(hub["a"].join(), "app.run") is Registered
 
 
 @pytest.mark.parametrize("names", ["a", "abc"])

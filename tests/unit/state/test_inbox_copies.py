@@ -50,7 +50,7 @@ def test_a_copy_enters_the_named_inboxes_with_a_matching_filter_and_is_no_loss_f
     assert changes.references == 3
 
 
-def test_a_copy_for_a_deleted_inbox_takes_a_serial_as_in_release_0_15() -> None:
+def test_a_copy_for_a_deleted_inbox_takes_a_serial() -> None:
     inboxes = Inboxes()
     inboxes.apply(only_for("unknown"))
     assert inboxes.table.serial == 1

@@ -39,7 +39,7 @@ class ForwarderLoss(Question, frozen=True, tag="ForwarderLoss"):
 
 class _Successor(enum.Enum):
     NONE = enum.auto()
-    UNKNOWN = enum.auto()  # a node cannot answer, such as one of the last release
+    UNKNOWN = enum.auto()  # a node cannot answer, such as one without `components`
     STARTING = enum.auto()
     SUBSCRIBED = enum.auto()
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import sys
 from collections import deque
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -28,7 +28,6 @@ from wampha.extensions.mqtt.topics import SHARE
 from wampha.extensions.mqtt.wire.packets import Filter
 from wampha.routing.inboxes.missed import MISSED
 from wampha.routing.inboxes.owned_inbox import OwnedInbox
-from wampha.state.commands import Incarnation
 
 NO_ROOM: Final = "durable sessions have no room; raise mqtt.kept_sessions_max, mqtt.queues_bytes_max or the queue size"
 TOO_BUSY: Final = "their messages arrive faster than this node can copy them; let those clients connect"
@@ -36,7 +35,7 @@ _UNFINISHED: Final = "they have a group, a gap to report, or too many unfinished
 
 
 class Interrupted(Exception):
-    """The session has ended or may be moving, or the members have changed. A new attempt may follow at once."""
+    """The session has ended or may be moving. A new attempt may follow at once."""
 
 
 class Attempt:
@@ -44,12 +43,11 @@ class Attempt:
 
     _inbox: OwnedInbox
 
-    def __init__(self, session: MqttSession, moves: Moves, members: Collection[Incarnation]) -> None:
+    def __init__(self, session: MqttSession, moves: Moves) -> None:
         self.session: Final = session
         self.realm: Final = session.session.realm
         self._host: Final = session.gateway.host
         self._moves: Final = moves
-        self._members: Final = members  # they know `INBOX_COPY`
         self._is_open = False  # it must close `_inbox`
         self._taken = 0  # the messages at the start of the session's queue that `take_queue` has returned
         self._last_taken: Copy | None = None
@@ -73,8 +71,7 @@ class Attempt:
         if not isinstance(state, Offline) or not session.is_valid or self._moves.protocol_clients.is_drained:
             raise Interrupted
         may_be_moving = self._host.clock.now() < state.asked_at + 2 * self._host.limits.decide_timeout_s
-        has_new_member = any(each not in self._members for each in self._host.ledger.tables.up)
-        if may_be_moving or has_new_member or (self._is_open and not self._inbox.is_held):
+        if may_be_moving or (self._is_open and not self._inbox.is_held):
             raise Interrupted
         if session.has_gap and session.relies_on_delivery():  # only a session in memory can report that (rule 202)
             raise StaysInMemory(_UNFINISHED)

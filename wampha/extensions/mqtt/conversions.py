@@ -1,7 +1,7 @@
 """Make offline sessions in memory durable, without waiting for their clients (protocol rules 560-562).
 
-A node with `mqtt.durable_sessions` has such sessions if it has taken them over from a node without that setting, as in
-an upgrade from release 0.15.0. A stop of all nodes would lose them.
+A node with `mqtt.durable_sessions` has such sessions if it has taken them over from a node without that setting.
+A stop of all nodes would lose them.
 
 The node converts one group of sessions after the other. A group shares the waits for the other nodes, and one copy of
 each message. Only one portion of copies is in the log's writer at a time, so publishers continue.
@@ -44,7 +44,7 @@ _PASSES: Final = 100  # each copies the messages that have arrived during the pr
 _LONGEST_PAUSE_S: Final = 600.0  # between two attempts for a session
 
 _PENDING: Final = "this node has yet to copy them; wait a moment"
-_AWAITS_NODES: Final = "some node runs release 0.15.0, or does not answer; finish the upgrade, or check the links"
+_AWAITS_NODES: Final = "some node does not answer in time; check its load and its links"
 _FAILED: Final = "of an internal error; report the error in this node's log, and let those clients connect"
 
 _log = Logger(namespace="wampha.mqtt")
@@ -112,11 +112,10 @@ class Conversions:
 
     async def _convert(self, sessions: Sequence[MqttSession]) -> bool:
         """Make one attempt for each session. Return False if some member has prevented that."""
-        members = set(self._host.ledger.tables.up)
         if not await self._waiting.callback(self._host.router.earlier_publications.wait):
-            return False  # an old node would deliver the copies to its subscribers
+            return False  # otherwise each round would open inboxes, and delete them again
         self._set_cause(sessions, _PENDING)
-        attempts = [Attempt(each, self._moves, members) for each in sessions]
+        attempts = [Attempt(each, self._moves) for each in sessions]
         return await _Group(self._host, self._moves, attempts, self._postpone).convert()
 
     def _set_cause(self, sessions: Sequence[MqttSession], cause: str) -> None:

@@ -31,7 +31,7 @@ _WITHOUT_DISK: Final = (
 )
 _UNPROTECTED: Final = (
     "the guarantee for acknowledged events (G7) does not hold yet, because cluster.require_intact_majority is not in "
-    "effect on {voters}; that needs release 0.15.0 or later, node.data_dir, and the setting"
+    "effect on {voters}; that needs node.data_dir and the setting"
 )
 
 

@@ -6,7 +6,7 @@ from wampha.base.problems import MESSAGES_MISSED
 from wampha.base.status import ClusterReport, NodeStatus
 
 
-def without_missed_clients(node: NodeStatus) -> NodeStatus:
+def _without_missed_clients(node: NodeStatus) -> NodeStatus:
     public = node.copy()
     public.pop("missed_clients", None)
     return public
@@ -15,7 +15,7 @@ def without_missed_clients(node: NodeStatus) -> NodeStatus:
 def with_missed_clients(status: ClusterReport, *, with_users: bool) -> ClusterReport:
     """Return the cluster's status for `/status`. Only the problem's message names the clients, with `with_users`."""
     nodes = map(_with_examples, status["nodes"]) if with_users else status["nodes"]
-    return {**status, "nodes": [without_missed_clients(node) for node in nodes]}
+    return {**status, "nodes": [_without_missed_clients(node) for node in nodes]}
 
 
 def _with_examples(node: NodeStatus) -> NodeStatus:

@@ -68,7 +68,7 @@ class PastProblem(msgspec.Struct):
     start_ms: int
     end_ms: int
     ongoing: bool = False
-    gravity: int = 0  # of `text`; release 0.15.0 ignores this field
+    gravity: int = 0  # of `text`
 
     def keep_gravest(self, state: ProblemState | PastProblem) -> None:
         if state.gravity >= self.gravity:

@@ -22,10 +22,7 @@ _Ids = set[tuple[int, int]]  # see `UnfinishedPublications.queued_ids`
 
 
 class FinishPublications(Question, frozen=True, tag="FinishPublications"):
-    """Asks a member to answer True once its publications so far are stored or sent.
-
-    A member that knows this question also knows `INBOX_COPY` (rule 560). Release 0.15.0 knows neither.
-    """
+    """Asks a member to answer True once its publications so far are stored or sent."""
 
 
 class EarlierPublications:
@@ -41,7 +38,7 @@ class EarlierPublications:
         queries.answer_later(FinishPublications, self._on_question, answers=bool)
 
     def wait(self, done: _Answer) -> None:
-        """Pass True to `done` once all members have finished, or False if one is late or lacks the question.
+        """Pass True to `done` once all members have finished, or False if one is late.
 
         Call this only once at a time. `done` never runs if this node stops or is declared dead first.
         """

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from wampha.errors import InvalidArgument, ProcedureAlreadyExists, Unavailable
+from wampha.errors import InvalidArgument, ProcedureAlreadyExists
 from wampha.messages.model import Register
 from wampha.names.uri import EXACT, is_reserved
 from wampha.routing.ports import Ledger
@@ -13,8 +13,6 @@ from wampha.routing.rules.realm_rules import RealmRules
 from wampha.state.apply_registrations import SINGLE
 from wampha.state.session_table import SessionRow
 from wampha.state.tables import Registration
-
-_WITHOUT_RELAYS: Final = "0.15."  # the release whose nodes would prefer a relay to a local callee
 
 
 class Ranking:
@@ -59,10 +57,7 @@ class Ranking:
 
     def check_relay(self, match: str, register: Register) -> None:
         """Raise WampError if a relay's REGISTER could take calls from another callee."""
-        tables = self._ledger.tables
         if register.options.get("invoke", SINGLE) != SINGLE:
             raise InvalidArgument("A role with `relay` cannot share a registration. Omit the option 'invoke'.")
-        if any(node.version.startswith(_WITHOUT_RELAYS) for node in tables.nodes.values()):
-            raise Unavailable("An uplink cannot register while a node of this cluster runs 0.15. Upgrade all nodes.")
-        if tables.registration(self._realm, match, register.procedure) is not None:
+        if self._ledger.tables.registration(self._realm, match, register.procedure) is not None:
             raise ProcedureAlreadyExists(f"{register.procedure!r} is registered already.")

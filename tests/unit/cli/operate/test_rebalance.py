@@ -47,11 +47,6 @@ def test_a_survey_suggests_only_the_shared_host_and_repeats_no_password(node: Fa
     assert result.stdout.endswith("wampha rebalance --host '[::1]:8080' --socket admin.sock --authid ann\n")
 
 
-def test_a_survey_explains_why_a_node_of_the_last_release_keeps_its_sessions(node: FakeNode) -> None:
-    node.report.processes[0].stayed = {"moves_off": 9}
-    assert "a keeps 9 session(s): it runs release 0.15.0 without node.drain.move_sessions" in run().stdout
-
-
 def test_an_uneven_result_has_its_reasons_and_the_next_command(node: FakeNode) -> None:
     node.report.outcome = "uneven"
     node.report.unnamed_hosts = ["d:8080"]

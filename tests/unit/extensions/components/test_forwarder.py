@@ -60,7 +60,7 @@ class Node:
         self.processes: list[Process] = []
         self.handlers: dict[type, Any] = {}
         self.asked: list[Question] = []
-        self.at_b: dict[str, bool] | None = {}  # None: it runs the last release
+        self.at_b: dict[str, bool] | None = {}  # None: it cannot answer
         self.is_link_slow = False
         self.holder: str | None = "b"  # of the lock, once `a` has released it
         self.components = Components(
@@ -154,7 +154,7 @@ def test_a_forwarder_that_is_an_ordinary_client_leaves_before_the_clients_drain(
     assert not node.components.has_forwarder_among_clients()
 
 
-@pytest.mark.parametrize(("at_b", "losses"), [(None, 0), ({"hook": False}, 1)], ids=["last release", "broken"])
+@pytest.mark.parametrize(("at_b", "losses"), [(None, 0), ({"hook": False}, 1)], ids=["no answer", "broken"])
 def test_a_successor_that_never_confirms_gets_a_fixed_time(
     node: Node, at_b: dict[str, bool] | None, losses: int
 ) -> None:

@@ -62,18 +62,6 @@ def test_a_problem_keeps_its_gravest_text_also_when_it_is_merged() -> None:
     assert periods(ours) == periods(theirs) == [("down", 0, None)]
 
 
-def test_release_0_15_reads_a_problem_with_its_gravity() -> None:
-    class Released(msgspec.Struct):
-        key: str
-        text: str
-        start_ms: int
-        end_ms: int
-        ongoing: bool = False
-
-    stored = msgspec.msgpack.encode(PastProblem("k", "t", 1, 2, gravity=3))
-    assert msgspec.msgpack.decode(stored, type=Released) == Released("k", "t", 1, 2)
-
-
 def test_merging_joins_overlapping_problems_and_can_be_repeated() -> None:
     ours = Timeline(problems=[PastProblem("x", "x", 50, 60, ongoing=True)])
     theirs = Timeline(

@@ -26,7 +26,6 @@ OBSTACLES: Final = {  # why a process takes no sessions
 }
 REASONS: Final = {  # why a session stays
     "cannot_move": "MQTT, a component, a client with moves off, or another library; Autobahn needs Wampha's layer",
-    "moves_off": "it runs release 0.15.0 without node.drain.move_sessions; upgrade it",
     "other_host": "their host was not named",
     "busy": "a job, a running call or another unfinished request",
     "heavy_traffic": "they get too much data for a pause",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import shutil
 from pathlib import Path
 from typing import Any, Final
@@ -12,6 +13,7 @@ import yaml
 from tests.helm.charts import (
     CHART,
     PRODUCTION,
+    WITH_VOLUMES,
     WITHOUT_VOLUMES,
     Refused,
     earlier_chart,
@@ -22,8 +24,8 @@ from tests.helm.charts import (
 )
 from tests.helm.check_job import check
 from tests.helm.lookups import upgrade
-from tests.helm.pods import configuration, of_kind
-from wampha.config.retired import RETIRED, Retired
+from tests.helm.pods import configuration, find, of_kind
+from wampha.config.retired import RETIRED
 
 ROLES: Final = [{"name": "anonymous"}]
 # Values that have each section in which a key can be retired.
@@ -59,21 +61,22 @@ def with_retired(keys: dict[str, object]) -> dict[str, Any]:
 
 
 def test_each_retired_key_passes_the_schema_and_the_check(tmp_path: Path) -> None:
-    accepted = {Retired.KEY: "0.15", Retired.SWITCH: True, Retired.NULL: None}
-    values = with_retired({key: accepted[retired] for key, retired in RETIRED.items()})
+    values = with_retired(dict.fromkeys(RETIRED, True))
     status, output = check(render(values), tmp_path)
     assert status == 0, output
 
 
-def test_the_check_names_a_declined_switch(tmp_path: Path) -> None:
-    status, output = check(render(with_retired({"limits.pace_moves": False})), tmp_path)
-    assert status == 1 and "limits.pace_moves" in output and "remove" in output, output
+def test_values_with_a_key_that_has_left_the_list_are_refused() -> None:
+    with pytest.raises(Refused, match="defaults"):
+        render({"config": {"defaults": "0.15"}})
 
 
-@pytest.mark.parametrize("name", [PRODUCTION.name, "values-production.yaml", "ci/default.yaml", "ci/all-on.yaml"])
+@pytest.mark.parametrize("name", [PRODUCTION.name, "ci/default.yaml", "ci/all-on.yaml"])
 def test_reused_values_keep_the_volumes_and_pass_the_check(name: str, earlier: Path, tmp_path: Path) -> None:
     """`helm upgrade --reuse-values` also reuses the former chart's values.yaml."""
     reused = merged(*(yaml.safe_load((earlier / each).read_text()) for each in ("values.yaml", name)))
+    if reused["persistence"]["enabled"] == "auto":  # only a cluster can resolve it
+        reused = merged(reused, WITH_VOLUMES)
     before = of_kind(render_file(earlier, reused), "StatefulSet")[0]
     objects = render(reused)
     after = of_kind(objects, "StatefulSet")[0]
@@ -85,9 +88,12 @@ def test_reused_values_keep_the_volumes_and_pass_the_check(name: str, earlier: P
     assert status == 0, output
 
 
-def test_reused_values_state_no_anonymous_role(earlier: Path, tmp_path: Path) -> None:
+def test_reused_values_state_no_anonymous_role(tmp_path: Path) -> None:
+    """`--reuse-values` carries the defaults of a release's first chart through all upgrades. Some stated the role."""
     chart = shutil.copytree(CHART, tmp_path / "chart")
-    shutil.copy(earlier / "values.yaml", chart)  # as `--reuse-values` does
+    reused = yaml.safe_load((chart / "values.yaml").read_text())
+    reused["listeners"]["wamp"]["auth"]["anonymous"] = {"role": "anonymous"}
+    (chart / "values.yaml").write_text(yaml.safe_dump(reused))
     outside = {"service": {"type": "LoadBalancer"}}
     with pytest.raises(Refused, match=r"set listeners.wamp.auth.anonymous.enabled=true and"):
         render_file(chart, outside)
@@ -96,18 +102,23 @@ def test_reused_values_state_no_anonymous_role(earlier: Path, tmp_path: Path) ->
 
 
 def test_running_pods_keep_their_file_in_an_upgrade_with_the_production_values(earlier: Path) -> None:
-    """Pods of the last release reload that file, and have the safe settings only with its `defaults`."""
     later = {"secrets": {"mustExist": False}}
     before = render_file(earlier, yaml.safe_load((earlier / PRODUCTION.name).read_text()))
     after = upgrade(production_values(later), of_kind(before, "Secret"))
-    assert configuration(after) == configuration(before) | {"limits": {}}
-    again = upgrade(production_values(later), of_kind(after, "Secret"))
-    assert of_kind(again, "StatefulSet") == of_kind(after, "StatefulSet")
-    assert "defaults" in RETIRED, "delete the template wampha.retired with this key"
-    assert "defaults" not in configuration(upgrade(production_values(later), []))
+    assert configuration(after) == configuration(before)
 
 
-def test_running_pods_without_volumes_get_no_data_directory(earlier: Path) -> None:
+def test_running_pods_without_volumes_keep_their_file(earlier: Path) -> None:
     before = render_file(earlier, WITHOUT_VOLUMES)
     after = upgrade(WITHOUT_VOLUMES, [*of_kind(before, "Secret"), *of_kind(before, "StatefulSet")])
-    assert configuration(after) == merged(configuration(before), {"node": {"data_dir": None}})
+    assert configuration(after) == configuration(before)
+
+
+def test_an_upgrade_drops_a_key_that_only_the_running_file_has(earlier: Path) -> None:
+    """The last release's chart has copied `defaults` from each file to the next."""
+    before = render_file(earlier, WITH_VOLUMES)
+    expected = configuration(before)
+    running_file = yaml.safe_dump(expected | {"defaults": "0.15"})
+    secret = find(before, "Secret", "router-wampha-node-config")
+    secret["data"]["config.yaml"] = base64.b64encode(running_file.encode()).decode()
+    assert configuration(upgrade(WITH_VOLUMES, of_kind(before, "Secret"))) == expected

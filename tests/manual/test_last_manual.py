@@ -18,7 +18,6 @@ from tests.manual.fragments import completed
 from tests.support import pki, plugins
 from tests.support.releases import LAST, ROOT, require_history
 from tools.docs.commands import command_at
-from wampha.config.retired import RETIRED, Retired
 
 PAGES: Final = (
     "README.md",
@@ -31,7 +30,7 @@ FILES: Final = (
 )
 CHART_PAGES: Final = ("docs/operate/kubernetes.md", "helm/wampha/README.md")
 FOREIGN_KEYS: Final = {"scrape_configs", "networkPolicy"}  # of Prometheus, and of the chart
-SYSTEM_PATH: Final = re.compile(r"(?<=[ :])/(?=(?:app|plugins|run|srv|var)\b)")
+SYSTEM_PATH: Final = re.compile(r"(?<=[ :])/(?=(?:app|etc/wampha-secrets|plugins|run|srv|var)\b)")
 SECRET: Final = 4 * "0123456789abcdef"
 HASH: Final = "$argon2id$v=19$m=19456,t=2,p=1$hxa5RIL+UHyqO5hwgcKqDQ$qhx9j0UccfwmIhg9vNjp39xcsYoLfFLz/zXKGpCTEA0"
 VARIABLES: Final = {
@@ -41,7 +40,6 @@ VARIABLES: Final = {
     "NODE_ADDRESS": "10.1.0.10",
     "ADVERTISE": "node-0:8071",
 }
-REFUSAL: Final = "is always on now, so remove this setting"
 
 
 @pytest.fixture(scope="module")
@@ -59,7 +57,7 @@ def release(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Return the current directory, which has the files that the manual tells its reader to create."""
     project = tmp_path / "project"
-    for name in ("www", "app", "plugins", "run/wampha", "../static"):
+    for name in ("www", "app", "plugins", "run/wampha", "etc/wampha-secrets/hub", "../static"):
         (project / name).mkdir(parents=True)
     monkeypatch.chdir(project)
     for arguments in ("tls router", "--node nodes node-0 master-0"):
@@ -69,7 +67,7 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     Path("tls/revoked.crl").write_bytes(pki.crl(pki.issue("ca", pki.IS_CA)))
     for name in ("shop.wasm", "plugins/shop.wasm"):
         Path(name).write_bytes(plugins.rules())
-    for name in ("cluster.secret", "token.secret"):
+    for name in ("cluster.secret", "token.secret", "ship1.ticket", "etc/wampha-secrets/hub/ticket"):
         Path(name).write_text(SECRET)
     for name in ("admin.hash", "backend.hash", "lamp.hash"):
         Path(name).write_text(HASH)
@@ -100,22 +98,10 @@ def fragments(release: Path) -> Iterator[tuple[str, Any]]:
                 yield f"{page}:{line}", shown
 
 
-def declined_switches(text: str) -> list[str]:
-    """Return the name of each retired switch that a file turns off."""
-    retired = {key.rpartition(".")[2] for key, kind in RETIRED.items() if kind is Retired.SWITCH}
-    return [name for name in re.findall(r"(\w+): false\b", text) if name in retired]
-
-
 def surprise(file: Path) -> str | None:
-    """Return the output of `wampha check`, unless it accepts the file, or refuses exactly its declined switches."""
+    """Return the output of `wampha check`, unless it accepts the file."""
     result = CliRunner().invoke(command_at(("check",)), [str(file)], env=VARIABLES, catch_exceptions=False)
-    declined = declined_switches(file.read_text())
-    if declined:
-        refused = [line.removesuffix(f": {REFUSAL}").rpartition(".")[2] for line in result.stdout.splitlines()]
-        is_expected = result.exit_code == 1 and sorted(refused) == sorted(declined)
-    else:
-        is_expected = result.exit_code == 0
-    return None if is_expected else result.output
+    return None if result.exit_code == 0 else result.output
 
 
 def test_each_block_loads(release: Path, project: Path) -> None:

@@ -21,7 +21,7 @@ import yaml
 from tools.chart.dashboard import dashboard
 from wampha.config.difference import LIVE
 from wampha.config.json_schema import json_schema
-from wampha.config.retired import RETIRED, Retired
+from wampha.config.retired import RETIRED
 
 FOLDER: Final = Path(__file__).parent
 ROOT: Final = FOLDER.parents[1]
@@ -184,13 +184,10 @@ def _passed_through() -> dict[str, dict[str, Any]]:
 
 
 def _accept_retired(definitions: dict[str, Any]) -> None:
-    for key, retired in RETIRED.items():
+    for key in RETIRED:
         *steps, name = key.split(".")
         for section in _sections(definitions["Settings"], steps, definitions):
-            if retired is Retired.NULL:
-                section["properties"][name]["anyOf"].append({"type": "null"})
-            else:
-                section["properties"][name] = _RETIRED
+            section["properties"][name] = _RETIRED
 
 
 def _sections(schema: dict[str, Any], steps: list[str], definitions: dict[str, Any]) -> Iterator[dict[str, Any]]:

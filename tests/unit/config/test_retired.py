@@ -16,34 +16,22 @@ from wampha.config.reload_plan import plan_reload
 from wampha.config.retired import RETIRED, Retired
 from wampha.errors import ConfigError
 
-SWITCHES = [key for key, retired in RETIRED.items() if retired is Retired.SWITCH]
-ENVIRONMENT = {"ON": "true", "OFF": "false", "RELEASE": "0.15"}
+KEY = "limits.former_bytes_max"
+SWITCH = "realms.*.former_switch"
+ENVIRONMENT = {"ON": "true", "OFF": "false"}
 REALM = {"name": "app", "roles": [{"name": "guest", "permissions": [{"uri": "com.*", "allow": {"subscribe": True}}]}]}
 PLAIN = {
-    "node": {"name": "a", "drain": {}},
-    "cluster": {
-        "name": "demo",
-        "listen": "tcp:8071:interface=127.0.0.1",
-        "advertise": "127.0.0.1:8071",
-        "voters": [{"name": "a", "address": "127.0.0.1:8071"}],
-    },
     "realms": [REALM],
-    "realm_templates": [REALM | {"name": "tenants.*"}],
-    "listeners": [
-        {
-            "endpoint": "tcp:1883",
-            "protocols": ["mqtt"],
-            "mqtt": {"realm": "app"},
-            "auth": {"anonymous": {"role": "guest"}},
-        }
-    ],
+    "listeners": [{"endpoint": "tcp:8080:interface=127.0.0.1", "auth": {"anonymous": {"role": "guest"}}}],
     "limits": {},
-    "monitoring": {"auth": {"operators": {"ann": {"ticket": "a long enough secret"}}}},
 }
 
 
 @pytest.fixture
-def file(tmp_path: Path) -> Path:
+def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Retire two made-up settings, because the real list is often empty."""
+    monkeypatch.setitem(RETIRED, KEY, Retired.KEY)
+    monkeypatch.setitem(RETIRED, SWITCH, Retired.SWITCH)
     return tmp_path / "node.yaml"
 
 
@@ -60,44 +48,39 @@ def loaded(file: Path, stated: dict[str, Any]) -> Loaded:
     return examine(file, ENVIRONMENT)
 
 
-@pytest.mark.parametrize("value", ["0.12", "0.15", "0.99", 0.15, None, {"env": "RELEASE"}])
-def test_no_value_of_defaults_has_an_effect(file: Path, value: object) -> None:
-    assert loaded(file, {"defaults": value}) == loaded(file, {})
+@pytest.mark.parametrize("value", [1000, "text", False, None, {"env": "OFF"}])
+def test_no_value_of_a_key_has_an_effect(file: Path, value: object) -> None:
+    assert loaded(file, {KEY: value}).settings == loaded(file, {}).settings
 
 
 @pytest.mark.parametrize("value", [True, "true", "yes", {"env": "ON"}])
-def test_switches_that_are_on_have_no_effect(file: Path, value: object) -> None:
-    assert loaded(file, dict.fromkeys(SWITCHES, value)) == loaded(file, {})
+def test_a_switch_that_is_on_has_no_effect(file: Path, value: object) -> None:
+    assert loaded(file, {SWITCH: value}).settings == loaded(file, {}).settings
 
 
 @pytest.mark.parametrize("value", [False, "false", {"env": "OFF"}, None, 1])
-@pytest.mark.parametrize("key", SWITCHES)
-def test_a_switch_that_is_not_on_is_refused(file: Path, key: str, value: object) -> None:
+def test_a_switch_that_is_not_on_is_refused(file: Path, value: object) -> None:
     with pytest.raises(ConfigError) as raised:
-        loaded(file, {key: value})
+        loaded(file, {SWITCH: value})
     (line,) = str(raised.value).splitlines()
-    assert line.endswith(f" {key.replace('.*', '[0]')}: is always on now, so remove this setting")
-
-
-@pytest.mark.parametrize(("value", "seconds"), [(None, 2), ("null", 2), (0, 0), ("3", 3)])
-def test_only_null_selects_the_default_time_for_answers(file: Path, value: object, seconds: float) -> None:
-    assert loaded(file, {"node.drain.answer_s": value}).settings.node.drain.answer_s == seconds
-
-
-def test_null_selects_waiting_streams(file: Path) -> None:
-    realm = loaded(file, {"realms.*.procedures": [{"uri": "com.feed", "pause_streams": None}]}).settings.realms[0]
-    assert realm.procedures[0].pause_streams is True
+    assert line.endswith(" realms[0].former_switch: is always on now, so remove this setting")
 
 
 def test_a_reload_that_removes_the_keys_changes_nothing(file: Path) -> None:
-    before = loaded(file, {"defaults": "0.15", **dict.fromkeys(SWITCHES, True)})
-    plan = plan_reload(before.settings, loaded(file, {}), standalone=False)
+    before = loaded(file, {KEY: 1000, SWITCH: True})
+    plan = plan_reload(before.settings, loaded(file, {}), standalone=True)
     assert (plan.changed, plan.restart) == ((), ())
 
 
-def test_check_does_not_mention_the_keys(file: Path) -> None:
-    loaded(file, {})
-    usual = CliRunner().invoke(check, [str(file)])
-    loaded(file, {"defaults": "0.15", **dict.fromkeys(SWITCHES, True)})
+def test_check_warns_of_each_key(file: Path) -> None:
+    loaded(file, {KEY: 1000, SWITCH: True})
     result = CliRunner().invoke(check, [str(file)])
-    assert (result.exit_code, result.output) == (0, usual.output)
+    assert result.exit_code == 0
+    for key in (KEY, "realms[0].former_switch"):
+        assert f"{key}: warning: has no effect any more; remove it" in result.output
+
+
+@pytest.mark.parametrize(("key", "value"), [("defaults", "0.15"), ("limits.pace_moves", True)])
+def test_a_key_that_has_left_the_list_is_refused(file: Path, key: str, value: object) -> None:
+    with pytest.raises(ConfigError, match=f" {key}: unknown key"):
+        loaded(file, {key: value})

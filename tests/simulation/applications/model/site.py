@@ -91,7 +91,6 @@ class Site(world.World):
         """Return a node's configuration. It omits each setting that the application does not choose."""
         logins = {"anonymous": {"role": "user"}, "ticket": {"type": "dynamic", "authenticator": "app.authenticate"}}
         file = {
-            "defaults": "0.15",  # release 0.15.0 needs it for its safe settings
             "node": {"name": name},
             "monitoring": None,
             "limits": self._own_limits() | self._changes.limits,

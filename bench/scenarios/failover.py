@@ -22,7 +22,7 @@ from bench.rig import brokers
 from bench.rig.command import Report
 from bench.rig.errors import BenchError
 from bench.rig.process import new_directory
-from bench.rig.routers import REPOSITORY, safe_defaults
+from bench.rig.routers import REPOSITORY
 from bench.scenarios.failover_backend import BusyBackend
 from bench.scenarios.failover_clients import (
     CALL,
@@ -146,7 +146,6 @@ def _bystander_round(checkout: Path, role: str) -> _BystanderRound:
     with HostCluster(new_directory()) as cluster:
         for node in cluster:
             node.environment["PYTHONPATH"] = str(checkout)
-            node.settings.update(safe_defaults(checkout))
         return run_on_clients_host(cluster, _bystander_trial(WamphaServers(cluster), role))
 
 

@@ -13,7 +13,7 @@ from click.testing import CliRunner, Result
 
 from tests.integration.rolling_restart import use_code
 from tests.support.nodes import START_S, Cluster, NodeProcess, eventually, free_ports
-from tests.support.releases import LAST, LAST_DEFAULTS, unpacked
+from tests.support.releases import LAST, unpacked
 from wampha.cli import main
 
 pytestmark = pytest.mark.integration
@@ -81,7 +81,6 @@ def test_an_operator_gives_up_a_voter_and_the_last_release_still_reads_the_files
 
         for node in cluster:
             node.kill()
-            node.settings.update(LAST_DEFAULTS)
         assert json.loads((tmp_path / "data-a" / "voter.json").read_text()).keys() >= {"runs", "loss"}
         use_code([a], unpacked(LAST, tmp_path / "last"))
         for node in (a, b, c):

@@ -1,8 +1,6 @@
 """Three nodes upgrade from the last release under load, and roll back. No publication fails, and none is lost.
 
-An upgraded node also stores events of 1.5 MB, which the last release would drop with the same file.
-Only the links to that release are readable.
-Without `defaults`, that release has no data directories, and keeps MQTT sessions in one node's memory.
+The nodes also store events of 1.5 MB, and no link between the two releases is readable.
 """
 
 from __future__ import annotations
@@ -16,15 +14,13 @@ from itertools import combinations
 from pathlib import Path
 from typing import Final
 
-import pytest
-
 from tests.chaos.proxy import End, Line, Proxy, Send
 from tests.integration.mqtt.durable_clusters import KEPT, agree, received, sleeper
 from tests.integration.rolling_restart import use_code
 from tests.support.mqtt import connect
 from tests.support.mqtt_cluster import kill, mqtt_cluster, stop, wait_until_ready
 from tests.support.nodes import START_S, Cluster, NodeProcess, eventually
-from tests.support.releases import LAST, LAST_DEFAULTS, reported_version, unpacked
+from tests.support.releases import LAST, reported_version, unpacked
 from tests.support.wampclient import EVENT
 from wampha import __version__
 from wampha.limits import EVENT_EXTRAS_BYTES, STANDALONE_EVENT_BYTES
@@ -142,13 +138,11 @@ def readable_words(cluster: Cluster, taps: list[Tap]) -> list[str]:
     return [word for word in (TOPIC, ARGUMENT) if word.encode() in recorded]
 
 
-def replace_all(cluster: Cluster, load: Load, code: Path | None, version: str) -> None:
+def replace_all(cluster: Cluster, load: Load, taps: list[Tap], code: Path | None, version: str) -> None:
     """Restart one node after the other with this code. Each running node publishes in each step."""
     with load.running():
         for node in cluster:
             load.pass_each_node()
-            if code is not None:  # this node is still upgraded, and the earlier ones are rolled back
-                load.publish_report(node)
             with load.without(node):
                 stop(node)
                 load.pass_each_node()
@@ -156,14 +150,9 @@ def replace_all(cluster: Cluster, load: Load, code: Path | None, version: str) -
                 wait_until_ready(node.launch())
             with node.session() as session:
                 assert session.welcome["agent"] == f"wampha-{version}"
-            if code is None:
-                load.publish_report(node)
+            load.publish_report(node)
+            assert readable_words(cluster, taps) == []
         load.pass_each_node()
-
-
-def only_in_memory(cluster: Cluster) -> str:
-    notes = (note for node in cluster for note in node.status()["notes"])
-    return "\n".join(note["message"] for note in notes if note["kind"] == "memory_only")
 
 
 def check_stored(node: NodeProcess, count: int) -> None:
@@ -184,7 +173,7 @@ def check_stored(node: NodeProcess, count: int) -> None:
         assert not device.pending()
 
 
-def check_reports(node: NodeProcess, reports: list[str], *, has_device: bool) -> None:
+def check_reports(node: NodeProcess, reports: list[str]) -> None:
     found: dict[str, list[str]] = {}  # store -> its payloads
     with node.session() as session:
         subscription = session.subscribe("reports.", match="prefix", get_retained=True)
@@ -197,42 +186,32 @@ def check_reports(node: NodeProcess, reports: list[str], *, has_device: bool) ->
     with node.session() as worker:
         worker.register("print")
         found["jobs"] = sorted(worker.answer_invocation([], timeout_s=START_S)[4][1] for _ in reports)
-    if has_device:
-        with connect(node.port, "printer", **KEPT) as device:
-            found["device"] = [device.message().payload.decode() for _ in reports]
+    with connect(node.port, "printer", **KEPT) as device:
+        found["device"] = [device.message().payload.decode() for _ in reports]
     assert [store for store, payloads in found.items() if payloads != reports] == []
 
 
-@pytest.mark.parametrize("has_key", [True, False], ids=["with defaults", "without defaults"])
-def test_an_upgrade_and_a_rollback_need_no_step_and_lose_nothing(tmp_path: Path, has_key: bool) -> None:
+def test_an_upgrade_and_a_rollback_need_no_step_and_lose_nothing(tmp_path: Path) -> None:
     release = unpacked(LAST, tmp_path / "release")
     with Proxy() as proxy, mqtt_cluster(tmp_path, election_timeout_s=2) as cluster:
-        taps = tap_links(cluster, proxy) if has_key else []  # the other case has lifelines, which no proxy permits
+        taps = tap_links(cluster, proxy)
         for node in cluster:
             node.settings["realms"][0].update(STORES)
-            node.settings.update(LAST_DEFAULTS if has_key else {})
         use_code(cluster, release)
         wait_until_ready(*[node.launch() for node in cluster])
-        sleeper(cluster["a"], "device", "cmd")  # it stays offline until the end
-        if has_key:  # a session in memory with large messages would never reach the disks
-            sleeper(cluster["a"], "printer", "reports/#")
+        sleeper(cluster["a"], "device", "cmd")  # both stay offline until the end
+        sleeper(cluster["a"], "printer", "reports/#")
         load = Load(cluster)
 
-        replace_all(cluster, load, None, __version__)
-        eventually(lambda: not only_in_memory(cluster), START_S, "all data on disk", lambda: only_in_memory(cluster))
-        if has_key:
-            assert readable_words(cluster, taps) == []
-        else:
-            for node in cluster:
-                kill(node)
-            wait_until_ready(*[node.launch() for node in cluster])
+        replace_all(cluster, load, taps, None, __version__)
+        for node in cluster:
+            kill(node)
+        wait_until_ready(*[node.launch() for node in cluster])
 
-        replace_all(cluster, load, release, reported_version(LAST))
+        replace_all(cluster, load, taps, release, reported_version(LAST))
         agree(cluster)
-        if has_key:
-            assert readable_words(cluster, taps) == [TOPIC, ARGUMENT]
         check_stored(cluster["b"], load.count)
-        check_reports(cluster["b"], load.reports, has_device=has_key)
+        check_reports(cluster["b"], load.reports)
 
 
 def test_the_last_release_opens_the_largest_event_of_a_standalone_node(tmp_path: Path) -> None:
@@ -247,7 +226,6 @@ def test_the_last_release_opens_the_largest_event_of_a_standalone_node(tmp_path:
             session.publish("reports.0", [report], retain=True)
         stop(node)
 
-        node.settings.update(LAST_DEFAULTS)
         use_code([node], unpacked(LAST, tmp_path / "release"))
         wait_until_ready(node.launch())
-        check_reports(node, [report], has_device=True)
+        check_reports(node, [report])

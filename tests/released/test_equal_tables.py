@@ -18,7 +18,6 @@ from wampha.state import apply_histories, commands, inbox_requests
 from wampha.state.commands import FAILED_JOBS, JOB_KEYS, JOBS, ExtendedHistorySpec, Incarnation
 from wampha.state.event_table import Archive, EventTable
 from wampha.state.machine import Machine
-from wampha.state.sections.events import HistoriesPiece
 from wampha.state.stored_event import INBOX_COPY, is_inbox_copy, weight
 
 OWNER = Incarnation("a", 1)
@@ -128,13 +127,7 @@ def test_copies_for_some_inboxes_give_equal_snapshots(tmp_path: Path) -> None:
     assert theirs == snapshots
 
 
-def without_gaps(pieces: list[bytes]) -> list[Any]:
-    decoded = [msgspec.msgpack.decode(piece[1:]) for piece in pieces]
-    tag = HistoriesPiece.__struct_config__.tag
-    return [[tag, [row[:4] for row in piece[1]]] if piece[0] == tag else piece for piece in decoded]
-
-
-def test_histories_with_a_reserve_differ_only_in_their_gaps(tmp_path: Path) -> None:
+def test_histories_with_a_reserve_have_equal_gaps(tmp_path: Path) -> None:
     rng = Random(1)
     machine = Machine(Counters())
     entries = []
@@ -159,8 +152,7 @@ def test_histories_with_a_reserve_differ_only_in_their_gaps(tmp_path: Path) -> N
         snapshots[index] = machine.snapshot()
     installs = {index: snapshots[index] for index in range(7, 400, 7)}
     _, theirs = replayed_by_last_release(entries, installs, tmp_path)
-    assert theirs != list(snapshots.values())
-    assert list(map(without_gaps, theirs)) == list(map(without_gaps, snapshots.values()))
+    assert theirs == list(snapshots.values())
 
 
 def replayed_by_last_release(entries: list[bytes], installs: dict[int, Any], tmp_path: Path) -> Any:

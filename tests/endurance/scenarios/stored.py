@@ -82,7 +82,6 @@ def stored_upgrade(size: Size) -> Rows:
     """The nodes are upgraded one by one, and then rolled back."""
     steps = [Step("restart", at) for at in "abcabc"]
     yield Row(Setup(), [Upgrades(LAST)], steps, title=LAST)
-    yield Row(Setup(), [Upgrades(LAST, has_key=False)], steps, title=f"{LAST} without defaults")
 
 
 def job_queue(size: Size) -> Rows:

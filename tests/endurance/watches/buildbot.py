@@ -22,7 +22,7 @@ from tests.endurance.feature import Feature
 from tests.endurance.trial import Phase, Stage, Trial, Watching
 from tests.support.manual import blocks
 from tests.support.nodes import START_S, eventually, spawn
-from tests.support.releases import LAST, LAST_DEFAULTS, ROOT, reported_version, unpacked
+from tests.support.releases import LAST, ROOT, reported_version, unpacked
 
 OBSERVERS: Final = "de"  # buildbot_master.cfg has the same names and ports
 _GUIDE: Final = "docs/migrate/high-availability.md"
@@ -132,7 +132,6 @@ class Buildbot(Feature):
         release = unpacked(LAST, cluster.folder / "release")
         for name in (*cluster.voters, OBSERVERS[0]):
             cluster[name].environment["PYTHONPATH"] = str(release)
-            cluster[name].settings.update(LAST_DEFAULTS)
         self._masters = [Master(cluster[name], cluster.folder) for name in OBSERVERS]
 
     def attend(self, stage: Stage) -> Iterator[None]:

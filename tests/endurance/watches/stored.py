@@ -12,7 +12,7 @@ from tests.endurance.traffic import Flow, Traffic
 from tests.endurance.trial import Phase, Stage, Trial, Watching, sleep_until
 from tests.support import mqtt
 from tests.support.nodes import HISTORY, START_S
-from tests.support.releases import LAST_DEFAULTS, reported_version, unpacked
+from tests.support.releases import reported_version, unpacked
 
 BESIDE_VOTERS: Final = Flow("voters", 0.01, ["history.voters"], {"acknowledge": True, "exclude_me": False}, calls=True)
 # A burst has a history event, a retained one, both at once, and a plain one.
@@ -39,10 +39,8 @@ class Steady(Feature):
 class Upgrades(Feature):
     """The nodes start with a release. Each restart switches a node between that and the current code."""
 
-    def __init__(self, commit: str, *, has_key: bool = True) -> None:
-        """Without `has_key`, the files lack the key `defaults`, so the release keeps its data in memory."""
+    def __init__(self, commit: str) -> None:
         self._commit: Final = commit
-        self._has_key: Final = has_key
 
     def prepare(self, cluster: FeatureCluster) -> None:
         self._code = str(unpacked(self._commit, cluster.folder / "release"))
@@ -50,8 +48,6 @@ class Upgrades(Feature):
         for node in cluster:
             node.environment["PYTHONPATH"] = self._code
             node.settings["realms"][0]["history"] = [HISTORY]
-            if self._has_key:
-                node.settings.update(LAST_DEFAULTS)
 
     def watch(self, trial: Trial) -> Watching:
         node, nodes = trial.node, list(trial.cluster)

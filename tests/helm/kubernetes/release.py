@@ -31,8 +31,6 @@ FULL: Final = f"{RELEASE}-wampha"
 VOTERS: Final = tuple(f"{FULL}-{ordinal}" for ordinal in range(3))
 WAIT_S: Final = 300
 ANONYMOUS: Final = {"anonymous": {"role": "anonymous"}}
-# Without `defaults`, voters of the last release do not wait for direct links, and so are ready while DNS is outdated.
-SLOWER_THAN_DNS: Final = {"minReadySeconds": 20}
 
 own_cluster_only: Final = pytest.mark.skipif(
     bool(CONTEXT), reason="it needs the machines or volumes of the own cluster"

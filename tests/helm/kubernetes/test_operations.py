@@ -22,7 +22,6 @@ from tests.helm.kubernetes import majority, traffic
 from tests.helm.kubernetes.release import (
     FULL,
     SCRIPTS,
-    SLOWER_THAN_DNS,
     VOTERS,
     Release,
     helm3,
@@ -65,7 +64,7 @@ def out_of_service(release: Release, machine: str) -> Iterator[None]:
 
 
 def in_memory(_: Path) -> dict[str, Any]:
-    return {**traffic.values(), **SLOWER_THAN_DNS, **WITHOUT_VOLUMES}
+    return {**traffic.values(), **WITHOUT_VOLUMES}
 
 
 def in_production(chart: Path) -> dict[str, Any]:

@@ -14,7 +14,7 @@ import pytest
 import yaml
 
 from tests.helm.charts import WITH_VOLUMES, earlier_chart
-from tests.helm.kubernetes.release import IMAGE, SLOWER_THAN_DNS, Release, image
+from tests.helm.kubernetes.release import IMAGE, Release, image
 from tests.support.manual import blocks
 from tests.support.releases import ROOT
 from tests.support.wampclient import ConnectionEndedError
@@ -98,14 +98,11 @@ def unnoticed(release: Release) -> Iterator[None]:
 
 def test_an_application_beside_a_sidecar_notices_no_upgrade(release: Release) -> None:
     values = yaml.safe_load((EXAMPLE / "values.yaml").read_text()) | WITH_VOLUMES
-    values |= SLOWER_THAN_DNS
     deploy_application(release, f"{IMAGE}-earlier")
     release.apply(values | image("-earlier"), earlier_chart(release.directory))
     with unnoticed(release):
         release.apply(values)
-        # The observers of the last release also compare their digest of the configuration with the voters'.
-        expected = {"versions_differ", "config_differs"}
-        release.until(lambda: problems(release) == expected, "only the observers' version is a problem")
+        release.until(lambda: problems(release) == {"versions_differ"}, "only the observers' version is a problem")
     release.kubectl("set", "image", "statefulset/app", f"observer={IMAGE}")
     with unnoticed(release):
         release.apply(values | {"podAnnotations": {"restart": "1"}})

@@ -15,7 +15,6 @@ from tests.helm.kubernetes import traffic
 from tests.helm.kubernetes.release import (
     FULL,
     MANUAL,
-    SLOWER_THAN_DNS,
     VOTERS,
     Release,
     helm3,
@@ -52,8 +51,8 @@ def add_volumes(release: Release, values: dict[str, Any]) -> None:
 
 
 def test_helm_upgrade_loses_nothing_and_volumes_are_added_afterwards(release: Release) -> None:
-    values = traffic.values() | SLOWER_THAN_DNS
-    release.apply(values | image("-earlier"), earlier_chart(release.directory))
+    values = traffic.values()
+    release.apply(values | WITHOUT_VOLUMES | image("-earlier"), earlier_chart(release.directory))
     release.settle("the last release is installed")
     retain(release, "saved")
     with traffic.running(release):
@@ -62,8 +61,7 @@ def test_helm_upgrade_loses_nothing_and_volumes_are_added_afterwards(release: Re
             assert "Upgrade with persistence.enabled=false" in release.refusal(values, helm=helm)
         assert pods_and_file(release) == before
         tag = f"--set=image.tag={image()['image']['tag']}"
-        upgrade_step = "--set=listeners.wamp.auth.anonymous.enabled=true"  # the Service admits outside clients
-        release.output("helm", "upgrade", RELEASE, CHART, "--reuse-values", tag, upgrade_step, "--wait")
+        release.output("helm", "upgrade", RELEASE, CHART, "--reuse-values", tag, "--wait")
         check_upgraded(release)
         add_volumes(release, values)
     release.kill_all_pods()
@@ -97,9 +95,11 @@ def restart_container(release: Release, pod: str) -> None:
 
 @own_cluster_only
 def test_helm_template_with_kubectl_apply_loses_nothing(release: Release) -> None:
-    values = OWN_CERTIFICATE | SLOWER_THAN_DNS
+    values = OWN_CERTIFICATE
     create_certificate(release)
-    template_and_apply(release, values | image("-earlier"), earlier_chart(release.directory)).check_returncode()
+    template_and_apply(
+        release, values | WITHOUT_VOLUMES | image("-earlier"), earlier_chart(release.directory)
+    ).check_returncode()
     release.settle("the last release is installed")
     retain(release, "saved")
     refused = release.run("helm", "template", *release.arguments(values))

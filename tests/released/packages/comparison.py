@@ -33,9 +33,7 @@ def compare(language: str, commit: str, url: str, folder: Path, *, seed: int, co
     """Fail unless each case that works with the commit's package has the same outcome with the new one."""
     old, new = copy(commit, folder / "old", BUNDLE, PYTHON), copy(NEW, folder / "new", BUNDLE, PYTHON)
     parts = LANGUAGES[language]
-    # The first JavaScript package had no binary values. It passed WAMP's strings through.
-    has_bytes = '"DataView"' in (old / BUNDLE).read_text()
-    if language == "javascript" and has_bytes:
+    if language == "javascript":
         parts = parts._replace(values=parts.values + cases.JAVASCRIPT_BYTES)
     sources = cases.generate(parts, seed, count)
     before = zip(sources, _outcomes(language, old, url, sources), strict=True)
@@ -44,7 +42,7 @@ def compare(language: str, commit: str, url: str, folder: Path, *, seed: int, co
     breaks = [
         f"{source}\n    was: {accepted[source]}\n    now: {outcome}"
         for source, outcome in zip(accepted, _outcomes(language, new, url, list(accepted)), strict=True)
-        if accepted[source] != (outcome if has_bytes else outcome.replace("<bytes>", r"\u0000"))
+        if accepted[source] != outcome
     ]
     print(*breaks, sep="\n")
     assert not breaks, f"{len(breaks)} of the {len(accepted)} cases that worked with {commit} have changed"

@@ -411,3 +411,21 @@ def test_a_reload_removes_and_adds_all_that_the_flag_implies(hub: Hub) -> None:
     caller.call("app.run")
     assert hub.answer(callee) is Invocation
     assert site.one().details == {"_retain": True}
+
+
+# ---- the first time
+
+
+def test_only_a_relay_can_state_when_an_event_was_first_stored(hub: Hub) -> None:
+    reader = hub.followed(hub["b"].join(), "app.news")
+    site = hub.site()
+    for publisher in (hub["a"].join(), site):
+        assert hub.published(publisher, "app.news", x_first_ms=5, forward_for=[ORIGIN, hop(publisher)]) is Published
+    assert [event.details.get("x_first_ms") for event in reader.take()] == [None, 5]
+
+
+@pytest.mark.parametrize("time_ms", ["5", 5.0, True, -1, 1 << 53])
+def test_a_first_time_that_no_library_could_show_is_refused(hub: Hub, time_ms: object) -> None:
+    site = hub.site()
+    error = hub.published(site, "app.news", x_first_ms=time_ms, forward_for=[ORIGIN, hop(site)])
+    assert error == "wamp.error.invalid_argument"

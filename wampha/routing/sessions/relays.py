@@ -9,7 +9,7 @@ from wampha.base.problems import Problems
 from wampha.errors import InvalidArgument, NotAuthorized
 from wampha.messages.model import NO_OPTIONS, Options
 from wampha.messages.options import FORWARD_FOR
-from wampha.names.uplinks import GAP, UPLINKS, own_prefix
+from wampha.names.uplinks import FIRST_MS, GAP, UPLINKS, own_prefix
 from wampha.names.uri import check_not_reserved
 from wampha.routing.rules.auth_procedures import COMPONENT
 from wampha.routing.rules.realm_rules import RealmRules
@@ -18,6 +18,7 @@ from wampha.state.session_table import SessionRow
 from wampha.state.tables import Tables
 
 _SENDER_TYPES: Final = {"session": int, "authid": str, "authrole": str}
+_TIME_MS_MAX: Final = 253_402_300_799_999  # the end of the year 9999, after which libraries have no dates
 _GAP: Final = Reason(
     "uplink_gap_reported",
     "gaps in stored events were reported by other sites' uplinks",
@@ -61,6 +62,16 @@ def earlier_senders(relay: Session, options: Options) -> Options:
     if not all(map(_is_sender, senders)):  # Autobahn would end the receiver's session
         raise InvalidArgument("Each entry of `forward_for` must have only an id `session`, `authid` and `authrole`.")
     return {FORWARD_FOR: senders}
+
+
+def first_time(options: Options) -> Options:
+    """Return the detail with the time at which an uplink's event was first stored. Raise WampError if it is no time."""
+    if FIRST_MS not in options:
+        return NO_OPTIONS
+    time_ms = options[FIRST_MS]
+    if type(time_ms) is not int or not 0 <= time_ms <= _TIME_MS_MAX:
+        raise InvalidArgument(f"The option `{FIRST_MS}` must be the milliseconds since 1970, as an integer.")
+    return {FIRST_MS: time_ms}
 
 
 def _is_sender(entry: Any) -> bool:

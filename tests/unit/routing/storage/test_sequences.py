@@ -120,6 +120,31 @@ def test_the_number_zero_begins_anew(uplink: Uplink) -> None:
     assert uplink.delivered() == [0]
 
 
+def test_no_mark_continues_the_former_sequence_behind_a_refused_first_event(uplink: Uplink) -> None:
+    uplink.mark()
+    assert uplink.errors() == []
+    uplink.number = 0
+    uplink.send("secret")
+    uplink.mark()
+    assert uplink.errors() == ["wamp.error.not_authorized", OUT_OF_SEQUENCE]
+    assert uplink.retained(f"{uplink.prefix}mark.s") == [0]
+
+
+def test_no_event_passes_a_value_that_a_full_store_refuses(uplink: Uplink) -> None:
+    for node in uplink.cluster.nodes.values():
+        node.router.stores.limits.retained_topics_max = 1
+    uplink.send("log.first", retain=True)
+    assert uplink.errors() == []
+    uplink.cluster["a"].ledger.hold = True
+    uplink.send("log.second", retain=True)
+    with pytest.raises(NodeBehind):
+        uplink.send("log.a")
+    assert uplink.errors() == ["wamp.error.unavailable"]
+    uplink.send("log.a")
+    assert uplink.errors() == [OUT_OF_SEQUENCE]
+    assert uplink.delivered() == [0]
+
+
 def test_no_event_passes_a_job_that_the_log_refuses(uplink: Uplink) -> None:
     for _ in range(2):
         uplink.send("log.job", 55_000)
@@ -138,6 +163,9 @@ def test_no_event_passes_a_job_that_the_log_refuses(uplink: Uplink) -> None:
 def test_a_session_that_ends_between_two_marks_leaves_a_tail(
     uplink: Uplink, has_further_event: bool, tail: list[str]
 ) -> None:
+    uplink.mark()
+    uplink.run()
+    uplink.number = 0
     uplink.cluster["a"].ledger.hold = True
     uplink.send("log.a")
     uplink.mark()

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from wampha.base.disruptions import Reason
-from wampha.base.problems import Problems
 from wampha.errors import InvalidArgument, NotAuthorized
 from wampha.messages.model import NO_OPTIONS, Options
 from wampha.messages.options import FORWARD_FOR
-from wampha.names.uplinks import FIRST_MS, GAP, UPLINKS, own_prefix
+from wampha.names.uplinks import FIRST_MS, UPLINKS, own_prefix
 from wampha.names.uri import check_not_reserved
 from wampha.routing.rules.auth_procedures import COMPONENT
 from wampha.routing.rules.realm_rules import RealmRules
@@ -19,12 +17,6 @@ from wampha.state.tables import Tables
 
 _SENDER_TYPES: Final = {"session": int, "authid": str, "authrole": str}
 _TIME_MS_MAX: Final = 253_402_300_799_999  # the end of the year 9999, after which libraries have no dates
-_GAP: Final = Reason(
-    "uplink_gap_reported",
-    "gaps in stored events were reported by other sites' uplinks",
-    "read the cause on the retained topic `wampha.uplink.SITE.gap`, or in that site's status",
-    repeats=1,
-)
 
 
 def check_is_relay(session: Session) -> None:
@@ -44,13 +36,6 @@ def check_own_or_unreserved(publisher: Session, topic: str) -> None:
     """Raise InvalidUri for a reserved topic, unless it belongs to the publisher."""
     if not owns(publisher, topic):
         check_not_reserved(topic)
-
-
-def note_gap(problems: Problems, publisher: Session, topic: str) -> None:
-    """Show it in the status if another site's uplink publishes the notice of a gap (protocol rule 643)."""
-    is_other_site = publisher.relays and publisher.grant.authmethod != COMPONENT
-    if is_other_site and topic == own_prefix(publisher.authid) + GAP:
-        problems.count(_GAP, publisher, topic)
 
 
 def earlier_senders(relay: Session, options: Options) -> Options:

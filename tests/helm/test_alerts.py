@@ -293,6 +293,10 @@ CAUSES: Final[dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]]] = {
         [series("wampha_uplink_backlog_age_seconds", "90x60", **UPLINK), series("wampha_uplink_up", "1x60", **UPLINK)],
         [series("wampha_uplink_backlog_age_seconds", "90x60", **UPLINK), series("wampha_uplink_up", "0x60", **UPLINK)],
     ),
+    "WamphaUplinkBacklog": (
+        [series("wampha_problems", "1x60", kind="uplink_backlog")],
+        [series("wampha_problems", "1x4", kind="uplink_backlog")],
+    ),
     "WamphaUplinkGap": (
         [series("wampha_problems", "_x56 1x4", kind="uplink_gap")],
         [series("wampha_problems", "1x60", kind="uplink_down")],
@@ -365,6 +369,7 @@ LASTING: Final[dict[str, tuple[str, dict[str, int]]]] = {
     "link_detour": ("WamphaLinkDetour", {}),
     "callee_crashing": ("WamphaCalleeAvoided", {}),
     "job_queue_stalled": ("WamphaJobQueueStalled", {}),
+    "uplink_backlog": ("WamphaUplinkBacklog", {}),
     "uplink_down": ("WamphaUplinkDown", {"wampha_uplink_up": 0}),
     "uplink_refused": ("WamphaUplinkDown", {"wampha_uplink_up": 0}),
     "uplink_gap": ("WamphaUplinkGap", {}),

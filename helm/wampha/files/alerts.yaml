@@ -277,7 +277,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the uplink {{ $labels.uplink }} of realm {{ $labels.realm }} is down or refused"
-          action: Run wampha status, or open the dashboard. Both give the cause. Stored events wait only as long as their history keeps them.
+          action: Run wampha status, or open the dashboard. Both give the cause. Stored events wait until they fill their history.
       - alert: WamphaUplinkBehind
         expr: wampha_uplink_backlog_age_seconds{job="JOB"} > 60 and wampha_uplink_up{job="JOB"} == 1
         for: 5m
@@ -285,6 +285,13 @@ groups:
         annotations:
           summary: "events have waited {{ $value | humanizeDuration }} for the uplink {{ $labels.uplink }} of realm {{ $labels.realm }}"
           action: After an outage, check that the backlog shrinks. Otherwise publish less, or raise the line's bandwidth or the rate limit of the site's role.
+      - alert: WamphaUplinkBacklog
+        expr: wampha_problems{job="JOB", kind="uplink_backlog"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "events that wait for an uplink fill half of a history of {{ $labels.instance }}"
+          action: Run wampha status, or open the dashboard. Repair the line, or raise the history's bytes_max, before it is full.
       - alert: WamphaUplinkGap
         expr: wampha_problems{job="JOB", kind="uplink_gap"} > 0
         labels: {severity: warning}
@@ -292,7 +299,7 @@ groups:
           summary: "an uplink of {{ $labels.instance }} has lost events within the last hour"
           action: Run wampha status, or open the dashboard. Both name the uplink, the pattern and the cause.
       - alert: WamphaProblem
-        expr: wampha_problems{job="JOB", kind!~"not_ready|last_copy_awaited|config_refused|full|certificate_expires|replication_lag|leader_late|log_lines_lost|link_down|link_detour|link_faulty|slow_clients|callers_slowed|store_exceeds_memory|job_queue_stalled|history_crowded|job_queue_differs|queue_filling|mqtt_settings_differ|expiry_blocked|setting_waits|link_behind|event_too_large|event_too_large_for_link|single_machine|authenticator_overloaded|callee_unresponsive|callee_crashing|uplink_down|uplink_refused|uplink_gap"} > 0
+        expr: wampha_problems{job="JOB", kind!~"not_ready|last_copy_awaited|config_refused|full|certificate_expires|replication_lag|leader_late|log_lines_lost|link_down|link_detour|link_faulty|slow_clients|callers_slowed|store_exceeds_memory|job_queue_stalled|history_crowded|job_queue_differs|queue_filling|mqtt_settings_differ|expiry_blocked|setting_waits|link_behind|event_too_large|event_too_large_for_link|single_machine|authenticator_overloaded|callee_unresponsive|callee_crashing|uplink_backlog|uplink_down|uplink_refused|uplink_gap"} > 0
         for: 2m
         labels: {severity: warning}
         annotations:

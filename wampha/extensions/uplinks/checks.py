@@ -9,10 +9,11 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from wampha.config.endpoints import BindAddress, bind_address, is_loopback
+from wampha.config.mqtt import MQTT
 from wampha.config.realms import Realm
 from wampha.config.schema import Settings
 from wampha.config.section import parse_stars
-from wampha.config.uplinks import IMPORT, PROCEDURES, STORED, ListedCrossing, UplinkSettings, UplinkTls
+from wampha.config.uplinks import IMPORT, PROCEDURES, STORED, ListedCrossing, UplinkSettings, UplinkTls, respelling
 from wampha.config.yaml_document import PathInFile
 from wampha.names.hosts import canonical_host
 from wampha.names.patterns import covers, overlap
@@ -31,6 +32,32 @@ def mistakes(settings: Settings) -> _Mistakes:
     for (index, earlier), (later_index, later) in combinations(enumerate(settings.uplinks), 2):
         for path, message in _between(earlier, later, f"uplinks[{index}]"):
             yield ("uplinks", later_index, *path), message
+
+
+def warnings(settings: Settings) -> _Mistakes:
+    """Yield the place and the message of each valid setting that is probably a mistake."""
+    for index, uplink in enumerate(settings.uplinks):
+        if not _has_mqtt(uplink.realm, settings):
+            continue
+        for crossing in uplink.crossings():
+            for key, message in _slashes(crossing):
+                yield ("uplinks", index, *crossing.path, key), message
+
+
+def _has_mqtt(realm: str, settings: Settings) -> bool:
+    return any(MQTT in each.protocols and each.mqtt.realm in (None, realm) for each in settings.listeners)
+
+
+def _slashes(crossing: ListedCrossing) -> Iterator[tuple[str, str]]:
+    """Yield the key and the warning for each name of a topic that has a slash."""
+    if crossing.kind == PROCEDURES:
+        return
+    patterns = {"uri": crossing.source}
+    if crossing.target != crossing.source:
+        patterns["as"] = crossing.target
+    for key, pattern in patterns.items():
+        if "/" in pattern:
+            yield key, f'"{pattern}" matches no MQTT topic, whose WAMP name has dots for slashes; {respelling(pattern)}'
 
 
 def _of_uplink(uplink: UplinkSettings, settings: Settings) -> _Mistakes:

@@ -35,6 +35,8 @@ class UplinksExtension(ComponentsExtension):
     def check(document: Document, settings: Settings) -> None:
         for path, message in checks.mistakes(settings):
             document.report(path, message)
+        for path, message in checks.warnings(settings):
+            document.warn(path, message)
 
     def _components_in(self, settings: Settings) -> Sequence[ComponentSettings]:
         from wampha.extensions.uplinks.process import component_of  # noqa: PLC0415 - `wampha check` does not need it

@@ -216,7 +216,7 @@ def test_a_file_in_utf_16_is_refused(tmp_path: Path) -> None:
         Conversion(tmp_path / "mosquitto.conf")
 
 
-def test_the_command_writes_a_private_file_and_names_each_line_that_it_leaves_out(tmp_path: Path) -> None:
+def test_the_command_writes_a_private_file_and_names_what_it_leaves_out(tmp_path: Path) -> None:
     converted(
         tmp_path,
         CLOSED + "max_qos 1\nconnection up\nremote_password s3cret",
@@ -225,9 +225,21 @@ def test_the_command_writes_a_private_file_and_names_each_line_that_it_leaves_ou
     target = tmp_path / "config.yaml"
     result = CliRunner().invoke(convert, ["mosquitto-config", str(tmp_path / "mosquitto.conf"), "-o", str(target)])
     assert result.exit_code == 2 and target.stat().st_mode & 0o777 == 0o600
-    assert all(f"mosquitto.conf:{number}: " in result.stderr for number in (5, 6, 7))
+    assert all(f"mosquitto.conf:{number}: " in result.stderr for number in (5, 6))
     assert "s3cret" not in result.output + target.read_text()
     assert examine(target).warnings == ()
+
+
+def test_each_bridge_gets_one_remark_that_names_uplinks(tmp_path: Path) -> None:
+    bridge = "connection {}\naddress hub.example.com:1883\ntopic home/# out 1\ncleansession false\n"
+    first, second = converted(tmp_path, OPEN + bridge.format("a") + bridge.format("b")).missing
+    assert "mosquitto.conf:3: " in first and "mosquitto.conf:7: " in second
+    assert "uplink" in first
+
+
+def test_a_bridge_without_its_first_line_still_gets_a_remark(tmp_path: Path) -> None:
+    (remark,) = converted(tmp_path, OPEN + "address hub.example.com:1883\ntopic # out").missing
+    assert "mosquitto.conf:3: " in remark
 
 
 def fuzz(folder: Path, seed: int) -> None:

@@ -20,9 +20,9 @@ listeners:
   - endpoint: tcp:8080:interface=127.0.0.1
     auth:
       anonymous: {role: office}
-      ticket:
+      cryptosign:
         principals:
-          ship1: {ticket: {env: SHIP1_TICKET}, role: ship}
-          ship2: {ticket: {env: SHIP2_TICKET}, role: ship}
+          ship1: {authorized_keys: [{env: SHIP1_PUBLIC_KEY}], role: ship}
+          ship2: {authorized_keys: [{env: SHIP2_PUBLIC_KEY}], role: ship}
 
 monitoring: {show_clients: true}   # the dashboard lists the ships without a login

@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 import itertools
 import os
-import secrets
 import sys
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 from typing import Final
+
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from examples.sites.line import Line
 from wampha.testing import Cluster, ClusterError
@@ -100,17 +101,18 @@ async def follow_commands(office: Office, lines: dict[str, Line]) -> None:
 
 
 async def main() -> None:
-    tickets = {name: secrets.token_hex(16) for name in SHIPS}
+    keys = {name: Ed25519PrivateKey.generate() for name in SHIPS}  # as by `wampha keygen cryptosign`
     lines: dict[str, Line] = {}
     async with AsyncExitStack() as stack:
-        variables = {f"{name.upper()}_TICKET": ticket for name, ticket in tickets.items()}
+        variables = {f"{name.upper()}_PUBLIC_KEY": keys[name].public_key().public_bytes_raw().hex() for name in SHIPS}
         hub_url, hub = await start_site(stack, "office", "hub.yaml", **variables)
         office = Office(hub)
         await office.watch()
         for name in SHIPS:
             lines[name] = Line(hub_url)
             url = await lines[name].open()
-            _, ship = await start_site(stack, name, "ship.yaml", SHIP=name, HUB_URL=url, HUB_TICKET=tickets[name])
+            private_key = keys[name].private_bytes_raw().hex()
+            _, ship = await start_site(stack, name, "ship.yaml", SHIP=name, HUB_URL=url, SHIP_KEY=private_key)
             stack.callback(asyncio.create_task(run_ship(name, ship)).cancel)
         await follow_commands(office, lines)
 

@@ -2,7 +2,7 @@
 realms:
   - name: realm1
     history:
-      - {uri: log.*, ordered: true, limit: 50000}   # this many entries can wait for the line
+      - {uri: log.*, ordered: true}   # up to 32 MiB of entries can wait for the line
       - {uri: orders.*, ordered: true}
     roles:
       - name: crew
@@ -16,7 +16,7 @@ uplinks:
   - urls: [{env: HUB_URL}]
     realm: realm1
     authid: {env: SHIP}
-    ticket: {env: HUB_TICKET}
+    private_key: {env: SHIP_KEY}
     export:
       stored: [{uri: log.*, as: {env: "log.${SHIP}.*"}}]
       procedures: [{uri: engine.*, as: {env: "engine.${SHIP}.*"}}]

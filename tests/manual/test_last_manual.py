@@ -69,6 +69,8 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         Path(name).write_bytes(plugins.rules())
     for name in ("cluster.secret", "token.secret", "ship1.ticket", "etc/wampha-secrets/hub/ticket"):
         Path(name).write_text(SECRET)
+    for name in ("ship1.key", "ship1.pub"):
+        Path(name).write_text("5e" * 32)
     for name in ("admin.hash", "backend.hash", "lamp.hash"):
         Path(name).write_text(HASH)
     return project

@@ -224,6 +224,8 @@ def monitoring_routes() -> list[str]:
 def check(line: str, page: str) -> None:
     """Check each command of a line, which `&&` joins. Raises AssertionError."""
     words = shlex.split(line.removesuffix("&"), comments=True)
+    if words[-2:-1] == [">"]:
+        words = words[:-2]
     for path, *arguments in (list(part) for is_and, part in groupby(words, "&&".__eq__) if not is_and):
         program = path.rpartition("/bin/")[2]
         assert program in CHECKS or program in RUN_BY, f"add a check for {program}"

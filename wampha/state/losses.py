@@ -37,7 +37,7 @@ class Loss(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class Losses:
     """A record for each topic that has lost an event. The oldest records are merged into `floor`."""
 
-    __slots__ = ("_bytes", "_topics", "by_topic", "bytes_max", "floor", "newest")
+    __slots__ = ("_bytes", "_topics", "by_topic", "bytes_max", "floor", "newest", "recent")
 
     def __init__(self, bytes_max: int, floor: int = 0, newest: int = 0) -> None:
         self.by_topic: Final[dict[str, Loss]] = {}  # the latest record comes last
@@ -46,12 +46,16 @@ class Losses:
         self.bytes_max = bytes_max
         self.floor = floor  # any topic may have lost events up to this position
         self.newest = newest  # no topic has lost an event after this position
+        # A node may set a list, which then gets each dropped event's topic and position. No command reads it.
+        self.recent: list[tuple[str, int]] | None = None
 
     def __del__(self, disposal: DeferredCleanup = DISPOSAL) -> None:  # at exit, the default outlives the module's names
         disposal.add(self.by_topic)
 
     def add(self, topic: str, position: int) -> None:
         """Record that the history has dropped the event at `position`."""
+        if self.recent is not None:
+            self.recent.append((topic, position))
         if position > self.newest:  # noqa: PLR1730 - faster than max()
             self.newest = position
         by_topic = self.by_topic

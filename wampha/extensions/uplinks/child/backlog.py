@@ -1,53 +1,61 @@
-"""Estimate the stored events of one route that have yet to cross, for the status."""
+"""Ask the sending site's router for a route's waiting and lost events (protocol rule 651)."""
 
 from __future__ import annotations
 
 import time
-from collections import deque
-from typing import Final
+from typing import Any
 
-from msgspec import Struct
+import msgspec
 
-from wampha.extensions.uplinks.child.history import Portion, size_of
-from wampha.extensions.uplinks.child.marks import Place
-
-PARTS_MAX: Final = 10_000  # the last part takes all further events
+from wampha.names.uplinks import COUNT_BACKLOG, COUNT_LOSSES
+from wampha_client import WampError
+from wampha_client.relay import RelaySession
 
 
-class _Part(Struct):
-    end: Place
-    size: int
-    since: float
+class Waiting(msgspec.Struct, frozen=True):
+    """The events that a history still has for a route."""
+
+    events: int = 0
+    bytes: int = 0
+    age_ms: int = 0  # of the oldest one
+
+
+class Losses(msgspec.Struct, frozen=True):
+    events: int = 0  # at least
+    newest: int = 0  # a position
 
 
 class Backlog:
-    """The events that this process has read, and that the receiving site has not confirmed."""
+    """The last count of a route's waiting events, for the status."""
 
     def __init__(self) -> None:
-        self._parts: Final = deque[_Part]()  # oldest first
+        self._waiting = Waiting()
+        self._counted_at = 0.0
+
+    def set(self, waiting: Waiting) -> None:
+        self._waiting = waiting
+        self._counted_at = time.monotonic()
 
     def figures(self) -> tuple[int, float]:
         """Return the bytes, and the age of the oldest event in seconds."""
-        if not self._parts:
+        if not self._waiting.events:
             return 0, 0.0
-        return sum(part.size for part in self._parts), time.monotonic() - self._parts[0].since
+        return self._waiting.bytes, self._waiting.age_ms / 1000 + time.monotonic() - self._counted_at
 
-    def add(self, portion: Portion) -> None:
-        """Count the events of a portion, except those that were read before."""
-        parts = self._parts
-        if parts and parts[-1].end.series != portion.end.series:
-            parts.clear()
-        counted = parts[-1].end.position if parts else 0
-        size = size_of([each for each in portion.events if each.id > counted])
-        if not size:
-            return
-        if len(parts) < PARTS_MAX:
-            parts.append(_Part(portion.end, size, portion.since))
-        else:
-            parts[-1].end = portion.end
-            parts[-1].size += size
 
-    def remove(self, confirmed: Place) -> None:
-        """Forget the events up to a place."""
-        while self._parts and self._parts[0].end.position <= confirmed.position:
-            self._parts.popleft()
+async def count_waiting(source: RelaySession, receipt: str, after: int = 0) -> Waiting:
+    """Count the events behind a receipt's confirmed position, and behind `after`. Raises Lost."""
+    return await _ask(source, Waiting, COUNT_BACKLOG, receipt, after)
+
+
+async def count_losses(source: RelaySession, receipt: str, after: int) -> Losses:
+    """Count the events after a position that the history has dropped. Raises Lost."""
+    return await _ask(source, Losses, COUNT_LOSSES, receipt, after)
+
+
+async def _ask[Count: (Waiting, Losses)](source: RelaySession, kind: type[Count], *call: Any) -> Count:
+    """A count only informs, so a router that cannot give one stops no events."""
+    try:
+        return msgspec.convert(await source.ask(*call), kind)
+    except WampError, msgspec.ValidationError:
+        return kind()

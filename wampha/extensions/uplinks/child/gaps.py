@@ -2,29 +2,33 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from wampha.extensions.uplinks.child.route import Route
+from wampha.extensions.uplinks.child.marks import publish
+from wampha.extensions.uplinks.child.status import Status
 from wampha.names.uplinks import GAP
-from wampha_client.relay import Publication, pack
+from wampha_client.relay import Publication, RelaySession, pack
 
 
 class Gap(NamedTuple):
-    """A loss. Programs read `cause`, and operators `message`."""
+    """A loss. Programs read `cause` and `events`, and operators `message`."""
 
     cause: str
     message: str
+    events: int | None = None  # the least number that are lost, if that is known
 
-    def notice(self, route: Route) -> Publication:
-        direction, pattern = route.name.split(" ", 1)
-        payload = pack(direction=direction, pattern=pattern, cause=self.cause, message=self.message)
-        return Publication(route.prefix + GAP, {"retain": True}, payload)
+    async def report(self, status: Status, sessions: Iterable[RelaySession], prefix: str, route_name: str) -> None:
+        """Report the gap to the node, and retain a notice at both sites. Raises WampError or Lost."""
+        status.counts["gaps"] += 1
+        status.report("gap", route_name, self.message)
+        direction, pattern = route_name.split(" ", 1)
+        payload = pack(direction=direction, pattern=pattern, cause=self.cause, message=self.message, count=self.events)
+        for session in sessions:
+            await publish(session, Publication(prefix + GAP, {"retain": True}, payload))
 
 
-DROPPED: Final = Gap(
-    "history_dropped",
-    "the sending site's history has dropped events before they could cross. Raise its `limit`, `bytes_max` or `age_s`",
-)
+DROPPED: Final = "history_dropped"
 SENDER_RESET: Final = Gap(
     "sender_reset",
     "the sending site may have lost events before they could cross, by a restore, a new disk or its history's limits",
@@ -36,11 +40,37 @@ RECEIVER_RESET: Final = Gap(
 )
 
 
+def dropped(count: int = 0) -> Gap:
+    """Return the gap of events that have left the sending site's history. `count` is 0 if their number is unknown."""
+    events = f"at least {_events(count)}" if count else "events"
+    message = (
+        f"the sending site's history has dropped {events} that had yet to cross. Unless somebody has deleted them, "
+        "raise its `bytes_max`, `age_s` or `topic_limit`"
+    )
+    return Gap(DROPPED, message, count or None)
+
+
 def refused(topic: str, reason: str) -> Gap:
-    """Return the gap of one event that the receiving site can never take."""
-    return Gap("event_refused", f"has skipped a stored event of {topic}: {reason}")
+    """Return the gap of one event that the receiving site has not taken."""
+    return Gap("event_refused", f"has skipped a stored event of {topic}: {reason}", 1)
 
 
 def expired(topic: str, count: int) -> Gap:
-    """Return the gap of MQTT requests whose `message_expiry` has passed. `topic` is that of the first."""
-    return Gap("request_expired", f"MQTT requests have expired before they could cross: {count}, first on {topic}")
+    """Return the gap of MQTT messages whose `message_expiry` has passed. `topic` is that of the first."""
+    message = f"MQTT messages have expired before they could cross: {count}, first on {topic}"
+    return Gap("request_expired", message, count)
+
+
+def moved(count: int) -> Gap:
+    """Return the gap of old events that a pattern skips after its move from `topics` to `stored`."""
+    message = f"has skipped {_events(count)} from before its move to `stored`. Some may never have crossed"
+    return Gap("pattern_changed", message)
+
+
+def abandoned(count: int) -> Gap:
+    """Return the gap of a pattern that was removed from `stored` while events waited."""
+    return Gap("pattern_changed", f"is no longer under `stored`, so {_events(count)} will not cross", count)
+
+
+def _events(count: int) -> str:
+    return "1 event" if count == 1 else f"{count} events"

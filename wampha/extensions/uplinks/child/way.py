@@ -15,10 +15,15 @@ from wampha_client import WampError
 from wampha_client.relay import Lost, RelaySession
 
 # A repeat of an event would get these errors again.
-FINAL_ERRORS: Final = ("wamp.error.payload_size_exceeded", "wamp.error.invalid_argument", "wamp.error.invalid_uri")
+_FINAL_ERRORS: Final = ("wamp.error.payload_size_exceeded", "wamp.error.invalid_argument", "wamp.error.invalid_uri")
 _STABLE_S: Final = 30.0  # a pump that has run this long resets the backoff
 _RETRY_S: Final = 0.5
 _RETRY_LONGEST_S: Final = 8.0
+
+
+def is_final(error: BaseException) -> bool:
+    """Return True if no operator can make the receiving site take the event that it has refused with this error."""
+    return isinstance(error, WampError) and error.uri in _FINAL_ERRORS
 
 
 async def race(*work: Coroutine[Any, Any, object]) -> None:
@@ -70,9 +75,10 @@ class Way:
             if source.is_open and target.is_open:
                 await asyncio.sleep(next(retries))
 
-    def report(self, error: WampError | None) -> None:
-        """Show a router's refusal as this route's problem. None clears it."""
+    def report(self, error: WampError | None, part: str = "") -> None:
+        """Show a router's refusal as the problem of this route, or of one part of its work. None clears it."""
+        subject = f"{part} of {self.route.name}" if part else self.route.name
         is_temporary = error is not None and error.uri == UNAVAILABLE
         message = None if error is None else str(error)
-        self.status.report("down", self.route.name, message if is_temporary else None)
-        self.status.report("refused", self.route.name, None if is_temporary else message)
+        self.status.report("down", subject, message if is_temporary else None)
+        self.status.report("refused", subject, None if is_temporary else message)

@@ -25,13 +25,14 @@ class Batch(NamedTuple):
 
 
 class Refusal(Exception):
-    """The receiving site's first error in a sequence. It has all earlier events, and refuses all later ones."""
+    """The receiving site's first error in a sequence. It has all earlier events, and should refuse all later ones."""
 
-    def __init__(self, error: BaseException, batch: Batch, index: int) -> None:
+    def __init__(self, error: BaseException, batch: Batch, index: int, *, was_passed: bool) -> None:
         super().__init__(error)
         self.error: Final = error
         self.batch: Final = batch
         self.index: Final = index  # in the batch's publications
+        self.was_passed: Final = was_passed  # the site has taken the batch's mark, as Crossbar.io does
 
 
 class _Sent(NamedTuple):
@@ -83,7 +84,7 @@ class Window:
             sent = self._sent[0]
             for index, answer in enumerate(sent.answers):
                 if (error := await answer) is not None:
-                    raise Refusal(error, sent.batch, index)
+                    raise Refusal(error, sent.batch, index, was_passed=await sent.answers[-1] is None)
             self._sent.popleft()
             self._resize(time.monotonic() - sent.at)
             self._on_stored(sent.batch)

@@ -1,0 +1,103 @@
+"""Warn while the events that wait for an uplink fill much of a history (protocol rule 650)."""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from itertools import batched
+from typing import Final
+
+from wampha.base.problems import Problem, quoted
+from wampha.names.workers import node_of
+from wampha.routing.ports import Ports
+from wampha.routing.runtime.work import Steps, Task
+from wampha.routing.storage.held_events import HeldEvents
+from wampha.routing.storage.readers import Reader, Readers
+from wampha.routing.storage.surplus import filled_bytes
+from wampha.routing.storage_settings.store_settings import Pattern
+from wampha.state.history import DROPS_MAX, History
+from wampha.state.sorted_events import id_at
+from wampha.state.stored_event import LARGE_BYTES, StoredEvent, weights
+
+WARNING_SHARE: Final = 0.5  # of `bytes_max`
+_VALID_S: Final = 0.4  # of a search's result; a node caches its status for a little longer
+_VALID_S_PER_EVENT: Final = 5e-5  # so the searches take a few percent of the time
+
+
+class BacklogAdvice:
+    """Searches the histories in slices, and only while somebody asks for the status."""
+
+    def __init__(self, ports: Ports, held: HeldEvents) -> None:
+        self._ports: Final = ports
+        self._held: Final = held
+        self._problems: list[Problem] = []
+        self._valid_until = 0.0
+        self._examined = 0  # events, in the present search
+
+    def problems(self) -> list[Problem]:
+        """Return the result of the last search that has ended, and begin another one if that is old."""
+        ports = self._ports
+        leader = ports.ledger.tables.leader
+        if not self._held.is_on or (leader and node_of(leader) != node_of(ports.ledger.incarnation.name)):
+            self._problems = []  # all nodes have the same data, so one reports it
+        elif ports.clock.now() >= self._valid_until and self not in ports.work:
+            ports.work.run(self, Task(self._searching(), needs_lease=False))
+        return self._problems
+
+    def _searching(self) -> Steps:
+        found: dict[str, Problem] = {}  # by subject, which the realms of a template share
+        self._examined = 0
+        for realm in self._held.realms():
+            for pattern, readers in list(self._held.readers_of(realm).items()):
+                subject = f"the history {' '.join(pattern)} of {self._ports.stores.public_name(realm)}"
+                if advice := (yield from self._advice(realm, pattern, readers)):
+                    found[subject] = Problem("uplink_backlog", f"{subject} {advice}", subject)
+            yield None
+        self._problems = list(found.values())
+        self._valid_until = self._ports.clock.now() + _VALID_S + _VALID_S_PER_EVENT * self._examined
+
+    def _advice(self, realm: str, pattern: Pattern, readers: Readers) -> Generator[None, None, str | None]:
+        spec = self._ports.stores.of(realm).history_index.get(*pattern)
+        history = self._held.history(realm, pattern)
+        if losers := {name: lost for name, lost in readers.lost.items() if not readers.by_name[name].may_refuse}:
+            name = max(losers, key=lambda each: losers[each].count_after(0))
+            site = self._site(realm, readers.by_name[name])
+            return f"has dropped at least {losers[name].count_after(0)} events that waited for {site}. {_HUB_REMEDY}"
+        if spec is None or filled_bytes(history) < WARNING_SHARE * spec.bytes_max:
+            return None
+        firsts = []
+        for first in readers.first_held(history):
+            if first is not None:
+                firsts.append(first)
+            yield None
+        if not firsts:
+            return None
+        oldest, reader = min(firsts, key=lambda first: first[0].order)
+        share = (yield from self._bytes_from(history, oldest)) / spec.bytes_max
+        return _filling(min(share, 1), self._site(realm, reader), reader) if share >= WARNING_SHARE else None
+
+    def _bytes_from(self, history: History, oldest: StoredEvent) -> Generator[None, None, int]:
+        """Return the `filled_bytes` of an event and all later ones, which stay behind it."""
+        small = 0
+        large = 0
+        for events in batched(history.events.copied_after(id_at(oldest.order) - 1), DROPS_MAX, strict=False):
+            sizes = weights(events)
+            small += sum(size for size in sizes if size <= LARGE_BYTES)
+            large += sum(size for size in sizes if size > LARGE_BYTES)
+            self._examined += len(events)
+            yield None
+        return max(small, large)
+
+    def _site(self, realm: str, reader: Reader) -> str:
+        if self._ports.stores.public_name(realm) != realm:
+            return "a site"  # the status must name no tenant
+        return f"the {'uplink' if reader.may_refuse else 'site'} {quoted(reader.owner)}"
+
+
+_HUB_REMEDY: Final = "Reconnect that site, or give the history more room. If the site is gone, delete its topics"
+
+
+def _filling(share: float, site: str, reader: Reader) -> str:
+    state = f"is {int(100 * share)} % full, because it keeps the events that wait for {site}, and all later ones"
+    if reader.may_refuse:
+        return f"{state}. When it is full, it refuses publishers. Repair the uplink, or raise the history's bytes_max"
+    return f"{state}. When it is full, it drops the oldest events. {_HUB_REMEDY}"

@@ -1,0 +1,282 @@
+"""Keep the events that readers hold, in all realms (protocol rule 650).
+
+The tables know no readers. The proposer lifts a history's limits in its commands, and later deletes the surplus with
+`Expire`. So nodes that write at the same time can exceed a limit, but never drop a held event.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from functools import partial
+from typing import Final
+
+from msgspec.structs import replace
+
+from wampha.errors import Unavailable
+from wampha.names.patterns import covers
+from wampha.names.uplinks import UPLINKS
+from wampha.routing.ports import Ports
+from wampha.routing.rules.realm_rules import RealmRules
+from wampha.routing.runtime.life_cycle import Part
+from wampha.routing.runtime.work import Task, in_steps
+from wampha.routing.storage.event_store_writer import EventStoreWriter
+from wampha.routing.storage.readers import Reader, Readers
+from wampha.routing.storage.receipts import Receipts
+from wampha.routing.storage.store_conditions import Write
+from wampha.routing.storage.store_room import StoreRoom
+from wampha.routing.storage.surplus import filled_bytes, find_surplus, must_refuse
+from wampha.routing.storage_settings.store_settings import Pattern
+from wampha.routing.storage_settings.stores import RealmStores
+from wampha.state.changes import EventsStored
+from wampha.state.commands import EventToStore, Expire, ExtendedHistorySpec, HistorySpec
+from wampha.state.event_table import Archive
+from wampha.state.history import DROPS_MAX, History
+from wampha.state.stored_event import Order
+
+_LOOK_S: Final = 0.5  # between two readings of the changed realms' receipts; an old position only keeps more
+_OVERSHOOT: Final = 1.05  # of `bytes_max`; a history above that does not wait for the next look
+_NO_LIMIT: Final = 1 << 53
+
+
+class _RealmReaders:
+    """The readers of one realm's histories."""
+
+    def __init__(self, archive: Archive) -> None:
+        self.by_history: dict[Pattern, Readers] = {}  # only histories that have some
+        self.receipts: Final = Receipts(archive.retained)
+        self.rules: RealmRules | None = None  # None if `by_history` is outdated
+        self.stores: RealmStores | None = None  # those of the last `update`
+        self.deleting: Final[set[Pattern]] = set()  # the histories whose deletion is under way
+        self.overdue: Final[dict[Pattern, Order]] = {}  # history -> its oldest event, if that was surplus at a look
+        self._covering: dict[Pattern, list[Pattern]] = {}  # a reader's pattern -> its histories
+
+    def update(self, rules: RealmRules, stores: RealmStores, archive: Archive) -> None:
+        """Read the receipts again, and count the held events that the histories have lost meanwhile."""
+        found = self._by_history(self.receipts.readers(archive.retained, rules.exports), stores)
+        former = self.by_history
+        self.by_history = {pattern: former.get(pattern) or Readers() for pattern in found}
+        for pattern, readers in self.by_history.items():
+            readers.replace(found[pattern])
+            readers.count_losses(_take_dropped(archive, pattern, further=[]))
+        for pattern in former.keys() - found.keys():
+            _take_dropped(archive, pattern, further=None)
+        self.rules = rules
+        self.stores = stores
+
+    def _by_history(self, readers: Mapping[str, Reader], stores: RealmStores) -> dict[Pattern, dict[str, Reader]]:
+        known = self._covering if stores is self.stores else {}
+        self._covering = {}
+        found: dict[Pattern, dict[str, Reader]] = {}
+        for name, reader in readers.items():
+            wanted = (reader.match, reader.uri)
+            histories = known.get(wanted)
+            if histories is None:
+                histories = [(each.match, each.topic) for each in stores.ordered if _covers(each, reader)]
+            self._covering[wanted] = histories
+            for pattern in histories:
+                found.setdefault(pattern, {})[name] = reader
+        return found
+
+
+class HeldEvents(Part):
+    """Applies the limits of the histories that have readers."""
+
+    def __init__(self, ports: Ports, *, writer: EventStoreWriter, room: StoreRoom) -> None:
+        self._realms: Final[dict[str, _RealmReaders]] = {}  # by name; only those with a relay role
+        self.is_on = False  # some realm has a relay role
+        self.may_refuse = False  # this node's file exports stored events
+        self._rules_of: Callable[[str], RealmRules | None] = lambda _: None
+        self._ports: Final = ports
+        self._writer: Final = writer
+        self._room: Final = room
+        self._look_at = 0.0
+        self._version = 0  # grows with each change of the rules
+
+    def adapt(self, sections: Iterable[RealmRules], rules_of: Callable[[str], RealmRules | None]) -> None:
+        """Take the rules of all realms and templates."""
+        with_relays = [rules for rules in sections if rules.relay_roles]
+        self.is_on = bool(with_relays)
+        self.may_refuse = any(rules.exports for rules in with_relays)
+        self._rules_of = rules_of
+        self._version += 1
+        self._writer.lift_limits = self._lift_batch if self.is_on else None
+        if not self.is_on:
+            for realm in list(self._realms):
+                self._forget(realm)
+
+    # ---- the readers
+
+    def readers_of(self, realm: str, *, is_fresh: bool = False) -> Mapping[Pattern, Readers]:
+        """Return the readers of each history that has some. Without `is_fresh`, their positions may be old."""
+        rules = self._rules_of(realm)
+        if rules is None or not rules.relay_roles:
+            self._forget(realm)
+            return {}
+        known = self._realms.get(realm)
+        if known is None:
+            known = self._realms[realm] = _RealmReaders(self._archive(realm))
+        stores = self._ports.stores.of(realm)
+        if is_fresh or known.rules is not rules or known.stores is not stores:
+            known.update(rules, stores, self._archive(realm))
+        return known.by_history
+
+    def realms(self) -> list[str]:
+        """Return the realms that had readers at the last look."""
+        return [realm for realm, known in self._realms.items() if known.by_history]
+
+    def history(self, realm: str, pattern: Pattern) -> History:
+        return self._archive(realm).histories.get(pattern) or History()
+
+    def _archive(self, realm: str) -> Archive:
+        return self._ports.ledger.tables.kept.of(realm) or Archive()
+
+    def _forget(self, realm: str) -> None:
+        if known := self._realms.pop(realm, None):
+            for pattern in known.by_history:
+                _take_dropped(self._archive(realm), pattern, further=None)
+
+    def applied(self, entries: Iterable[EventsStored]) -> None:
+        """Note new receipts, so that they hold their events at once."""
+        for entry in entries:
+            for realm, stored in entry.events:
+                topic = stored.event.topic
+                if topic.startswith(UPLINKS) and (known := self._realms.get(realm)) and known.receipts.add(topic):
+                    known.rules = None
+
+    def installed(self) -> None:
+        for realm, known in self._realms.items():
+            known.receipts.search(self._archive(realm).retained)
+            known.rules = None
+
+    def reset(self) -> None:
+        """Forget all, because the node may follow another log from now on."""
+        for realm in list(self._realms):
+            self._forget(realm)
+
+    # ---- new events
+
+    def lifted(self, realm: str, specs: tuple[HistorySpec, ...]) -> tuple[HistorySpec, ...]:
+        """Return the limits for the log. A stated `topic_limit` and `age_s` stay, because they are deadlines."""
+        by_history = self.readers_of(realm) if self.is_on else None
+        if not by_history:
+            return specs
+        rules = self._realms[realm].rules
+        assert rules is not None, "`readers_of` has updated them"
+        return tuple(_lifted(spec, by_history.get((spec.match, spec.topic)), rules) for spec in specs)
+
+    def _lift_batch(self, writes: Iterable[Write]) -> None:
+        known: dict[tuple[str, tuple[HistorySpec, ...]], tuple[HistorySpec, ...]] = {}
+        for write in writes:
+            request = write.request
+            if not (isinstance(request, EventToStore) and request.specs):
+                continue
+            key = (request.realm, request.specs)
+            specs = known.get(key)
+            if specs is None:
+                specs = known[key] = self.lifted(*key)
+            write.request = replace(request, specs=specs)
+
+    def check_room(self, realm: str, specs: tuple[HistorySpec, ...]) -> None:
+        """Raise Unavailable if one of these histories is full of events that must stay."""
+        by_history = self.readers_of(realm)
+        for spec in specs:
+            pattern = (spec.match, spec.topic)
+            readers = by_history.get(pattern)
+            if readers is None or not readers.may_refuse:
+                continue
+            history = self.history(realm, pattern)
+            if must_refuse(history, spec, readers):
+                self._ports.counters.add("events_not_kept")
+                raise Unavailable(
+                    f"The event was not published, because the history {spec.topic} is full of events that wait for "
+                    "the uplink. Try again later, or raise its bytes_max."
+                )
+            if filled_bytes(history) > _OVERSHOOT * spec.bytes_max:
+                self._ports.clock.call_later(0, self._trim_now, realm, pattern)
+
+    # ---- deleting the surplus
+
+    def ticked(self) -> None:
+        ports = self._ports
+        if not self.is_on or ports.clock.now() < self._look_at or self in ports.work:
+            return
+        self._look_at = ports.clock.now() + _LOOK_S
+        kept = ports.ledger.tables.kept
+        for realm in [realm for realm in self._realms if kept.of(realm) is None]:
+            self._forget(realm)
+        agenda = kept.index.agenda(HeldEvents, self._version + ports.stores.version)
+
+        def look(realm: str) -> None:
+            if not self._look(realm):
+                agenda.postpone(realm)
+
+        if due := agenda.due(ports.clock.now()):
+            ports.work.run(self, Task(in_steps(due, look, size=1), needs_lease=False))
+
+    def _look(self, realm: str) -> bool:
+        """Update a realm's readers, and trim its histories. Return True if it needs a further look."""
+        patterns = list(self.readers_of(realm, is_fresh=True))
+        has_surplus = [self._trim(realm, pattern) for pattern in patterns]
+        return any(has_surplus) or (bool(patterns) and self._room.is_short)
+
+    def _trim(self, realm: str, pattern: Pattern, *, is_urgent: bool = False) -> bool:
+        """Delete some of a history's surplus, and return True if it has any.
+
+        Usually only the leader does that. Another node steps in at its next look, because the leader's file may differ.
+        """
+        ledger = self._ports.ledger
+        readers = self.readers_of(realm).get(pattern)
+        spec = self._ports.stores.of(realm).history_index.get(*pattern)
+        if readers is None or spec is None:
+            return False
+        known = self._realms[realm]
+        if pattern in known.deleting:
+            return True
+        history = self.history(realm, pattern)
+        surplus = find_surplus(history, spec, readers, lacks_memory=self._room.is_short)
+        if surplus is None:
+            return False
+        oldest = history.events[0].order
+        is_overdue = is_urgent or known.overdue.get(pattern) == oldest
+        known.overdue[pattern] = oldest
+        is_leader = ledger.tables.leader in ("", ledger.incarnation.name)
+        is_in_charge = is_leader or (is_overdue and surplus.is_repeatable)
+        if is_in_charge and ledger.serving() and not self._ports.stores.unknown:
+            known.deleting.add(pattern)
+            request = Expire(realm, *pattern, surplus.before_ms, surplus.events)
+            self._writer.store_all([request], partial(self._on_deleted, known, request))
+        return True
+
+    def _trim_now(self, realm: str, pattern: Pattern) -> None:
+        self._trim(realm, pattern, is_urgent=True)
+
+    def _on_deleted(self, known: _RealmReaders, request: Expire) -> None:
+        pattern = (request.match, request.topic)
+        known.deleting.discard(pattern)
+        if request.events_max > DROPS_MAX // 2:  # more may follow
+            self._ports.clock.call_later(0, self._trim_now, request.realm, pattern)
+
+
+def _covers(spec: HistorySpec, reader: Reader) -> bool:
+    return covers(spec.match, spec.topic, reader.match, reader.uri)
+
+
+def _lifted(spec: HistorySpec, readers: Readers | None, rules: RealmRules) -> HistorySpec:
+    if readers is None:
+        return spec
+    spec = replace(ExtendedHistorySpec.of(spec), events_max=_NO_LIMIT)
+    if readers.may_refuse:
+        spec = replace(spec, bytes_max=_NO_LIMIT)
+    if (spec.match, spec.topic) not in rules.with_topic_limit:  # that limit only protects the reserve (rule 621)
+        spec = replace(spec, topic_events_max=0)
+    return spec
+
+
+def _take_dropped(archive: Archive, pattern: Pattern, further: list[tuple[str, int]] | None) -> list[tuple[str, int]]:
+    """Return the events that a history has dropped since the last call. Let it list the next ones in `further`."""
+    history = archive.histories.get(pattern)
+    if history is None or history.losses is None:
+        return []
+    dropped = history.losses.recent or []
+    history.losses.recent = further
+    return dropped

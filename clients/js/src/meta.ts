@@ -24,6 +24,12 @@ export function sendersOf(details?: Kwargs): { forwardFor?: Sender[] } {
   return senders ? { forwardFor: senders.map(({ session, authid, authrole }) => ({ session, authid, role: authrole })) } : {};
 }
 
+/** Return the property `firstTime` of an event or job, if it has one. */
+export function firstTimeOf(details?: Kwargs): { firstTime?: Date } {
+  const timeMs: number | undefined = details?.x_first_ms;
+  return timeMs === undefined ? {} : { firstTime: new Date(timeMs) };
+}
+
 /** Return a copy with only JSON's types. Warn of each entry that the client cannot send, and omit it. */
 export function optionsOf(meta: Kwargs, host: Host): Kwargs {
   const options: Kwargs = {};

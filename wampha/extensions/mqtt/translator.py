@@ -43,6 +43,7 @@ _OPTIONS: Final = {
 PLAIN_OPTIONS: Final[Options] = _OPTIONS[False, False]
 RETAINED_OPTIONS: Final[Options] = _OPTIONS[False, True]
 ACKNOWLEDGED_OPTIONS: Final[Options] = _OPTIONS[True, False]
+_NO_ARGS: Final = Payload.of([]).data
 _need_no_properties: Final = frozenset(("_acknowledge", "_retain", "_publication", "topic")).issuperset
 
 
@@ -268,6 +269,9 @@ def _is_source(data: bytes, payload: Payload, mapping: Value | Dynamic) -> bool:
     if not isinstance(mapping, Native):
         return not data and not payload.count
     try:
-        return mapping.parse(data).payload == payload
+        parsed = mapping.parse(data).payload
+        if payload.family is Family.CBOR:  # an uplink has converted it, and omits empty arguments
+            return (payload.data_in(parsed.family) or _NO_ARGS) == (parsed.data or _NO_ARGS)
+        return parsed == payload
     except (Refused, Untranscodable):
         return False

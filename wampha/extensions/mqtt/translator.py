@@ -270,8 +270,8 @@ def _is_source(data: bytes, payload: Payload, mapping: Value | Dynamic) -> bool:
         return not data and not payload.count
     try:
         parsed = mapping.parse(data).payload
-        if payload.family is Family.CBOR:  # an uplink has converted it, and omits empty arguments
-            return (payload.data_in(parsed.family) or _NO_ARGS) == (parsed.data or _NO_ARGS)
+        if payload.family is Family.CBOR or not payload.count:  # an uplink converts it, and omits empty arguments
+            return (payload.data_in(Family.MSGPACK) or _NO_ARGS) == (parsed.data or _NO_ARGS)
         return parsed == payload
     except (Refused, Untranscodable):
         return False

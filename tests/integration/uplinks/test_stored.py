@@ -57,6 +57,7 @@ def test_waiting_and_live_events_arrive_alike(sites: Sites, direction: str) -> N
     sites.start()
     with stream.sender.session() as sender, stream.receiver.session() as receiver:
         receiver.subscribe(stream.far_topic)
+        began_s = time.time()
         sender.publish(stream.topic, *payload, retain=True, _trace="t")
         sites.wire.mend()
         waited = receiver.next(EVENT, START_S)
@@ -64,6 +65,7 @@ def test_waiting_and_live_events_arrive_alike(sites: Sites, direction: str) -> N
         for event in (waited, receiver.next(EVENT)):
             assert event[4:] == payload
             assert event[3]["_trace"] == "t"
+            assert began_s - 0.1 <= event[3]["x_first_ms"] / 1000 <= time.time()
             assert [each["authid"] for each in event[3]["forward_for"]] == ["ann", "ship1"]
         assert retained(receiver, stream.far_topic)
     assert stream.gap_causes() == NO_GAP
@@ -138,18 +140,22 @@ def test_both_sites_learn_that_the_history_has_overflowed_in_an_outage(sites: Si
     sites.wire.refuse()
     sites.edge.wait_for_problem("uplink_down", "")
     stream.publish(range(1, 201))
-    eventually(lambda: sites.edge.active()[1]["backlog_age_s"] >= 1, START_S, "a backlog", sites.log, poll_s=0.2)
-    assert sites.edge.active()[1]["backlog_bytes"] > 0
+
+    def shows_remaining_events() -> bool:
+        uplink = sites.edge.active()[1]
+        return bool(uplink["backlog_age_s"] >= 1 and 50 * 300 < uplink["backlog_bytes"] < 50 * 500)
+
+    eventually(shows_remaining_events, START_S, "a backlog of 50 events", sites.log, poll_s=0.2)
     sites.wire.mend()
     assert stream.arrived_until(200) == [0, *range(151, 201)]
     assert stream.gap_causes() == ["history_dropped"] * 2
-    sites.edge.wait_for_problem("uplink_gap", "history has dropped events")
+    sites.edge.wait_for_problem("uplink_gap", "history has dropped at least 150 events")
     assert "gaps in stored events" in command(sites.hub, "status")
     eventually(lambda: sites.edge.active()[1]["backlog_bytes"] == 0, START_S, "no backlog", sites.log, poll_s=0.2)
     assert sites.edge.active()[1]["gaps"] == 1
 
 
-@pytest.mark.parametrize(("direction", "loss"), [("import", "disk"), ("export", "restore")])
+@pytest.mark.parametrize(("direction", "loss"), [("import", "disk"), ("import", "restore"), ("export", "disk")])
 def test_a_receiver_that_has_lost_its_mark_gets_no_old_event_again(sites: Sites, direction: str, loss: str) -> None:
     stream = stream_of(sites, direction)
     sites.start()
@@ -167,6 +173,22 @@ def test_a_receiver_that_has_lost_its_mark_gets_no_old_event_again(sites: Sites,
     assert stream.arrived_until(4) == ([4] if loss == "disk" else [1, 4])
     assert None not in stream.gap_causes()
     sites.edge.wait_for_problem("uplink_gap", "has lost its mark")
+
+
+def test_a_restored_hub_gets_the_events_since_its_backup_again(sites: Sites) -> None:
+    stream = stream_of(sites, "export")
+    del sites.uplink["import"]
+    sites.start()
+    cross(stream, 1)
+    backup = back_up(sites.hub)
+    cross(stream, 2)
+    cross(stream, 3)
+    stop(sites.hub)
+    restore(sites.hub, backup)
+    stream.publish([4])
+    sites.hub.start()
+    assert stream.arrived_until(4) == [1, 2, 3, 4]
+    assert stream.gap_causes() == NO_GAP
 
 
 @pytest.mark.parametrize(("direction", "loss"), [("export", "disk"), ("import", "restore"), ("export", "copy")])
@@ -259,7 +281,12 @@ def test_a_rate_limit_and_a_full_store_of_retained_events_lose_nothing(sites: Si
         for number in range(30):
             ship.publish(f"log.state{number}", retain=True)
             ship.publish(stream.topic, [number])
+    sites.edge.wait_for_problem("uplink_down", "no room for another retained event")
+    sites.hub.first.settings["limits"] = {"retained_topics_max": 1000}
+    sites.hub.reload()
     assert stream.arrived_until(29) == list(range(30))
+    with sites.hub.session() as office:
+        assert all(retained(office, f"log.ship1.state{number}") for number in range(30))
     assert stream.gap_causes() == NO_GAP
 
 

@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final, cast
 
 from wampha.extensions.uplinks.child.route import Route
+from wampha.names.uplinks import LIST_VALUES
 from wampha_client.relay import Failure, Handle, Message, Publication, RelaySession
 
 SENDER: Final = {"session": 1, "authid": "ship1", "authrole": "uplink"}
@@ -47,6 +48,10 @@ class FakeSession:
             if topic == uri or (options["match"] == "prefix" and topic.startswith(uri)):
                 on_event(Message(topic, {"retained": True}, payload, 1))
         return Handle(1, lambda: None)
+
+    async def ask(self, procedure: str, *_: Any, **__: Any) -> Any:
+        """Answer like a router that has no retained values, losses or ordered histories."""
+        return {"values": {}, "known_ms": 0} if procedure == LIST_VALUES else {}
 
     async def ping(self) -> None:
         pass

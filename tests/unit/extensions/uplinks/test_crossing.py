@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
 from typing import Any, Final, cast
@@ -14,10 +13,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.unit.extensions.uplinks.fake_sessions import ROUTE, FakeSession, brought_by, settle
-from wampha.extensions.uplinks.child import backlog, crossing, gaps, history, window
+from wampha.extensions.uplinks.child import crossing, gaps, history, window
 from wampha.extensions.uplinks.child.crossing import Crossing
 from wampha.extensions.uplinks.child.end import End
-from wampha.extensions.uplinks.child.history import LIVE_BYTES_MAX, History, Portion
+from wampha.extensions.uplinks.child.history import LIVE_BYTES_MAX, History
 from wampha.extensions.uplinks.child.marks import Mark, Marks, Place
 from wampha.extensions.uplinks.child.pages import read_page
 from wampha.extensions.uplinks.child.route import Route
@@ -65,12 +64,10 @@ class Rig:
     def __init__(self) -> None:
         self.source: Final = Source()
         self.target: Final = FakeSession()
-        self.history: Final = History(self.source.typed)
+        self.history: Final = History(self.source.typed, "")
         way = Way(ROUTE, cast(End, None), cast(End, None), Status(lambda _: None))
         start = Start(Mark(1, PLACE), None, PLACE, None, [])
-        self.crossing: Final = Crossing(
-            way, backlog.Backlog(), start, source=self.source.typed, target=self.target.typed
-        )
+        self.crossing: Final = Crossing(way, self.history, start, source=self.source.typed, target=self.target.typed)
 
     async def publish(self, count: int, size: int = 0) -> None:
         for _ in range(count):
@@ -87,7 +84,7 @@ class Rig:
 @asynccontextmanager
 async def running() -> AsyncIterator[Rig]:
     rig = Rig()
-    task = asyncio.create_task(rig.crossing.run(rig.history))
+    task = asyncio.create_task(rig.crossing.run())
     await settle()
     rig.target.batches.clear()
     yield rig
@@ -107,7 +104,7 @@ def test_no_event_leaves_before_the_senders_disks_have_it() -> None:
         rig.source.holds = True
         await rig.publish(2)
         assert rig.sent() == []
-        assert (await Marks(ROUTE).read_receipts(rig.source.typed))[ROUTE.key].taken.position == 2
+        assert (await Marks(ROUTE).receipts.read(rig.source.typed))[ROUTE.key].taken.position == 2
         rig.source.answer()
         await settle()
         assert rig.sent() == [1, 2]
@@ -147,7 +144,7 @@ def test_the_receipt_follows_the_last_confirmation(monkeypatch: pytest.MonkeyPat
     async def test(rig: Rig) -> None:
         await rig.publish(1)
         mark = await Marks(ROUTE).read_mark(rig.target.typed, ROUTE.key)
-        receipts = await Marks(ROUTE).read_receipts(rig.source.typed)
+        receipts = await Marks(ROUTE).receipts.read(rig.source.typed)
         assert mark is not None and receipts[ROUTE.key].confirmed == mark.number
 
     monkeypatch.setattr(crossing, "_RECEIPT_S", 0)
@@ -175,7 +172,7 @@ def test_a_stop_waits_for_the_batches_under_way_and_records_their_confirmation()
         await settle()
         stop.result()
         mark = await Marks(ROUTE).read_mark(rig.target.typed, ROUTE.key)
-        receipts = await Marks(ROUTE).read_receipts(rig.source.typed)
+        receipts = await Marks(ROUTE).receipts.read(rig.source.typed)
         assert mark is not None and receipts[ROUTE.key].confirmed == mark.number
 
     with_rig(test)
@@ -183,7 +180,7 @@ def test_a_stop_waits_for_the_batches_under_way_and_records_their_confirmation()
 
 async def refused(rig: Rig, error: BaseException) -> None:
     """Run the crossing until the receiving site has refused its first event."""
-    task = asyncio.create_task(rig.crossing.run(rig.history))
+    task = asyncio.create_task(rig.crossing.run())
     await settle()
     rig.target.holds = True
     await rig.publish(1)
@@ -211,7 +208,7 @@ def test_any_other_error_ends_the_run_without_a_gap(error: BaseException) -> Non
 
 
 def test_a_revoked_subscription_ends_the_run() -> None:
-    source = History(Source().typed)
+    source = History(Source().typed, "")
     source.on_revoked()
     with pytest.raises(WampError, match="revoked"):
         asyncio.run(source.after(PLACE))
@@ -285,17 +282,37 @@ def test_a_quiet_pattern_renews_its_mark(monkeypatch: pytest.MonkeyPatch) -> Non
     with_rig(test)
 
 
-@pytest.mark.limit("PARTS_MAX")
-def test_the_backlog_counts_each_event_once_until_it_is_confirmed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(backlog, "PARTS_MAX", 2)
-    waiting = backlog.Backlog()
-    for position in (1, 2, 2, 3):
-        waiting.add(Portion(PLACE, [event(position, 740)], PLACE.after(position), time.monotonic() - 100 / position))
-    assert waiting.figures() == pytest.approx((3000, 100), abs=10)
-    waiting.remove(PLACE.after(2))
-    assert waiting.figures() == pytest.approx((2000, 50), abs=10)
-    waiting.remove(PLACE.after(3))
-    assert waiting.figures() == (0, 0)
+def test_an_event_that_the_receiver_refuses_and_then_passes_is_a_gap() -> None:
+    async def run() -> None:
+        task = asyncio.create_task(rig.crossing.run())
+        await settle()
+        rig.target.holds = True
+        await rig.publish(1)
+        rig.target.holds = False
+        rig.target._unanswered.pop(0).set_result(WampError("wamp.error.not_authorized"))
+        rig.target.answer()
+        await settle()
+        task.result()
+
+    rig = Rig()
+    asyncio.run(run())
+    assert unpack(rig.target.retained[ROUTE.prefix + GAP])[1]["count"] == 1
+
+
+def test_the_receipt_holds_an_event_until_the_receiver_has_confirmed_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def read(rig: Rig) -> int | None:
+        return (await Marks(ROUTE).receipts.read(rig.source.typed))[ROUTE.key].read
+
+    async def test(rig: Rig) -> None:
+        rig.target.holds = True
+        await rig.publish(2)
+        assert (await read(rig), rig.crossing.is_idle) == (0, False)
+        rig.target.answer()
+        await settle()
+        assert (await read(rig), rig.crossing.is_idle) == (2, True)
+
+    monkeypatch.setattr(crossing, "_RECEIPT_S", 0)
+    with_rig(test)
 
 
 _VALUES = st.recursive(

@@ -1,23 +1,26 @@
-"""The retained events in which an uplink keeps its progress. `marks-1.json` is a sample of format 1."""
+"""The retained events in which an uplink keeps its progress. `marks-1*.json` are samples of format 1."""
 
 from __future__ import annotations
 
 import asyncio
 import json
 from pathlib import Path
-from typing import Any, cast
+from typing import Any
 
 import cbor2
 import pytest
 
 from tests.unit.extensions.uplinks.fake_sessions import ROUTE, FakeSession
-from wampha.extensions.uplinks.child import retained
-from wampha.extensions.uplinks.child.end import End
-from wampha.extensions.uplinks.child.marks import Mark, Marks, Place, Receipt
+from wampha.extensions.uplinks.child.marks import Mark, Marks, Place, PlainPlace, Receipt
+from wampha.extensions.uplinks.child.value_lists import Values
+from wampha.messages.payload import Payload
+from wampha.names.uplinks import is_receipt
+from wampha.routing.storage.receipts import reader_of
 from wampha_client import WampError
-from wampha_client.relay import Message, pack
+from wampha_client.relay import pack
 
 SAMPLE: dict[str, Any] = json.loads(Path(__file__).with_name("marks-1.json").read_text())
+WITH_READERS: dict[str, Any] = json.loads(Path(__file__).with_name("marks-1-readers.json").read_text())
 MARK_TOPIC = "wampha.uplink.ship1.mark.a90ba289"
 PLACE = Place("a2e09f88", "00000000-92e355eaa2e09f88", 4503599627399168, 4503599627399168)
 MARKS = Marks(ROUTE)
@@ -33,7 +36,7 @@ def site() -> FakeSession:
 def test_the_sample_is_read(site: FakeSession) -> None:
     assert asyncio.run(MARKS.read_mark(site.typed, ROUTE.key)) == Mark(7, PLACE.after(PLACE.position + 2))
     receipt = Receipt("prefix", "log.", PLACE.after(PLACE.position + 5), 6)
-    assert asyncio.run(MARKS.read_receipts(site.typed)) == {ROUTE.key: receipt}
+    assert asyncio.run(MARKS.receipts.read(site.typed)) == {ROUTE.key: receipt}
 
 
 def test_the_sample_is_written() -> None:
@@ -55,32 +58,25 @@ def test_an_unreadable_mark_is_not_taken_for_a_missing_one(
         asyncio.run(MARKS.read_mark(site.typed, ROUTE.key))
 
 
-def values_at(site: FakeSession) -> retained.CrossedValues:
-    values = retained.CrossedValues(ROUTE, cast(End, site))
-    asyncio.run(values.check(site.typed))
-    return values
+def test_the_sample_with_readers_is_read_and_written(site: FakeSession) -> None:
+    site.retained.update({topic: cbor2.dumps(payload) for topic, payload in WITH_READERS.items()})
+    since = PLACE.position - 68
+    receipts = {
+        ROUTE.key: Receipt("prefix", "log.", PLACE.after(PLACE.position + 5), 6, PLACE.position),
+        ROUTE.key + "t": Receipt("prefix", "log.", PLACE, 0, holds=False, since=since),
+    }
+    plain_place = PlainPlace("prefix", "log.", PLACE.epoch, PLACE.position, since)
+    assert asyncio.run(MARKS.receipts.read(site.typed)) == receipts
+    assert asyncio.run(MARKS.read_plain_places(site.typed)) == {ROUTE.key: plain_place}
+    asyncio.run(Values(ROUTE, site.typed, is_source=True).record_age(5000))
+    written = [*(MARKS.receipts.retaining(*each) for each in receipts.items()), MARKS.plain_place(plain_place)]
+    assert {each.topic: cbor2.loads(each.payload) for each in (*written, *site.batches[0])} == WITH_READERS
 
 
-def value(topic: str, publication: int) -> Message:
-    return Message(topic, {}, b"", publication)
-
-
-@pytest.mark.parametrize(("stamp", "has_crossed"), [(2, False), (3, True), (4, True)])
-def test_the_sample_of_crossed_values_counts_unless_the_stamp_is_older(
-    site: FakeSession, stamp: int, has_crossed: bool
-) -> None:
-    if stamp != 3:
-        site.retained["wampha.uplink.ship1.values.a90ba289.stamp"] = pack(format=1, number=stamp)
-    values = values_at(site)
-    assert values.has(value("log.a", 11)) == has_crossed
-    assert not values.has(value("log.b", 13))
-
-
-@pytest.mark.limit("TOPICS_MAX")
-def test_the_oldest_crossed_value_is_forgotten(site: FakeSession, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(retained, "TOPICS_MAX", 2)
-    values = values_at(site)
-    events = [value(f"log.{number}", number) for number in range(3)]
-    for event in events:
-        values.add(event.uri, event.id)
-    assert [values.has(each) for each in events] == [False, True, True]
+def test_the_router_reads_the_receipts_of_both_samples() -> None:
+    positions = []
+    for topic, payload in (*SAMPLE.items(), *WITH_READERS.items()):
+        if is_receipt(topic):
+            reader = reader_of(topic, Payload.of(*payload))
+            positions.append(reader and reader.position)
+    assert positions == [PLACE.position + 5, PLACE.position, None]

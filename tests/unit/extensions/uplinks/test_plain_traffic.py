@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from types import SimpleNamespace
-from typing import Any
 
 import cbor2
 import pytest
@@ -16,8 +14,9 @@ from wampha.extensions.uplinks.child import topics
 from wampha.extensions.uplinks.child.procedures import Procedures
 from wampha.extensions.uplinks.child.route import Route
 from wampha.extensions.uplinks.child.topics import BACKLOG_BYTES_MAX, Topics
+from wampha.extensions.uplinks.child.values import Comparer, Scope
 from wampha_client import WampError
-from wampha_client.relay import Answer, Failure, Handle, Message, pack, unpack
+from wampha_client.relay import Answer, Failure, Message, pack, unpack
 
 TOO_LARGE = "wamp.error.payload_size_exceeded"
 
@@ -68,65 +67,73 @@ def test_a_single_argument_leaves_its_list_only_if_it_is_opaque(argument: str | 
     assert opaque is not None and cbor2.loads(opaque.payload) == [argument]
 
 
-def test_a_retained_event_crosses_once() -> None:
-    line = Line(Topics)
+@pytest.fixture
+def scopes(monkeypatch: pytest.MonkeyPatch) -> list[list[str] | None]:
+    """Record the topics of each comparison, which then sends the value 2 of `log.n`. Skip all pauses."""
+    found: list[list[str] | None] = []
 
-    def steps() -> None:
-        for number in (1, 2, 2):
-            line.publish(number, _retain=True)
+    async def compare(self: Comparer, scope: Scope) -> None:
+        found.append(scope.topics)
+        if scope.topics:
+            await self._send([Message("log.n", {"_retain": True}, pack(2), 2)])
 
-    line.run(steps)
-    assert line.crossed() == [1, 2]
+    async def pause(_: float) -> None:
+        await asyncio.sleep(0)
+
+    monkeypatch.setattr(Comparer, "compare", compare)
+    monkeypatch.setattr(topics, "asyncio", SimpleNamespace(Event=asyncio.Event, sleep=pause))
+    return found
 
 
-def test_a_dropped_retained_event_crosses_when_the_line_has_caught_up() -> None:
+def test_a_dropped_value_is_compared_and_crosses_once(scopes: list[list[str] | None]) -> None:
     line = Line(Topics)
 
     async def steps() -> None:
         line.publish(1, BACKLOG_BYTES_MAX)
         line.publish(2, _retain=True)
-        line.source.handlers.clear()
         line.target.catch_up()
         await settle()
-        line.publish(2, retained=True)  # to the subscription that asks for the retained events again
+        line.target.catch_up()
+        line.publish(2, _retain=True)  # a comparison can be ahead of the live events
 
     line.run(steps)
-    assert line.crossed() == [1, 2]
+    assert (line.crossed(), scopes) == ([1, 2], [None, ["log.n"]])
 
 
-@pytest.mark.limit("_PROBES_MAX")
-def test_refused_values_are_tried_in_turn_until_one_crosses(monkeypatch: pytest.MonkeyPatch) -> None:
-    rounds = asyncio.Semaphore(0)
-
-    async def pause(_: float) -> None:
-        await rounds.acquire()
-
-    monkeypatch.setattr(topics, "asyncio", SimpleNamespace(Event=asyncio.Event, sleep=pause))
-    monkeypatch.setattr(topics, "_PROBES_MAX", 1)
+@pytest.mark.parametrize(("uri", "crossed"), [("wamp.error.unavailable", [2, 2, 2]), (TOO_LARGE, [2])])
+def test_a_refused_value_is_tried_until_it_crosses(scopes: object, uri: str, crossed: list[int]) -> None:
     line = Line(Topics)
-    full = WampError("wamp.error.unavailable")
-    reads = []
-
-    async def subscribe(uri: str, options: dict[str, Any], on_event: Callable[[Message], None], *_: Any) -> Handle:
-        if options.get("get_retained") and uri.startswith("log."):
-            reads.append(uri)
-            for number in (1, 2, 3):
-                if f"log.{number}".startswith(uri):
-                    on_event(Message(f"log.{number}", {"retained": True}, pack(number), number))
-        return Handle(1, lambda: None)
 
     async def steps() -> None:
-        for _ in range(2):
-            line.target.catch_up(full)
-            rounds.release()
+        line.publish(2, _retain=True)
+        for error in (WampError(uri), WampError(uri), None, None):
+            line.target.catch_up(error)
             await settle()
-        line.target.catch_up()
+
+    line.run(steps)
+    assert line.crossed() == crossed
+
+
+def test_no_comparison_replaces_a_live_value(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def compare(self: Comparer, _: Scope) -> None:
+        line.publish(3, _retain=True)
+        await self._send([Message("log.n", {"_retain": True}, pack(2), 2)])
+
+    monkeypatch.setattr(Comparer, "compare", compare)
+    line = Line(Topics)
+    line.run(lambda: None)
+    assert line.crossed() == [3]
+
+
+def test_a_loss_between_the_senders_nodes_puts_all_values_in_doubt(scopes: list[list[str] | None]) -> None:
+    line = Line(Topics)
+
+    async def steps() -> None:
+        line.source.on_gap()
         await settle()
 
-    monkeypatch.setattr(line.source, "subscribe", subscribe)
     line.run(steps)
-    assert reads == ["log.", "log.1", "log.2", "log."]
-    assert line.crossed() == [1, 2, 3, 1, 2, 1, 3]
+    assert scopes == [None, None]
 
 
 def test_a_stop_passes_on_the_events_under_way_and_waits_for_their_answers() -> None:

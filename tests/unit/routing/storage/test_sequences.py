@@ -10,6 +10,7 @@ from tests.support.core import Cluster, Peer
 from wampha.config.realms import Realm
 from wampha.config.rules import realm_rules
 from wampha.errors import NodeBehind
+from wampha.limits import Limits
 from wampha.messages.model import Error, Event
 from wampha.messages.payload import Payload
 from wampha.names.uplinks import own_prefix, tail_topic
@@ -31,8 +32,8 @@ REALM = {
 class Uplink:
     """A relay at one of three nodes, and a subscriber of its events at another."""
 
-    def __init__(self) -> None:
-        self.cluster: Final = Cluster("a", "b", "c", reports_sessions=True)
+    def __init__(self, **options: Any) -> None:
+        self.cluster: Final = Cluster("a", "b", "c", reports_sessions=True, **options)
         for node in self.cluster.nodes.values():
             node.ledger.serve(True)
             node.router.reconfigure([realm_rules(Realm.model_validate(REALM))])
@@ -130,9 +131,8 @@ def test_no_mark_continues_the_former_sequence_behind_a_refused_first_event(upli
     assert uplink.retained(f"{uplink.prefix}mark.s") == [0]
 
 
-def test_no_event_passes_a_value_that_a_full_store_refuses(uplink: Uplink) -> None:
-    for node in uplink.cluster.nodes.values():
-        node.router.stores.limits.retained_topics_max = 1
+def test_no_event_passes_a_value_that_a_full_store_refuses() -> None:
+    uplink = Uplink(limits=Limits(retained_topics_max=1))
     uplink.send("log.first", retain=True)
     assert uplink.errors() == []
     uplink.cluster["a"].ledger.hold = True

@@ -1,0 +1,380 @@
+"""A history keeps the events that an uplink has yet to pass on (protocol rules 650, 651)."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any, Final
+
+import pytest
+
+from tests.support.core import Cluster, Peer
+from wampha.config.realms import Realm
+from wampha.config.rules import realm_rules
+from wampha.messages.model import Error, Published, Result
+from wampha.messages.payload import Payload
+from wampha.names.uplinks import COUNT_BACKLOG, COUNT_LOSSES, own_prefix
+from wampha.routing.storage import readers, receipts
+from wampha.routing.storage.excess_data import ExcessData
+from wampha.routing.storage.history_limits import count_deletions
+from wampha.routing.storage.readers import LostEvents
+from wampha.routing.storage.surplus import Surplus, _deletion
+from wampha.state.stored_event import LARGE_BYTES, POSITION_MIN
+
+ALLOW = dict.fromkeys(("call", "register", "publish", "subscribe"), True)
+LIMIT = 10
+KEPT = 11  # with the reserve
+BYTES_MAX = 200_000
+PATTERN = ("prefix", "log.")
+FULL = "wamp.error.unavailable"
+DENIED = "wamp.error.not_authorized"
+
+
+class Site:
+    """Three nodes with one ordered history. With `exports`, their files list the relay's pattern `log.a.*`."""
+
+    def __init__(self, *, exports: bool = False, **history: Any) -> None:
+        self.cluster: Final = Cluster("a", "b", "c", reports_sessions=True)
+        self._history = {"uri": "log.*", "ordered": True, "limit": LIMIT, "bytes_max": BYTES_MAX, **history}
+        self._exports: dict[str, tuple[str, str]] = {}
+        for node in self.cluster.nodes.values():
+            node.ledger.serve(True)
+        self.reload()
+        self.relay: Final = self.cluster["a"].join(role="site")
+        self.user: Final = self.cluster["b"].join()
+        if exports:
+            self._exports = {self.receipt_topic(self.relay, "exported"): ("prefix", "log.a.")}
+            self.reload()
+        self._direction = "exported" if exports else "imported"
+
+    def reload(self, **history: Any) -> None:
+        self._history |= history
+        roles = [
+            {"name": "user", "permissions": [{"uri": "*", "allow": ALLOW}]},
+            {"name": "site", "relay": True, "permissions": [{"uri": "log.*", "allow": ALLOW}]},
+        ]
+        rules = realm_rules(Realm.model_validate({"name": "realm1", "roles": roles, "history": [self._history]}))
+        for node in self.cluster.nodes.values():
+            node.router.reconfigure([replace(rules, exports=self._exports)])
+        self.run()
+
+    def run(self, seconds: float = 0.1) -> None:
+        for _ in range(max(round(seconds / 0.25), 2)):
+            self.cluster.settle()
+            for node in self.cluster.nodes.values():
+                node.tick(min(seconds / 2, 0.25))
+        self.cluster.settle()
+
+    def receipt_topic(self, relay: Peer, direction: str = "") -> str:
+        return f"{own_prefix(relay.authid)}{direction or self._direction}.key"
+
+    def confirm(self, read: int = POSITION_MIN, relay: Peer | None = None, uri: str = "log.a.", **more: Any) -> Any:
+        """Publish a receipt, as an uplink that subscribes to the pattern."""
+        relay = relay or self.relay
+        relay.subscribe(uri, match="prefix")
+        self.run()
+        fields = {"match": "prefix", "uri": uri, "taken": {"position": read}, "read": read, **more}
+        relay.publish(self.receipt_topic(relay), Payload.of([], fields), acknowledge=True, retain=True)
+        self.run()
+        return relay.take()[-1]
+
+    def publish(self, count: int, topic: str = "log.a.n", size: int = 0) -> list[int | str]:
+        """Return each event's position, or its error."""
+        answers = []
+        for _ in range(count):
+            self.user.publish(topic, Payload.of(["x" * size]), acknowledge=True)
+            self.cluster.settle()
+            for node in self.cluster.nodes.values():
+                node.tick(0.01)
+            self.cluster.settle()
+            answer = self.user.one()
+            answers.append(answer.publication if isinstance(answer, Published) else answer.error)
+        return answers
+
+    def kept(self) -> list[int]:
+        """Return the positions in the history, once it has been trimmed."""
+        self.run(2)
+        history = self.cluster["c"].ledger.tables.kept.of("realm1").histories[PATTERN]
+        return [each.event.publication for each in history.events]
+
+    def ask(self, procedure: str, *args: Any, relay: Peer | None = None, **kwargs: Any) -> Any:
+        relay = relay or self.relay
+        relay.take()
+        relay.ask(procedure, *args, **kwargs)
+        self.run()
+        answer = relay.take()[-1]
+        return answer.payload.args()[0] if isinstance(answer, Result) else answer.error
+
+    def advice(self) -> list[str]:
+        found = []
+        for _ in range(2):
+            self.run(1)
+            found = [each for node in self.cluster.nodes.values() for each in node.counters.problems.current()]
+        return sorted({each.message for each in found if each.kind == "uplink_backlog"})
+
+    def beginning(self, relay: Peer, uri: str) -> list[int]:
+        """Return the positions that a new pattern gets."""
+        relay.subscribe(uri, match="prefix")
+        self.run()
+        subscription = relay.take()[-1].subscription
+        no_epoch = f"{0:08x}-{0:016x}"
+        page = self.ask("wampha.history.resume", subscription, POSITION_MIN, no_epoch, relay=relay, last=POSITION_MIN)
+        return [each["publication"] for each in page["events"]]
+
+
+@pytest.mark.parametrize("exports", [False, True])
+def test_limit_drops_only_the_events_that_have_crossed(exports: bool) -> None:
+    site = Site(exports=exports)
+    site.confirm()
+    positions = site.publish(40)
+    assert site.kept() == positions
+    site.confirm(positions[9])
+    assert site.kept() == positions[10:]
+    site.confirm(positions[-1])
+    assert site.kept() == positions[-KEPT:]
+
+
+def test_an_export_holds_its_events_before_the_first_contact() -> None:
+    site = Site(exports=True)
+    positions = site.publish(30)
+    assert site.kept() == positions
+
+
+def test_a_receipt_of_the_last_release_holds_the_events_that_have_not_left() -> None:
+    site = Site()
+    site.confirm()
+    positions = site.publish(30)
+    site.confirm(taken={"position": positions[4]}, read=None)
+    assert site.kept() == positions[5:]
+
+
+def test_a_reader_holds_no_other_topics_before_its_first_event() -> None:
+    site = Site()
+    site.confirm()
+    site.publish(20, "log.b")
+    waiting = site.publish(1) + site.publish(20, "log.b")
+    assert site.kept() == waiting
+
+
+@pytest.mark.parametrize("end", [{"holds": False}, {"match": "other"}, {"read": "1"}])
+def test_a_released_or_unreadable_receipt_holds_nothing(end: dict[str, Any]) -> None:
+    site = Site()
+    site.confirm()
+    site.publish(30)
+    assert isinstance(site.confirm(**{"read": POSITION_MIN, **end}), Published)
+    site.run(1)
+    site.publish(1)
+    assert len(site.kept()) == LIMIT
+
+
+def test_deleting_a_removed_sites_topics_releases_its_events() -> None:
+    site = Site()
+    site.confirm()
+    site.publish(30)
+    site.relay.publish(site.receipt_topic(site.relay), retain=True, _clear=True)
+    site.run(1)
+    site.publish(1)
+    assert len(site.kept()) == LIMIT
+
+
+@pytest.mark.parametrize("size", [20_000, LARGE_BYTES])
+def test_a_full_site_refuses_its_publishers_until_events_have_crossed(size: int) -> None:
+    site = Site(exports=True, limit=2)
+    answers = site.publish(15, size=size)
+    taken = answers[: BYTES_MAX // size + (size != 20_000)]
+    assert answers == taken + [FULL] * (15 - len(taken))
+    assert site.publish(1, "log.local") == [FULL]
+    assert site.kept() == taken
+    (advice,) = site.advice()
+    assert "100 % full" in advice and site.relay.authid in advice and "refuses" in advice
+    assert isinstance(site.confirm(taken[-1]), Published)
+    site.run(1)
+    assert FULL not in site.publish(1)
+    assert site.advice() == []
+
+
+def test_confirmed_events_make_room_for_waiting_ones() -> None:
+    site = Site(exports=True, limit=1000)
+    site.confirm(site.publish(9, size=20_000)[-1])
+    waiting = site.publish(10, size=20_000)
+    assert site.kept() == waiting
+
+
+def test_a_full_hub_drops_the_oldest_events_and_counts_them() -> None:
+    site = Site()
+    site.confirm()
+    site.publish(1)
+    site.run(1)
+    positions = site.publish(14, size=20_000)
+    assert site.kept() == positions[-9:]
+    name = site.receipt_topic(site.relay)
+    assert site.ask(COUNT_LOSSES, name, 0) == {"events": 6, "newest": positions[4]}
+    assert site.ask(COUNT_LOSSES, name, positions[2])["events"] == 2
+    assert site.ask(COUNT_BACKLOG, name)["events"] == 9
+    (advice,) = site.advice()
+    assert "at least 6 events" in advice and site.relay.authid in advice
+    site.confirm(positions[-1])
+    assert site.advice() == []
+
+
+def test_the_status_warns_once_waiting_events_fill_half_of_the_history() -> None:
+    site = Site(limit=1000)
+    site.confirm(site.publish(9, size=20_000)[-1])
+    site.publish(4, size=20_000)
+    assert site.advice() == []
+    site.publish(1, size=20_000)
+    (advice,) = site.advice()
+    assert "50 % full" in advice and f"the site '{site.relay.authid}'" in advice and "drops the oldest" in advice
+
+
+def test_the_backlog_has_only_the_readers_events_that_still_exist() -> None:
+    site = Site(exports=True, topic_limit=3)
+    site.publish(5, size=1000)
+    site.publish(2, "log.b")
+    site.run(2)
+    backlog = site.ask(COUNT_BACKLOG, site.receipt_topic(site.relay))
+    assert backlog["events"] == 3
+    assert 3900 < backlog["bytes"] < 4200
+    assert 2000 <= backlog["age_ms"] < 3000
+
+
+def test_a_deadline_still_drops_a_waiting_event() -> None:
+    site = Site(exports=True, age_s=5)
+    site.publish(20)
+    site.run(4)
+    young = site.publish(1)
+    assert site.kept() == young
+    assert site.ask(COUNT_LOSSES, site.receipt_topic(site.relay), 0)["events"] == 20
+
+
+def test_a_testament_drops_no_waiting_event() -> None:
+    site = Site(exports=True)
+    positions = site.publish(30)
+    device = site.cluster["c"].join()
+    device.ask("wamp.session.add_testament", "log.a.will", [], {})
+    site.run()
+    device.client_handler.lost()
+    assert site.kept()[:-1] == positions
+
+
+def test_a_new_site_gets_only_what_limit_would_have_kept() -> None:
+    site = Site()
+    site.confirm()
+    positions = site.publish(30)
+    assert site.beginning(site.cluster["b"].join(role="site"), "log.a.") == positions[-LIMIT:]
+    assert site.beginning(site.relay, "log.") == positions, "an edited pattern gets what its own site holds"
+
+
+def test_a_new_site_gets_the_reserve_of_quiet_topics() -> None:
+    site = Site()
+    site.confirm()
+    positions = [site.publish(1, f"log.a.n{number}")[0] for number in range(30)]
+    assert site.beginning(site.cluster["b"].join(role="site"), "log.a.") == positions[-KEPT:]
+
+
+@pytest.mark.parametrize("exports", [False, True])
+def test_without_memory_only_an_export_holds_its_events(exports: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    site = Site(exports=exports)
+    site.confirm(site.publish(5)[-1])
+    waiting = site.publish(5 if exports else 30)
+    for node in site.cluster.nodes.values():
+        monkeypatch.setattr(node.router.store_room, "_decide", lambda *_: None)
+        node.router.store_room.is_short = True
+        node.router.store_room.refusal = "The memory is full."
+    assert site.publish(1) == [FULL]
+    assert isinstance(site.confirm(waiting[0] - 1), Published), "a receipt is always admitted"
+    site.run(5)
+    assert site.kept() == (waiting if exports else waiting[-KEPT:])
+
+
+def test_a_backlog_is_no_excess_and_no_preview_deletes_it() -> None:
+    site = Site(exports=True, limit=1000)
+    site.confirm(site.publish(20)[-1])
+    site.publish(30)
+    node = site.cluster["a"]
+    held = node.router.held_events
+    stores = node.router.stores
+    (section,) = stores.own.sections
+    site.reload(limit=LIMIT)
+    archive = node.ledger.tables.kept.of("realm1")
+    assert section != stores.own.sections[0]
+    assert sum(count_deletions(archive, stores, "realm1", node.ledger.time, held.readers_of("realm1"))) == (
+        len(archive.histories[PATTERN].events) - 30
+    )
+    assert len(site.kept()) == 30
+    excess = ExcessData(node.router._ports, held)
+    assert list(excess._history_notes("realm1")) == []
+
+
+# ---- a captured site
+
+
+def test_a_receipt_needs_a_subscription() -> None:
+    site = Site()
+    assert site.confirm(uri="other.").error == DENIED
+
+
+def test_a_testament_is_no_receipt() -> None:
+    site = Site()
+    error = site.ask("wamp.session.add_testament", site.receipt_topic(site.relay), [], {})
+    assert error == "wamp.error.invalid_argument"
+
+
+def test_a_false_confirmation_affects_no_other_site() -> None:
+    site = Site()
+    site.confirm()
+    captured = site.cluster["c"].join(role="site")
+    site.confirm(1 << 53, captured)
+    positions = site.publish(30)
+    assert site.kept() == positions
+    assert site.ask(COUNT_BACKLOG, site.receipt_topic(site.relay), relay=captured) == DENIED
+
+
+def test_no_other_site_can_make_the_hub_refuse() -> None:
+    site = Site()
+    site._direction = "exported"
+    assert not isinstance(site.confirm(), Error)
+    assert FULL not in site.publish(15, size=20_000)
+
+
+@pytest.mark.limit("RECEIPTS_MAX")
+def test_a_site_has_a_limited_number_of_readers(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(receipts, "RECEIPTS_MAX", 1)
+    site = Site()
+    site.confirm(uri="log.b.")
+    site.run(1)
+    site._direction = "exported"
+    site.confirm()
+    site.publish(30)
+    assert len(site.kept()) == KEPT
+
+
+# ---- the parts
+
+
+@pytest.mark.limit("LISTED_LOSSES_MAX")
+def test_losses_beyond_the_list_are_still_counted(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(readers, "LISTED_LOSSES_MAX", 3)
+    lost = LostEvents()
+    for position in (1, 2, 3, 5, 4, 6):
+        lost.add(position)
+    assert [lost.count_after(each) for each in (0, 2, 3, 4)] == [6, 4, 3, 0]
+    lost.forget_up_to(2)
+    assert lost.count_after(0) == 4
+    lost.forget_up_to(4)
+    assert (lost.count_after(0), lost.newest) == (0, 6)
+
+
+@pytest.mark.parametrize(
+    ("times_ms", "staying_ms", "deletion"),
+    [
+        ([1, 2, 3], 4, Surplus(4, 3)),
+        ([1, 3, 2], 3, Surplus(3, 1)),
+        ([3, 1], 3, None),
+        ([900, 1], 3, None),
+        ([9000, 1], 3, Surplus(9001, 2, is_repeatable=False)),
+    ],
+)
+def test_a_repeated_deletion_stops_before_the_event_that_stays(
+    times_ms: list[int], staying_ms: int, deletion: Surplus | None
+) -> None:
+    assert _deletion(times_ms, staying_ms) == deletion

@@ -297,6 +297,13 @@ groups:
         annotations:
           summary: "an uplink of {{ $labels.instance }} has lost events within the last hour"
           action: Run wampha status, or open the dashboard. Both name the uplink, the pattern and the cause.
+      - alert: WamphaSiteAbsent
+        expr: min by (job, realm, site) (wampha_site_absent_seconds{job="wampha"}) > 180
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "a site of realm {{ $labels.realm }} has been absent for {{ $value | humanizeDuration }}{{ with $labels.site }}: {{ . }}{{ end }}"
+          action: Run wampha sites, or open the dashboard's Sites view. Check the site's machine and its line. If it is gone for good, delete its topics.
       - alert: WamphaProblem
         expr: wampha_problems{job="wampha", kind!~"not_ready|last_copy_awaited|config_refused|full|certificate_expires|replication_lag|leader_late|log_lines_lost|link_down|link_detour|link_faulty|slow_clients|callers_slowed|store_exceeds_memory|job_queue_stalled|history_crowded|job_queue_differs|queue_filling|mqtt_settings_differ|expiry_blocked|setting_waits|link_behind|event_too_large|event_too_large_for_link|single_machine|authenticator_overloaded|callee_unresponsive|callee_crashing|uplink_backlog|uplink_down|uplink_refused|uplink_gap"} > 0
         for: 2m

@@ -301,6 +301,13 @@ CAUSES: Final[dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]]] = {
         [series("wampha_problems", "_x56 1x4", kind="uplink_gap")],
         [series("wampha_problems", "1x60", kind="uplink_down")],
     ),
+    "WamphaSiteAbsent": (
+        [series("wampha_site_absent_seconds", "0x30 15+15x30", realm="realm1", site="ship1")],
+        [
+            series("wampha_site_absent_seconds", "0x40 15+15x20", realm="realm1", site="ship1"),
+            series("wampha_site_absent_seconds", "0x52 9000x8", realm="realm1", site="ship2"),  # the hub was down
+        ],
+    ),
     "WamphaProblem": (
         [series("wampha_problems", "1x60", kind="link_refused")],
         [

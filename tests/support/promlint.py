@@ -24,6 +24,7 @@ LABELS: Final = frozenset(
         "procedure",  # clients choose it, so `call_counts.py` limits its values
         "transport",
         "uplink",
+        "site",
         "serializer",
         "peer",
         "slow_node",

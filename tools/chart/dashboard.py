@@ -145,7 +145,15 @@ ROWS: Final[dict[str, tuple[Plot, ...]]] = {
         ),
     ),
     "Sites": (
-        Plot("connected sites", "short", {"{{realm}}": f"max by (realm) (wampha_sites{CLUSTER})"}, width=6),
+        Plot(
+            "connected and absent sites",
+            "short",
+            {
+                "{{realm}}": f"max by (realm) (wampha_sites{CLUSTER})",
+                "{{realm}} absent": f"min by (realm) (wampha_sites_absent{CLUSTER})",
+            },
+            width=6,
+        ),
         Plot("uplinks that are up", "none", {UPLINK: _of_uplinks("wampha_uplink_up")}, width=6),
         Plot("oldest event that waits", "s", {UPLINK: _of_uplinks("wampha_uplink_backlog_age_seconds")}, width=6),
         Plot(

@@ -28,7 +28,8 @@ _INTRODUCTION: Final = """\
 
 Each node serves these metrics at `/metrics` on its [monitoring port](monitoring.md).
 Labels are shown in braces. They never contain topics, sessions or clients, so the number of time series stays small.
-Two gauges name a [limited number of procedures](dashboard.md#scale-backends-by-their-queue).
+Two gauges name a [limited number of procedures](dashboard.md#scale-backends-by-their-queue), and one a
+[limited number of sites](monitoring.md#absent-sites-and-gaps).
 A node also exports some [internal metrics](../development/internal-metrics.md), which help with bug reports.
 """
 _INTERNAL_INTRODUCTION: Final = """\

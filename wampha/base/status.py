@@ -297,6 +297,8 @@ class ClusterReport(TypedDict, total=False):
     slow_nodes: list[SlowNode]
     slow_data_links: SlowDataLinks | None
     sites: dict[str, int]  # realm or template that has a role with `relay` -> the connected sites
+    absent_sites: dict[str, int]  # the same, for the sites that were connected
+    site_notes: list[dict[str, Any]]  # each is a `Problem`; the answering node derives them from its own tables
     has_linked_sites: bool  # it has an uplink, or a role with `relay`
     uplinks: list[dict[str, Any]]  # each with the node that runs it
     problems: list[dict[str, Any]]

@@ -24,6 +24,7 @@ from wampha.base.status import NodeStatus
 from wampha.observe import job_metrics
 from wampha.observe.status.disruption_notes import disruption_notes
 from wampha.observe.status.health import node_problems
+from wampha.observe.status.sites import NAMED_SERIES_MAX, SiteFigures
 from wampha.observe.status.uplinks import STANDBY
 
 if TYPE_CHECKING:
@@ -89,7 +90,7 @@ class Reading(NamedTuple):
     stores: Sequence[Store] = ()
     jobs: Sequence[tuple[str, str, int, int]] = ()  # realm or template, queue, waiting, failed; names may repeat
     job_loads: Sequence[job_metrics.QueueLoad] = ()  # names may repeat
-    sites: Mapping[str, int] = {}  # realm or template -> the connected sites
+    sites: SiteFigures = SiteFigures({}, {}, {}, {})
 
 
 class Family(NamedTuple):
@@ -330,8 +331,27 @@ GAUGES: Final[tuple[Family, ...]] = (
     Family(
         "wampha_sites",
         "sites whose uplinks are connected to the cluster; all nodes report the same number",
-        lambda now: [((realm,), count) for realm, count in sorted(now.sites.items())],
+        lambda now: [((realm,), count) for realm, count in sorted(now.sites.connected.items())],
         ("realm",),
+    ),
+    Family(
+        "wampha_sites_absent",
+        "sites that have been connected to the cluster, but are not now",
+        lambda now: [((realm,), count) for realm, count in sorted(now.sites.absent.items())],
+        ("realm",),
+    ),
+    Family(
+        "wampha_sites_with_gap",
+        "sites that have reported a gap to the cluster within the last hour",
+        lambda now: [((realm,), count) for realm, count in sorted(now.sites.with_gap.items())],
+        ("realm",),
+    ),
+    Family(
+        "wampha_site_absent_seconds",
+        "time since a site was last connected, or 0 while it is; an empty `site` has the longest time of a "
+        f"template's sites, or of those beyond the first {NAMED_SERIES_MAX}",
+        lambda now: sorted(now.sites.absent_s.items()),
+        ("realm", "site"),
     ),
     _of_stores("wampha_store_bytes", "bytes", "size of a store; for a realm template, that of the fullest realm"),
     _of_stores(

@@ -98,7 +98,7 @@ def test_both_sites_show_the_line_and_its_outage(sites: Watched) -> None:
     assert row_of(SHIP, hub.run("sites").out)[:4] == [SHIP, REALM, "site", "ticket"]
     assert hub.run("sites", "other").out == ""
     assert value(hub.metrics(), "wampha_sites", realm=REALM) == 1
-    assert SHIP not in ask(hub.port, "/status").text + hub.metrics(), "only operators see the names of clients"
+    assert value(hub.metrics(), "wampha_site_absent_seconds", realm=REALM, site=SHIP) == 0
     assert ask(hub.port, "/sites").status == 401
 
     sites.wire.refuse()
@@ -170,7 +170,7 @@ def stored_at(console: Console, uri: str) -> int:
 
 def test_an_overflow_in_an_outage_shows_as_backlog_and_then_as_a_gap(sites: Watched) -> None:
     edge = sites.at_edge
-    sites.edge.realm["history"][0] = {"uri": "log.*", "ordered": True, "limit": 10}
+    sites.edge.realm["history"][0] = {"uri": "log.*", "ordered": True, "topic_limit": 10}
     sites.start().wait_until_linked()
     with sites.edge.session() as ship:
         ship.publish("log.a", ["crosses"])

@@ -8,6 +8,7 @@ const RELOAD_MS = 10000; // between two loads of the past problems
 // Return the nodes whose planned stop explains some of the problems.
 export const plannedStops = (overview) => [...new Set(overview.problems.map((problem) => problem.planned_stop).filter(Boolean))];
 const unplanned = (overview) => overview.problems.filter((problem) => !problem.planned_stop);
+const hasNote = (overview, kind) => overview.notes?.some((note) => note.kind === kind);
 
 function renderSummary(overview, nodes, absent) {
   const stopped = plannedStops(overview);
@@ -31,9 +32,15 @@ function renderSummary(overview, nodes, absent) {
   } else if (failing) {
     kind = "warn";
     text += `, but ${percent(failing)} of the calls fail`;
+  } else if (hasNote(overview, "uplink_gap_reported")) {
+    kind = "warn";
+    text += ", but an uplink may have lost events";
   } else if (overview.clients_affected) {
     kind = "warn";
     text += ", but some clients are affected";
+  } else if (hasNote(overview, "site_absent")) {
+    kind = "warn";
+    text += ", but some sites are absent";
   } else if (stopped.length) {
     text += ` · planned stop of ${joinNames(stopped)}`;
   } else if (overview.leader && nodes.length > 1) {

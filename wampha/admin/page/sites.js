@@ -1,5 +1,5 @@
-// Shows the links between sites: this cluster's own uplinks, and the sites that are connected to it.
-import { $, address, badge, bytes, count, duration, element, isolated, joinNames, patch, plural } from "./format.js";
+// Shows the links between sites: this cluster's own uplinks, and the sites whose hub it is.
+import { $, address, age, badge, bytes, count, duration, element, isolated, joinNames, patch, plural } from "./format.js";
 import { tableCard } from "./table.js";
 import { linkTo } from "./views.js";
 
@@ -25,13 +25,33 @@ const UPLINK_COLUMNS = [
   { name: "Failed calls", number: true, hint: "The calls that failed because of the line", value: (row) => loss(row.calls_failed) },
 ];
 
+function moment(iso) {
+  const date = new Date(iso);
+  return element("time", { datetime: iso }, date.toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" }));
+}
+
+function siteName({ name, realm, sessions }) {
+  if (!sessions) return isolated(name);
+  return element("a", { href: linkTo("clients", { search: name, realm }), title: "Show its sessions" }, isolated(name));
+}
+
+function siteState({ down_since: since, gap_at: gap }) {
+  const detail = (...parts) => element("small", { class: "key warn" }, ...parts);
+  return [
+    since ? badge("down", "warn") : badge("up", "good"),
+    since ? detail("since ", moment(since), ` (${age(Date.parse(since))})`) : null,
+    gap ? detail("gap at ", moment(gap)) : null,
+  ];
+}
+
 const SITE_COLUMNS = [
-  { name: "Site", value: (row) => element("a", { href: linkTo("clients", { search: row.name, realm: row.realm }), title: "Show its sessions" }, isolated(row.name)) },
+  { name: "Site", value: siteName },
   { name: "Realm", value: (row) => isolated(row.realm) },
-  { name: "Role", value: (row) => isolated(row.authrole) },
-  { name: "Login", value: (row) => row.authmethod },
-  { name: "Address", value: (row) => isolated(address(row.peer)) },
-  { name: "Nodes", value: (row) => row.nodes.join(", ") },
+  { name: "State", value: siteState },
+  { name: "Role", value: (row) => isolated(row.authrole || "–") },
+  { name: "Login", value: (row) => row.authmethod || "–" },
+  { name: "Address", value: (row) => (row.sessions ? isolated(address(row.peer)) : "–") },
+  { name: "Nodes", value: (row) => row.nodes.join(", ") || "–" },
   { name: "Sessions", number: true, value: (row) => count(row.sessions) },
 ];
 
@@ -54,15 +74,16 @@ export const SITES = {
     uplinksCard("listed-uplinks", uplinks),
     tableCard({
       id: "connected-sites",
-      title: "Connected sites",
+      title: "Sites of this hub",
       columns: SITE_COLUMNS,
       rows: sites,
       none: "No site is connected to this cluster.",
       more: all > sites.length ? `These are ${count(sites.length)} of ${count(all)}; use the search to find others.` : null,
     }),
   ],
-  summary: ({ count: all, missing, apart }) => {
-    let text = plural(all, "connected site");
+  summary: ({ count: all, absent, missing, apart }) => {
+    let text = plural(all - absent, "connected site");
+    if (absent) text += `, ${count(absent)} absent`;
     if (missing.length) text += `; incomplete, because ${joinNames(missing)} did not answer`;
     return apart ? `${text}; possibly outdated, because this node has no contact with the cluster` : text;
   },

@@ -7,7 +7,7 @@ import os
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from wampha.base.problems import Problem
 from wampha.config.components import ComponentSettings
@@ -19,11 +19,14 @@ from wampha.extensions.components.components import Components
 from wampha.extensions.components.handover import ForwarderLoss, Handovers
 from wampha.extensions.components.overlapping import OverlappingComponent, OverlappingGroup, ReportReader
 from wampha.extensions.uplinks.reports import COUNTER_OF, LOSSES, Progress, Report, Trouble
+from wampha.names.uplinks import own_prefix
+from wampha.observe.status.gaps import gap_text, is_recent, plain_text, recent_gap, route_of, time_text
 from wampha.routing.queries.cluster_queries import Question
 from wampha.supervisor.child_process import Variables, python_command
 from wampha.supervisor.output import Output
 
 STOP_S: Final = 25.0  # between SIGTERM and SIGKILL; the process ends its work within 20 s
+_ROUTE_CHARACTERS_MAX: Final = 200  # in a problem's subject
 _COMMAND: Final = python_command("wampha.extensions.uplinks.child")
 # The process inherits only these variables and Python's own, because any other may hold a secret (protocol rule 646).
 _INHERITED: Final = ("HOME", "LANG", "LC_ALL", "LD_LIBRARY_PATH", "PATH", "SSL_CERT_DIR", "SSL_CERT_FILE", "TZ")
@@ -35,6 +38,11 @@ class Uplinks(Question, frozen=True, tag="Uplinks"):
 
 class UplinkLoss(ForwarderLoss, frozen=True, tag="UplinkLoss"):
     """Events that an uplink has lost. A stopping node sends this to the others, because its own status ends."""
+
+
+class _Gap(NamedTuple):
+    time_ms: int
+    text: str
 
 
 def component_of(uplink: UplinkSettings) -> ComponentSettings:
@@ -61,6 +69,7 @@ class UplinkProcess(OverlappingComponent):
     def __init__(self, settings: ComponentSettings, group: OverlappingGroup) -> None:
         self._uplink: Final[UplinkSettings] = settings.extra["uplink"]
         self._troubles: Final[dict[tuple[str, str], str]] = {}  # kind and subject -> message, of the running process
+        self._gaps: Final[dict[str, _Gap]] = {}  # direction and pattern -> the latest gap that was reported here
         self._totals: Final = Counter[str]()  # name of a count -> its sum over all runs
         self._progress = Progress()  # of the running process
         super().__init__(settings, group)
@@ -102,6 +111,10 @@ class UplinkProcess(OverlappingComponent):
         key = (trouble.kind, trouble.subject)
         if trouble.message is None:
             self._troubles.pop(key, None)
+        elif trouble.kind == "gap":
+            gap = _Gap(self._group.ledger.time.now_ms(), f"{trouble.subject}: {trouble.message}")
+            self._gaps[trouble.subject] = gap
+            self._log.warn("{message}", message=f"{self.settings.name}: {gap.text}")
         elif trouble.kind in LOSSES:
             self._report_loss(f"{trouble.kind} {trouble.subject}", f"{trouble.subject}: {trouble.message}")
         else:
@@ -130,6 +143,7 @@ class UplinkProcess(OverlappingComponent):
         has_given_up = self._retry_timer is not None  # its process has kept failing here
         if self._has_stepped_down or not (self._may_run or has_given_up):
             return
+        yield from self._gap_problems()
         name = self.settings.name
         if self._child.pid is None and self._child.last_end:
             message = f"{name} is down: its process {self._child.last_end}. The log of this node has the cause"
@@ -138,6 +152,19 @@ class UplinkProcess(OverlappingComponent):
         for message, (kind, subject) in causes.items():
             text = self._describe(kind, subject, message)
             yield Problem("uplink_refused" if kind == "refused" else "uplink_down", text, f"{name} {subject}")
+
+    def _gap_problems(self) -> Iterator[Problem]:
+        """Yield each pattern's latest gap of the last hour. A restart keeps only the retained one (rule 649)."""
+        ledger = self._group.ledger
+        now_ms = ledger.time.now_ms()
+        gaps = {route: gap for route, gap in self._gaps.items() if is_recent(gap.time_ms, now_ms)}
+        archive = ledger.tables.kept.archives.get(self._uplink.realm)
+        if archive and (notice := recent_gap(archive.retained, own_prefix(self._uplink.authid), now_ms)):
+            gaps[route_of(notice)] = _Gap(notice.time_ms, gap_text(notice))
+        name = self.settings.name
+        for route, gap in gaps.items():
+            message = f"{name} found a gap at {time_text(gap.time_ms)}: {gap.text}"
+            yield Problem("uplink_gap", message, f"{name} gap {plain_text(route, _ROUTE_CHARACTERS_MAX)}")
 
     def _describe(self, kind: str, subject: str, message: str) -> str:
         if kind == "down":
@@ -175,6 +202,8 @@ class _UplinkHandovers(Handovers):
     _MISSED = "{name} may have missed plain events"
 
     def _show(self, loss: ForwarderLoss) -> None:
+        if loss.subject.startswith(f"{loss.name} gap "):  # from release 0.16.0; the retained notice shows it too
+            return
         self._counters.problems.report("uplink_gap", loss.message, loss.subject, for_s=LOSS_SHOWN_S)
 
 

@@ -49,6 +49,7 @@ def stored(world, **query):
         ledger=at.ledger,
         router=at.router,
         cluster_status=Mock(),
+        sites=Mock(),
         shared_answers=SharedAnswers(at.clock),
         clock=at.clock,
     )

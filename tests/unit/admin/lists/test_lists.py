@@ -44,6 +44,7 @@ class Watch:
             ledger=node.ledger,
             router=node.router,
             cluster_status=Mock(),
+            sites=Mock(),
             shared_answers=SharedAnswers(node.clock),
             clock=node.clock,
             known_nodes=lambda: ["down"],

@@ -26,6 +26,7 @@ class Place(Fleet):
                 ledger=node.ledger,
                 router=node.router,
                 cluster_status=Mock(),
+                sites=Mock(),
                 shared_answers=SharedAnswers(node.clock),
                 clock=node.clock,
             )

@@ -17,6 +17,8 @@ from wampha.messages.reading import JsonReader
 from wampha.messages.values import JSON, Untranscodable
 
 JSON_BYTES: Final = "x_json_bytes"  # the name of the option and detail, the subscriber's feature, and WELCOME's detail
+# Between nodes and in stored events, this detail says that the payload is such JSON. No client sets or gets it.
+FROM_MQTT: Final = "x_mqtt"
 
 
 def is_json_args(payload: Payload) -> bool:

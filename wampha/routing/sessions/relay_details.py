@@ -8,7 +8,7 @@ from typing import Any, Final, Protocol
 
 from msgspec.structs import replace
 
-from wampha.messages.json_bytes import JSON_BYTES, as_bytes, is_json_args
+from wampha.messages.json_bytes import FROM_MQTT, JSON_BYTES, as_bytes, is_json_args
 from wampha.messages.model import Event, Options
 from wampha.messages.payload import Payload
 from wampha.routing.ports import Outbox
@@ -16,7 +16,6 @@ from wampha.routing.sessions.session import Session
 
 # Between nodes and in stored events, this detail says that the event has `retain`. No client can set it.
 HAS_RETAIN: Final = "x_retain"
-FROM_MQTT: Final = "x_mqtt"  # a detail like HAS_RETAIN: the payload is an MQTT publisher's JSON
 _BLACK_LISTS: Final = ("exclude_authid", "exclude_authrole")  # session ids mean nothing at another site
 
 

@@ -202,7 +202,7 @@ def test_a_deletion_stays_at_its_site_and_a_restore_repeats_nothing(sites: Watch
     for console in (edge, hub):
         assert stored_at(console, "log.") == 1
         deleted = console.run("stored", "--delete", "--realm", REALM, "--history", "log.")
-        assert "A deletion crosses no uplink" in deleted.out
+        assert "A deletion may not cross an uplink" in deleted.out
 
     sites.edge.first.stop()
     assert edge.run("restore", backup).code == 0

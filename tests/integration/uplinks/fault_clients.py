@@ -14,9 +14,9 @@ from tests.support.sites import Site
 from tests.support.wampclient import CALL, INVOCATION, PUBLISH, YIELD, AnsweredError, ConnectionEndedError, Session
 
 ANSWER_S: Final = 60.0  # a call without an answer in this time stays unanswered
+FILLER: Final = "x" * 300
 _PAUSE_S: Final = 0.04
 _AT_ONCE: Final = 300  # publications of a burst
-_FILLER: Final = "x" * 300
 
 
 class Publisher:
@@ -24,22 +24,35 @@ class Publisher:
 
     def __init__(self, stream: Stream) -> None:
         self.acknowledged: Final[list[int]] = []
+        self.refused: Final[dict[int, str]] = {}  # number -> the error's URI
         self.last = 0  # the highest number sent
         self.burst = 0  # events to send without a pause
+        self.filler = FILLER  # each event's second argument
         self._topic: Final = stream.topic
+
+    @property
+    def answered(self) -> int:
+        """The highest number with an answer."""
+        return max([0, *self.acknowledged[-1:], *self.refused.copy()])
 
     def work(self, session: Session) -> None:
         count = min(self.burst, _AT_ONCE) or 1
         self.burst = max(self.burst - count, 0)
-        numbers = range(self.last + 1, self.last + 1 + count)
-        self.last += count
-        requests = session.pipeline(*([PUBLISH, {"acknowledge": True}, self._topic, [n, _FILLER]] for n in numbers))
-        for number, request in zip(numbers, requests, strict=True):
-            with suppress(AnsweredError):
-                session.answer(request, ANSWER_S)
-                self.acknowledged.append(number)
+        self.send(session, count)
         if not self.burst:
             time.sleep(_PAUSE_S)
+
+    def send(self, session: Session, count: int) -> None:
+        numbers = range(self.last + 1, self.last + 1 + count)
+        self.last += count
+        requests = session.pipeline(*([PUBLISH, {"acknowledge": True}, self._topic, [n, self.filler]] for n in numbers))
+        for number, request in zip(numbers, requests, strict=True):
+            try:
+                session.answer(request, ANSWER_S)
+            except AnsweredError as error:
+                self.refused[number] = error.uri
+            else:
+                self.acknowledged.append(number)
 
 
 class Calls:

@@ -6,14 +6,15 @@ import shutil
 import sys
 import time
 from collections.abc import Iterable
+from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from tests.support import warm
 from tests.support.nodes import START_S, eventually
-from tests.support.sites import Site, Sites
-from tests.support.wampclient import EVENT, PUBLISH, Session
+from tests.support.sites import Site, Sites, StateWatch
+from tests.support.wampclient import EVENT, PUBLISH, AnsweredError, Session
 
 GAP_TOPIC: Final = "wampha.uplink.ship1.gap"
 _AT_ONCE: Final = 500  # publications
@@ -141,3 +142,43 @@ def command(site: Site, name: str, *arguments: Path) -> str:
     done = warm.run([program, name, "-c", site.folder / f"{site.first.name}.yaml", *arguments], START_S)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
+
+
+def add_shared_pattern(sites: Sites) -> None:
+    """Let the stored events of `shared.*` cross both ways. Call this before the start."""
+    sites.hub.site_role["permissions"].append({"uri": "shared.*", "allow": {"publish": True, "subscribe": True}})
+    for site in sites.all:
+        site.realm["history"].append({"uri": "shared.*", "ordered": True})
+    for direction in ("export", "import"):
+        sites.uplink[direction]["stored"].append("shared.*")
+
+
+def retain(site: Site, topic: str, value: object) -> None:
+    """Set a retained value, or clear it with None. Repeat that while the site refuses, as a full one does."""
+
+    def is_taken() -> bool:
+        with site.session() as session, suppress(AnsweredError):
+            if value is None:
+                session.publish(topic, retain=True, _clear=True)
+            else:
+                session.publish(topic, [value], retain=True)
+            return True
+        return False
+
+    eventually(is_taken, START_S, f"the {site.name} takes a value of {topic}", site.log, poll_s=0.2)
+
+
+def retained_values(site: Site, *prefixes: str) -> dict[str, Any]:
+    """Return the first argument of each retained event below these prefixes, by topic."""
+    with site.session() as session:
+        for prefix in prefixes:
+            session.unsubscribe(session.subscribe(prefix, match="prefix", get_retained=True))
+        return {each[3]["topic"]: each[4][0] for each in session.inbox if each[3].get("retained")}
+
+
+def break_line(sites: Sites) -> None:
+    """Begin an outage, and wait until the uplink has noticed it. The users must be allowed to watch."""
+    with StateWatch(sites.edge) as watch:
+        watch.wait_for("up")
+        sites.wire.refuse()
+        watch.wait_for("down")

@@ -15,9 +15,10 @@ from typing import Any, Final
 
 import pytest
 
+from tests.integration.uplinks.fleets import uplinks_of, wait_until_up
 from tests.integration.uplinks.talkers import CALLS, OK, PLAIN, STORED, Direction, Talker
 from tests.support import pki
-from tests.support.nodes import REALM, START_S, NodeProcess, eventually
+from tests.support.nodes import REALM, START_S, NodeProcess
 from tests.support.ports import free_ports
 from tests.support.sites import Site, Sites, uplink_settings
 from tests.support.wampclient import Session
@@ -37,18 +38,6 @@ def listen_with_tls(hub: Site) -> dict[str, Any]:
         node.settings["listeners"].append({"endpoint": f"tcp:{port}:interface=127.0.0.1", "auth": hub.auth, "tls": tls})
     urls = [f"wss://localhost:{port}/ws" for port in ports]
     return {"urls": urls, "tls": {"ca": [pki.save(hub.folder, "ca", ca)["certificate"]]}}
-
-
-def uplinks_of(sites: Sites) -> list[dict[str, Any]]:
-    entries: list[dict[str, Any]] = sites.edge.first.status().get("uplinks", [])
-    return entries
-
-
-def wait_until_up(sites: Sites) -> None:
-    def are_up() -> bool:
-        return [each["state"] for each in uplinks_of(sites)] == ["up"] * len(sites.edge.uplinks)
-
-    eventually(are_up, START_S, "all uplinks are up", poll_s=1.0)
 
 
 def start_fleet(sites: Sites) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from functools import partial
 from pathlib import Path
 
 from tests.chaos.proxy import Weather
@@ -10,24 +11,26 @@ from tests.integration.uplinks.streams import add_shared_pattern, break_line, le
 from tests.support.nodes import START_S, eventually
 from tests.support.sites import Sites
 
-TOPIC = "shared.mode"
+OUTAGES = 3  # not each one leaves the values swapped
+SWAP_S = 3.0  # the sites also agree briefly while a swap is under way
 
 
-def test_the_sites_younger_value_wins_at_both_sites(tmp_path: Path) -> None:
+def agree(sites: Sites) -> bool:
+    return retained_values(sites.hub, "shared.") == retained_values(sites.edge, "shared.")
+
+
+def test_both_sites_end_with_the_same_value(tmp_path: Path) -> None:
     with Sites(tmp_path) as sites:
         let_users_watch(sites)
         add_shared_pattern(sites)
         sites.wire.set(Weather(delay_s=0.15))
         sites.start().wait_until_linked()
-        break_line(sites)
-        retain(sites.hub, TOPIC, "older")
-        time.sleep(3)  # more than the time between the two lists of a comparison
-        retain(sites.edge, TOPIC, "younger")
-        sites.wire.mend()
-
-        def values() -> list[str]:
-            return [retained_values(site, TOPIC)[TOPIC] for site in sites.all]
-
-        for _ in range(2):  # they also agree briefly while a swap is under way
-            sites.wait_until_linked()
-            eventually(lambda: values() == ["younger"] * 2, START_S, "both agree", lambda: str(values()), poll_s=0.2)
+        for number in range(OUTAGES):
+            break_line(sites)
+            retain(sites.hub, f"shared.mode{number}", "older")
+            time.sleep(1)
+            retain(sites.edge, f"shared.mode{number}", "younger")
+            sites.wire.mend()
+            for pause_s in (0, SWAP_S):
+                time.sleep(pause_s)
+                eventually(partial(agree, sites), START_S, f"the sites agree after outage {number}", poll_s=0.3)

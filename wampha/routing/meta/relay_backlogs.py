@@ -32,7 +32,7 @@ class BacklogApi:
 
     def _count_backlog(self, realm: str, call: MetaCall) -> None:
         name, after = _arguments(call)
-        histories = self._histories(realm, name, is_fresh=False)
+        histories = self._histories(realm, name, call, is_fresh=False)
         steps = self._counting(realm, histories, name, after, call)
         self._ports.work.run(self, Task(steps, lambda: not call.ended, call.caller.client.failed, takes_turns=True))
         if not call.ended:
@@ -60,13 +60,20 @@ class BacklogApi:
     def _count_losses(self, realm: str, call: MetaCall) -> None:
         """Answer with the least number of events that are in no history, and with the newest one's position."""
         name, after = _arguments(call)
-        losses = [each.lost.get(name) or LostEvents() for each in self._histories(realm, name, is_fresh=True).values()]
+        histories = self._histories(realm, name, call, is_fresh=True).values()
+        losses = [each.losses_of(each.by_name[name]) for each in histories]
+        after = max([after, *(each.by_name[name].position for each in histories)])
         fewest = min(losses, key=lambda each: each.count_after(after), default=LostEvents())
         call.answer({"events": fewest.count_after(after), "newest": fewest.newest})
 
-    def _histories(self, realm: str, name: str, *, is_fresh: bool) -> dict[Pattern, Readers]:
-        by_history = self._held.readers_of(realm, is_fresh=is_fresh)
-        return {pattern: readers for pattern, readers in by_history.items() if name in readers.by_name}
+    def _histories(self, realm: str, name: str, call: MetaCall, *, is_fresh: bool) -> dict[Pattern, Readers]:
+        """Return the histories that have this reader. Raise NotAuthorized if the caller may no longer read them."""
+        found = {}
+        for pattern, readers in self._held.readers_of(realm, is_fresh=is_fresh).items():
+            if reader := readers.by_name.get(name):
+                call.caller.permissions.require_pattern("subscribe", reader.match, reader.uri)
+                found[pattern] = readers
+        return found
 
 
 def _arguments(call: MetaCall) -> tuple[str, int]:

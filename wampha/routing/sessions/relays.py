@@ -32,6 +32,11 @@ def owns(session: Session, name: str) -> bool:
     return session.relays and session.grant.verified and name.startswith(own_prefix(session.authid))
 
 
+def is_own_bookkeeping(session: Session, topic: str) -> bool:
+    """Return True if this site's own uplink publishes one of its own topics."""
+    return owns(session, topic) and session.grant.authmethod == COMPONENT
+
+
 def check_own_or_unreserved(publisher: Session, topic: str) -> None:
     """Raise InvalidUri for a reserved topic, unless it belongs to the publisher."""
     if not owns(publisher, topic):

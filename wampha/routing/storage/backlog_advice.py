@@ -58,11 +58,15 @@ class BacklogAdvice:
     def _advice(self, realm: str, pattern: Pattern, readers: Readers) -> Generator[None, None, str | None]:
         spec = self._ports.stores.of(realm).history_index.get(*pattern)
         history = self._held.history(realm, pattern)
-        if losers := {name: lost for name, lost in readers.lost.items() if not readers.by_name[name].may_refuse}:
-            name = max(losers, key=lambda each: losers[each].count_after(0))
-            site = self._site(realm, readers.by_name[name])
-            return f"has dropped at least {losers[name].count_after(0)} events that waited for {site}. {_HUB_REMEDY}"
-        if spec is None or filled_bytes(history) < WARNING_SHARE * spec.bytes_max:
+        for group in list(readers.groups):
+            reader = group.slowest[0]
+            if not reader.may_refuse and (count := group.lost.count_after(reader.position)):
+                return f"has dropped at least {count} events that waited for {self._site(realm, reader)}. {_HUB_REMEDY}"
+            yield None
+        stores = self._ports.stores
+        if spec is None:
+            return None
+        if filled_bytes(stores, spec, history.bytes, history.large_bytes) < WARNING_SHARE * spec.bytes_max:
             return None
         firsts = []
         for first in readers.first_held(history):
@@ -72,20 +76,21 @@ class BacklogAdvice:
         if not firsts:
             return None
         oldest, reader = min(firsts, key=lambda first: first[0].order)
-        share = (yield from self._bytes_from(history, oldest)) / spec.bytes_max
+        all_bytes, large_bytes = yield from self._bytes_from(history, oldest)
+        share = filled_bytes(stores, spec, all_bytes, large_bytes) / spec.bytes_max
         return _filling(min(share, 1), self._site(realm, reader), reader) if share >= WARNING_SHARE else None
 
-    def _bytes_from(self, history: History, oldest: StoredEvent) -> Generator[None, None, int]:
-        """Return the `filled_bytes` of an event and all later ones, which stay behind it."""
-        small = 0
-        large = 0
+    def _bytes_from(self, history: History, oldest: StoredEvent) -> Generator[None, None, tuple[int, int]]:
+        """Return the bytes of an event and all later ones, which stay behind it, and those of the large ones."""
+        all_bytes = 0
+        large_bytes = 0
         for events in batched(history.events.copied_after(id_at(oldest.order) - 1), DROPS_MAX, strict=False):
             sizes = weights(events)
-            small += sum(size for size in sizes if size <= LARGE_BYTES)
-            large += sum(size for size in sizes if size > LARGE_BYTES)
+            all_bytes += sum(sizes)
+            large_bytes += sum(size for size in sizes if size > LARGE_BYTES)
             self._examined += len(events)
             yield None
-        return max(small, large)
+        return all_bytes, large_bytes
 
     def _site(self, realm: str, reader: Reader) -> str:
         if self._ports.stores.public_name(realm) != realm:

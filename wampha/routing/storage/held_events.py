@@ -24,17 +24,19 @@ from wampha.routing.storage.readers import Reader, Readers
 from wampha.routing.storage.receipts import Receipts
 from wampha.routing.storage.store_conditions import Write
 from wampha.routing.storage.store_room import StoreRoom
-from wampha.routing.storage.surplus import filled_bytes, find_surplus, must_refuse
+from wampha.routing.storage.surplus import Surplus, filled_bytes, find_surplus
 from wampha.routing.storage_settings.store_settings import Pattern
 from wampha.routing.storage_settings.stores import RealmStores
+from wampha.state.batch_notes import DropOldestLarge
 from wampha.state.changes import EventsStored
-from wampha.state.commands import EventToStore, Expire, ExtendedHistorySpec, HistorySpec
+from wampha.state.commands import Clear, EventToStore, Expire, ExtendedHistorySpec, HistorySpec
 from wampha.state.event_table import Archive
 from wampha.state.history import DROPS_MAX, History
 from wampha.state.stored_event import Order
 
 _LOOK_S: Final = 0.5  # between two readings of the changed realms' receipts; an old position only keeps more
 _OVERSHOOT: Final = 1.05  # of `bytes_max`; a history above that does not wait for the next look
+TESTAMENTS_SHARE_MAX: Final = 2  # of `bytes_max`; a history cannot refuse a testament once that is due
 _NO_LIMIT: Final = 1 << 53
 
 
@@ -47,7 +49,7 @@ class _RealmReaders:
         self.rules: RealmRules | None = None  # None if `by_history` is outdated
         self.stores: RealmStores | None = None  # those of the last `update`
         self.deleting: Final[set[Pattern]] = set()  # the histories whose deletion is under way
-        self.overdue: Final[dict[Pattern, Order]] = {}  # history -> its oldest event, if that was surplus at a look
+        self.overdue: Final[dict[Pattern, Order]] = {}  # history -> its oldest event, while that is known to be surplus
         self._covering: dict[Pattern, list[Pattern]] = {}  # a reader's pattern -> its histories
 
     def update(self, rules: RealmRules, stores: RealmStores, archive: Archive) -> None:
@@ -178,21 +180,47 @@ class HeldEvents(Part):
 
     def check_room(self, realm: str, specs: tuple[HistorySpec, ...]) -> None:
         """Raise Unavailable if one of these histories is full of events that must stay."""
-        by_history = self.readers_of(realm)
         for spec in specs:
-            pattern = (spec.match, spec.topic)
-            readers = by_history.get(pattern)
-            if readers is None or not readers.may_refuse:
+            share = self._share(realm, spec)
+            if share < 1:
                 continue
-            history = self.history(realm, pattern)
-            if must_refuse(history, spec, readers):
-                self._ports.counters.add("events_not_kept")
-                raise Unavailable(
-                    f"The event was not published, because the history {spec.topic} is full of events that wait for "
-                    "the uplink. Try again later, or raise its bytes_max."
-                )
-            if filled_bytes(history) > _OVERSHOOT * spec.bytes_max:
+            pattern = (spec.match, spec.topic)
+            if not self._is_making_room(realm, pattern) and self._is_full(realm, pattern):
+                raise self._refusal("The event was not published", spec)
+            if share > _OVERSHOOT:
                 self._ports.clock.call_later(0, self._trim_now, realm, pattern)
+
+    def check_testament_room(self, realm: str, specs: tuple[HistorySpec, ...]) -> None:
+        """Raise Unavailable if earlier testaments have taken one of these histories far beyond its limit."""
+        for spec in specs:
+            if self._share(realm, spec) >= TESTAMENTS_SHARE_MAX and self._is_full(realm, (spec.match, spec.topic)):
+                raise self._refusal("The testament was not added", spec)
+
+    def _share(self, realm: str, spec: HistorySpec) -> float:
+        """Return the filled part of a history that may refuse, and 0 for any other."""
+        pattern = (spec.match, spec.topic)
+        readers = self.readers_of(realm).get(pattern)
+        if readers is None or not readers.may_refuse:
+            return 0.0
+        history = self.history(realm, pattern)
+        return filled_bytes(self._ports.stores, spec, history.bytes, history.large_bytes) / spec.bytes_max
+
+    def _is_making_room(self, realm: str, pattern: Pattern) -> bool:
+        """Return True if the oldest event is known to be surplus. That spares most publications a search."""
+        return self._realms[realm].overdue.get(pattern) == self.history(realm, pattern).events[0].order
+
+    def _is_full(self, realm: str, pattern: Pattern) -> bool:
+        if not self._surplus(realm, pattern).is_full:
+            return False
+        self.readers_of(realm, is_fresh=True)  # a receipt may have arrived since the last look
+        return self._surplus(realm, pattern).is_full
+
+    def _refusal(self, outcome: str, spec: HistorySpec) -> Unavailable:
+        self._ports.counters.add("events_not_kept")
+        return Unavailable(
+            f"{outcome}, because the history {spec.topic} is full of events that wait for the uplink. Try again "
+            "later, or raise its bytes_max."
+        )
 
     # ---- deleting the surplus
 
@@ -219,42 +247,59 @@ class HeldEvents(Part):
         has_surplus = [self._trim(realm, pattern) for pattern in patterns]
         return any(has_surplus) or (bool(patterns) and self._room.is_short)
 
+    def _surplus(self, realm: str, pattern: Pattern) -> Surplus:
+        """Examine a history, and note the result in `overdue`."""
+        stores = self._ports.stores
+        readers = self.readers_of(realm).get(pattern)
+        spec = stores.of(realm).history_index.get(*pattern)
+        if readers is None or spec is None:
+            return Surplus(None, 0, is_full=False)
+        history = self.history(realm, pattern)
+        surplus = find_surplus(history, spec, readers, stores, lacks_memory=self._room.is_short)
+        overdue = self._realms[realm].overdue
+        overdue.pop(pattern, None)
+        if surplus.oldest is not None and not surplus.is_full:
+            overdue[pattern] = history.events[0].order
+        return surplus
+
     def _trim(self, realm: str, pattern: Pattern, *, is_urgent: bool = False) -> bool:
         """Delete some of a history's surplus, and return True if it has any.
 
         Usually only the leader does that. Another node steps in at its next look, because the leader's file may differ.
         """
-        ledger = self._ports.ledger
-        readers = self.readers_of(realm).get(pattern)
-        spec = self._ports.stores.of(realm).history_index.get(*pattern)
-        if readers is None or spec is None:
+        known = self._realms.get(realm)
+        if known is None:
             return False
-        known = self._realms[realm]
         if pattern in known.deleting:
             return True
-        history = self.history(realm, pattern)
-        surplus = find_surplus(history, spec, readers, lacks_memory=self._room.is_short)
-        if surplus is None:
+        former = known.overdue.get(pattern)
+        surplus = self._surplus(realm, pattern)
+        if not surplus.exists:
             return False
-        oldest = history.events[0].order
-        is_overdue = is_urgent or known.overdue.get(pattern) == oldest
-        known.overdue[pattern] = oldest
+        ledger = self._ports.ledger
         is_leader = ledger.tables.leader in ("", ledger.incarnation.name)
-        is_in_charge = is_leader or (is_overdue and surplus.is_repeatable)
-        if is_in_charge and ledger.serving() and not self._ports.stores.unknown:
+        is_overdue = is_urgent or known.overdue.get(pattern) == former
+        may_step_in = is_overdue and surplus.oldest is not None and surplus.oldest.is_repeatable
+        if (is_leader or may_step_in) and ledger.serving() and not self._ports.stores.unknown:
             known.deleting.add(pattern)
-            request = Expire(realm, *pattern, surplus.before_ms, surplus.events)
-            self._writer.store_all([request], partial(self._on_deleted, known, request))
+            self._writer.store_all(_requests(realm, pattern, surplus), partial(self._on_deleted, known, realm, pattern))
         return True
 
     def _trim_now(self, realm: str, pattern: Pattern) -> None:
         self._trim(realm, pattern, is_urgent=True)
 
-    def _on_deleted(self, known: _RealmReaders, request: Expire) -> None:
-        pattern = (request.match, request.topic)
+    def _on_deleted(self, known: _RealmReaders, realm: str, pattern: Pattern) -> None:
+        """Continue at once if a whole deletion's worth of events may still be surplus."""
         known.deleting.discard(pattern)
-        if request.events_max > DROPS_MAX // 2:  # more may follow
-            self._ports.clock.call_later(0, self._trim_now, request.realm, pattern)
+        spec = self._ports.stores.of(realm).history_index.get(*pattern)
+        if spec is not None and len(self.history(realm, pattern).events) > spec.events_max + DROPS_MAX:
+            self._ports.clock.call_later(0, self._trim_now, realm, pattern)
+
+
+def _requests(realm: str, pattern: Pattern, surplus: Surplus) -> list[Expire | Clear]:
+    if surplus.oldest is not None:
+        return [Expire(realm, *pattern, surplus.oldest.before_ms, surplus.oldest.events)]
+    return [DropOldestLarge(*pattern).as_request(realm)] * surplus.large_events
 
 
 def _covers(spec: HistorySpec, reader: Reader) -> bool:

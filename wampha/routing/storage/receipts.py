@@ -13,16 +13,19 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
+from wampha.messages.model import Publish
 from wampha.messages.payload import Payload, Untranscodable
 from wampha.names.uplinks import UPLINKS, is_receipt
 from wampha.names.uri import ID_MAX, PREFIX
 from wampha.routing.storage.readers import Reader
 from wampha.routing.storage.retention import payload_of
 from wampha.routing.storage_settings.store_settings import Pattern
+from wampha.state.event_table import Archive
 from wampha.state.retained_table import RetainedTable
 from wampha.state.stored_event import POSITION_MIN, StoredEvent
 
 RECEIPTS_MAX: Final = 2000  # of one site: twice its patterns; further ones hold nothing, so that no site slows the hub
+RECEIPT_BYTES_MAX: Final = 16 << 10  # far above any pattern; a larger receipt holds nothing
 
 _Position = Annotated[int, msgspec.Meta(ge=POSITION_MIN - 1, le=ID_MAX)]
 
@@ -43,6 +46,8 @@ class _Receipt(msgspec.Struct):
 
 def reader_of(topic: str, payload: Payload) -> Reader | None:
     """Return the reader of a receipt, or None if that holds no events or is unreadable."""
+    if len(payload.data) > RECEIPT_BYTES_MAX:
+        return None
     try:
         receipt = msgspec.convert(payload.kwargs(), _Receipt)
     except Untranscodable, msgspec.ValidationError:
@@ -51,6 +56,12 @@ def reader_of(topic: str, payload: Payload) -> Reader | None:
         return None
     position = receipt.taken.position if receipt.read is None else receipt.read
     return Reader(site_of(topic), receipt.match, receipt.uri, position, may_refuse=False)
+
+
+def replaces_receipt(archive: Archive | None, publish: Publish) -> bool:
+    """Return True if a publication updates a receipt, which needs no further memory."""
+    is_small_receipt = is_receipt(publish.topic) and len(publish.payload.data) <= RECEIPT_BYTES_MAX
+    return is_small_receipt and archive is not None and bool(archive.retained.of(publish.topic))
 
 
 def site_of(topic: str) -> str:

@@ -8,7 +8,9 @@ from __future__ import annotations
 from itertools import islice, takewhile
 from typing import Final, NamedTuple
 
-from wampha.routing.storage.readers import Readers
+from wampha.routing.storage.large_events import extra_bytes
+from wampha.routing.storage.readers import Hold, Readers
+from wampha.routing.storage_settings.stores import Stores
 from wampha.state.commands import ExtendedHistorySpec, HistorySpec
 from wampha.state.history import DROPS_MAX, History
 from wampha.state.stored_event import Order, weight
@@ -17,7 +19,7 @@ _SKEW_MS: Final = 1000  # the times of two nodes' events differ by less, unless 
 _FREED_PART: Final = 10  # while memory is short, one deletion frees this part of a history
 
 
-class Surplus(NamedTuple):
+class Oldest(NamedTuple):
     """The arguments of `Expire`."""
 
     before_ms: int
@@ -25,52 +27,77 @@ class Surplus(NamedTuple):
     is_repeatable: bool = True  # a second such deletion stops before the events that must stay
 
 
-def filled_bytes(history: History) -> int:
+class Surplus(NamedTuple):
+    """The next deletion in a history."""
+
+    oldest: Oldest | None
+    large_events: int  # a standalone node deletes these separately (protocol rule 545)
+    is_full: bool  # the history needs room, but a reader that may refuse holds the events that would have to go
+
+    @property
+    def exists(self) -> bool:
+        return self.oldest is not None or self.large_events > 0
+
+
+def filled_bytes(stores: Stores, spec: HistorySpec, all_bytes: int, large_bytes: int) -> int:
     """Return the bytes that count against `bytes_max`. Large events have their own room (protocol rule 545)."""
-    return max(history.bytes - history.large_bytes, history.large_bytes)
+    limited = all_bytes - extra_bytes(stores, spec, large_bytes)
+    return max(limited, large_bytes) if stores.is_standalone else limited
 
 
-def find_surplus(history: History, spec: HistorySpec, readers: Readers, *, lacks_memory: bool) -> Surplus | None:
-    """Return the next deletion. With `lacks_memory`, only the readers that may refuse hold their events."""
+def find_surplus(
+    history: History, spec: HistorySpec, readers: Readers, stores: Stores, *, lacks_memory: bool
+) -> Surplus:
+    """With `lacks_memory`, only the readers that may refuse hold their events."""
+    if not readers.may_refuse:  # each command then applies `bytes_max` itself
+        return Surplus(_find_oldest(history, spec, readers, 0, lacks_memory=lacks_memory)[0], 0, is_full=False)
+    excess_bytes = history.bytes - extra_bytes(stores, spec, history.large_bytes) - spec.bytes_max
+    wanted_bytes = max(excess_bytes, history.bytes // _FREED_PART) if lacks_memory else excess_bytes
+    oldest, is_held = _find_oldest(history, spec, readers, wanted_bytes, lacks_memory=lacks_memory)
+    is_full = excess_bytes >= 0 and oldest is None and is_held
+    if not stores.is_standalone or history.large_bytes < spec.bytes_max:
+        return Surplus(oldest, 0, is_full)
+    is_full |= readers.hold_of(history.large[0]) is Hold.LIMIT_AND_BYTES
+    return Surplus(oldest, 0 if oldest else _count_large(history, spec, readers), is_full)
+
+
+def _find_oldest(
+    history: History, spec: HistorySpec, readers: Readers, excess_bytes: int, *, lacks_memory: bool
+) -> tuple[Oldest | None, bool]:
+    """Return the deletion, and True if a reader that may refuse holds the first event that stays."""
     excess_events = len(history.events) - spec.events_max
-    excess_bytes = 0  # without such readers, each command applies `bytes_max` itself
-    if readers.may_refuse:
-        excess_bytes = filled_bytes(history) - spec.bytes_max
-    if readers.may_refuse and lacks_memory:
-        excess_bytes = max(excess_bytes, history.bytes // _FREED_PART)
+    hold = Hold.NONE
     times_ms = []  # of the surplus events, and then of the first one that stays
     for stored in islice(history.events, DROPS_MAX + 1):
         times_ms.append(stored.event.time_ms)
-        holders = readers.holders(stored)
-        if any(reader.may_refuse for reader in holders):
-            break
-        exceeds_limit = excess_events > 0 and (lacks_memory or not holders)
-        if not (exceeds_limit or excess_bytes > 0):
+        hold = readers.hold_of(stored)
+        exceeds_limit = excess_events > 0 and (lacks_memory or hold is Hold.NONE)
+        if hold is Hold.LIMIT_AND_BYTES or not (exceeds_limit or excess_bytes > 0):
             break
         excess_events -= 1
         excess_bytes -= weight(stored.event)
-    return _deletion(times_ms[:-1], times_ms[-1]) if len(times_ms) > 1 else None
+    oldest = _deletion(times_ms[:-1], times_ms[-1]) if len(times_ms) > 1 else None
+    return oldest, hold is Hold.LIMIT_AND_BYTES
 
 
-def _deletion(times_ms: list[int], staying_ms: int) -> Surplus | None:
+def _deletion(times_ms: list[int], staying_ms: int) -> Oldest | None:
     if earlier := list(takewhile(lambda time_ms: time_ms < staying_ms, times_ms)):
-        return Surplus(staying_ms, len(earlier))
+        return Oldest(staying_ms, len(earlier))
     if times_ms[0] > staying_ms + _SKEW_MS:  # the clock has gone back, so no time separates the events
-        return Surplus(max(times_ms) + 1, len(times_ms), is_repeatable=False)
+        return Oldest(max(times_ms) + 1, len(times_ms), is_repeatable=False)
     return None
 
 
-def must_refuse(history: History, spec: HistorySpec, readers: Readers) -> bool:
-    """Return True if the history is full, and a reader that may refuse keeps it from dropping its oldest event."""
-    if filled_bytes(history) < spec.bytes_max:
-        return False
-    oldest_ms = history.events[0].event.time_ms
-    for stored in islice(history.events, DROPS_MAX):
-        if stored.event.time_ms > oldest_ms:
-            return False
-        if any(reader.may_refuse for reader in readers.holders(stored)):
-            return True
-    return False
+def _count_large(history: History, spec: HistorySpec, readers: Readers) -> int:
+    """Return how many of the oldest large events exceed their room, and may go."""
+    excess_bytes = history.large_bytes - spec.bytes_max
+    count = 0
+    for stored in islice(history.large, DROPS_MAX):
+        if excess_bytes <= 0 or readers.hold_of(stored) is Hold.LIMIT_AND_BYTES:
+            break
+        excess_bytes -= weight(stored.event)
+        count += 1
+    return count
 
 
 def before_limit(history: History, spec: ExtendedHistorySpec) -> Order:

@@ -17,7 +17,7 @@ from wampha.routing.storage import readers, receipts
 from wampha.routing.storage.excess_data import ExcessData
 from wampha.routing.storage.history_limits import count_deletions
 from wampha.routing.storage.readers import LostEvents
-from wampha.routing.storage.surplus import Surplus, _deletion
+from wampha.routing.storage.surplus import Oldest, _deletion
 from wampha.state.stored_event import LARGE_BYTES, POSITION_MIN
 
 ALLOW = dict.fromkeys(("call", "register", "publish", "subscribe"), True)
@@ -32,15 +32,17 @@ DENIED = "wamp.error.not_authorized"
 class Site:
     """Three nodes with one ordered history. With `exports`, their files list the relay's pattern `log.a.*`."""
 
-    def __init__(self, *, exports: bool = False, **history: Any) -> None:
-        self.cluster: Final = Cluster("a", "b", "c", reports_sessions=True)
+    def __init__(self, *, exports: bool = False, names: str = "abc", **history: Any) -> None:
+        self.cluster: Final = Cluster(*names, reports_sessions=True)
+        self.permitted = "log.*"  # for the role of the relays
         self._history = {"uri": "log.*", "ordered": True, "limit": LIMIT, "bytes_max": BYTES_MAX, **history}
         self._exports: dict[str, tuple[str, str]] = {}
         for node in self.cluster.nodes.values():
             node.ledger.serve(True)
+            node.router.stores.is_standalone = len(names) == 1
         self.reload()
         self.relay: Final = self.cluster["a"].join(role="site")
-        self.user: Final = self.cluster["b"].join()
+        self.user: Final = self.cluster[names[len(names) // 2]].join()
         if exports:
             self._exports = {self.receipt_topic(self.relay, "exported"): ("prefix", "log.a.")}
             self.reload()
@@ -50,7 +52,7 @@ class Site:
         self._history |= history
         roles = [
             {"name": "user", "permissions": [{"uri": "*", "allow": ALLOW}]},
-            {"name": "site", "relay": True, "permissions": [{"uri": "log.*", "allow": ALLOW}]},
+            {"name": "site", "relay": True, "permissions": [{"uri": self.permitted, "allow": ALLOW}]},
         ]
         rules = realm_rules(Realm.model_validate({"name": "realm1", "roles": roles, "history": [self._history]}))
         for node in self.cluster.nodes.values():
@@ -93,7 +95,7 @@ class Site:
     def kept(self) -> list[int]:
         """Return the positions in the history, once it has been trimmed."""
         self.run(2)
-        history = self.cluster["c"].ledger.tables.kept.of("realm1").histories[PATTERN]
+        history = self.cluster["a"].ledger.tables.kept.of("realm1").histories[PATTERN]
         return [each.event.publication for each in history.events]
 
     def ask(self, procedure: str, *args: Any, relay: Peer | None = None, **kwargs: Any) -> Any:
@@ -102,7 +104,7 @@ class Site:
         relay.ask(procedure, *args, **kwargs)
         self.run()
         answer = relay.take()[-1]
-        return answer.payload.args()[0] if isinstance(answer, Result) else answer.error
+        return next(iter(answer.payload.args()), None) if isinstance(answer, Result) else answer.error
 
     def advice(self) -> list[str]:
         found = []
@@ -176,19 +178,19 @@ def test_deleting_a_removed_sites_topics_releases_its_events() -> None:
     assert len(site.kept()) == LIMIT
 
 
-@pytest.mark.parametrize("size", [20_000, LARGE_BYTES])
-def test_a_full_site_refuses_its_publishers_until_events_have_crossed(size: int) -> None:
+@pytest.mark.parametrize(("size", "count"), [(20_000, 10), (LARGE_BYTES, 16)])  # large events have their own room
+def test_a_full_site_refuses_its_publishers_until_events_have_crossed(size: int, count: int) -> None:
     site = Site(exports=True, limit=2)
-    answers = site.publish(15, size=size)
-    taken = answers[: BYTES_MAX // size + (size != 20_000)]
-    assert answers == taken + [FULL] * (15 - len(taken))
+    answers = site.publish(count + 2, size=size)
+    taken = answers[:count]
+    assert answers == [*taken, FULL, FULL]
     assert site.publish(1, "log.local") == [FULL]
     assert site.kept() == taken
     (advice,) = site.advice()
     assert "100 % full" in advice and site.relay.authid in advice and "refuses" in advice
     assert isinstance(site.confirm(taken[-1]), Published)
-    site.run(1)
     assert FULL not in site.publish(1)
+    site.run(1)
     assert site.advice() == []
 
 
@@ -305,7 +307,84 @@ def test_a_backlog_is_no_excess_and_no_preview_deletes_it() -> None:
     assert list(excess._history_notes("realm1")) == []
 
 
+def test_sites_with_one_pattern_each_learn_of_their_own_losses() -> None:
+    site = Site()
+    other = site.cluster["c"].join(role="site")
+    site.confirm()
+    site.confirm(site.publish(3, size=20_000)[-1], other)
+    site.run(1)
+    site.publish(11, size=20_000)
+    assert site.ask(COUNT_LOSSES, site.receipt_topic(site.relay), 0)["events"] == 5
+    assert site.ask(COUNT_LOSSES, site.receipt_topic(other), 0, relay=other)["events"] == 2
+
+
+def test_a_full_site_refuses_although_the_times_of_two_nodes_interleave(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Node b stamps the first waiting event before node c stamps two others, but its batch reaches the log later."""
+    site = Site(exports=True)
+    other = site.cluster["c"].join()
+    site.run()
+    with monkeypatch.context() as patch:
+        now_ms = site.cluster["c"].ledger.time.now_ms()
+        for peer, name, time_ms in ((other, "c", now_ms + 1), (other, "c", now_ms + 2), (site.user, "b", now_ms)):
+            patch.setattr(site.cluster[name].clock, "wall_ms", lambda time_ms=time_ms: time_ms)
+            peer.publish("log.a.n")
+            site.run()
+    site.confirm(site.kept()[1])
+    assert site.publish(12, size=20_000)[10:] == [FULL] * 2
+
+
+@pytest.mark.limit("TESTAMENTS_SHARE_MAX")
+def test_a_full_site_stores_due_testaments_and_finally_refuses_new_ones() -> None:
+    site = Site(exports=True)
+    sales = site.publish(10, size=20_000)
+    answers = []
+    for _ in range(12):
+        device = site.cluster["c"].join()
+        answers.append(site.ask("wamp.session.add_testament", "log.a.will", ["x" * 20_000], {}, relay=device))
+        device.client_handler.lost()
+        site.run()
+    assert answers.count(FULL) == 2
+    assert (len(kept := site.kept()), kept[:10]) == (20, sales)
+
+
+def test_at_a_standalone_site_large_events_displace_only_large_ones_that_have_crossed() -> None:
+    site = Site(exports=True, limit=1000, names="a")
+    small = site.publish(3, "log.local")
+    photos = site.publish(6, "log.local", LARGE_BYTES)
+    assert site.kept() == small + photos[-3:]
+    waiting = site.publish(4, size=LARGE_BYTES)
+    assert site.kept() == small + waiting
+    assert site.publish(1, size=LARGE_BYTES) == [FULL]
+
+
 # ---- a captured site
+
+
+def test_a_site_stores_no_other_data_while_the_memory_is_full() -> None:
+    site = Site()
+    site.confirm()
+    site.cluster["a"].router.store_room.refusal = "The memory is full."
+    prefix = own_prefix(site.relay.authid)
+    for topic, size in ((f"{prefix}junk", 1), (f"{prefix}imported.new", 1), (site.receipt_topic(site.relay), 20_000)):
+        site.relay.publish(topic, Payload.of(["x" * size]), acknowledge=True, retain=True)
+        assert site.relay.one().error == FULL
+
+
+@pytest.mark.limit("RECEIPT_BYTES_MAX")
+def test_a_huge_receipt_holds_nothing() -> None:
+    site = Site()
+    site.confirm(junk="x" * receipts.RECEIPT_BYTES_MAX)
+    site.publish(30)
+    assert len(site.kept()) == LIMIT
+
+
+@pytest.mark.parametrize("procedure", [COUNT_BACKLOG, COUNT_LOSSES])
+def test_a_site_counts_no_events_after_it_has_lost_its_permission(procedure: str) -> None:
+    site = Site()
+    site.confirm()
+    site.permitted = "other.*"
+    site.reload()
+    assert site.ask(procedure, site.receipt_topic(site.relay)) == DENIED
 
 
 def test_a_receipt_needs_a_subscription() -> None:
@@ -351,30 +430,30 @@ def test_a_site_has_a_limited_number_of_readers(monkeypatch: pytest.MonkeyPatch)
 # ---- the parts
 
 
-@pytest.mark.limit("LISTED_LOSSES_MAX")
-def test_losses_beyond_the_list_are_still_counted(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(readers, "LISTED_LOSSES_MAX", 3)
+@pytest.mark.limit("LOSS_RUNS_MAX")
+def test_many_losses_are_counted_in_runs(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(readers, "LOSS_RUNS_MAX", 4)
     lost = LostEvents()
-    for position in (1, 2, 3, 5, 4, 6):
+    for position in (1, 2, 3, 4):
         lost.add(position)
-    assert [lost.count_after(each) for each in (0, 2, 3, 4)] == [6, 4, 3, 0]
-    lost.forget_up_to(2)
-    assert lost.count_after(0) == 4
-    lost.forget_up_to(4)
-    assert (lost.count_after(0), lost.newest) == (0, 6)
+    assert [lost.count_after(each) for each in range(5)] == [4, 3, 2, 1, 0]
+    for position in (6, 5, 7):
+        lost.add(position)
+    assert [lost.count_after(each) for each in range(8)] == [7, 5, 5, 3, 3, 1, 1, 0]
+    assert lost.newest == 7
 
 
 @pytest.mark.parametrize(
     ("times_ms", "staying_ms", "deletion"),
     [
-        ([1, 2, 3], 4, Surplus(4, 3)),
-        ([1, 3, 2], 3, Surplus(3, 1)),
+        ([1, 2, 3], 4, Oldest(4, 3)),
+        ([1, 3, 2], 3, Oldest(3, 1)),
         ([3, 1], 3, None),
         ([900, 1], 3, None),
-        ([9000, 1], 3, Surplus(9001, 2, is_repeatable=False)),
+        ([9000, 1], 3, Oldest(9001, 2, is_repeatable=False)),
     ],
 )
 def test_a_repeated_deletion_stops_before_the_event_that_stays(
-    times_ms: list[int], staying_ms: int, deletion: Surplus | None
+    times_ms: list[int], staying_ms: int, deletion: Oldest | None
 ) -> None:
     assert _deletion(times_ms, staying_ms) == deletion

@@ -145,6 +145,26 @@ def test_no_event_passes_a_value_that_a_full_store_refuses() -> None:
     assert uplink.delivered() == [0]
 
 
+def test_no_event_passes_a_value_whose_topic_another_client_has_just_cleared() -> None:
+    uplink = Uplink(limits=Limits(retained_topics_max=1))
+    uplink.send("log.alarm", retain=True)
+    assert uplink.errors() == []
+    other = uplink.cluster["a"].join()
+    uplink.cluster["a"].ledger.hold = True
+    other.publish("log.alarm", retain=True, _clear=True)
+    other.publish("other", retain=True)
+    uplink.send("log.alarm", retain=True)
+    with pytest.raises(NodeBehind):
+        uplink.send("log.a")
+
+
+def test_values_of_new_topics_share_a_commit_while_the_store_has_much_room(uplink: Uplink) -> None:
+    uplink.cluster["a"].ledger.hold = True
+    for number in range(3):
+        uplink.send(f"log.n{number}", retain=True)
+    assert (uplink.errors(), uplink.delivered()) == ([], [0, 1, 2])
+
+
 def test_no_event_passes_a_job_that_the_log_refuses(uplink: Uplink) -> None:
     for _ in range(2):
         uplink.send("log.job", 55_000)
@@ -163,9 +183,6 @@ def test_no_event_passes_a_job_that_the_log_refuses(uplink: Uplink) -> None:
 def test_a_session_that_ends_between_two_marks_leaves_a_tail(
     uplink: Uplink, has_further_event: bool, tail: list[str]
 ) -> None:
-    uplink.mark()
-    uplink.run()
-    uplink.number = 0
     uplink.cluster["a"].ledger.hold = True
     uplink.send("log.a")
     uplink.mark()

@@ -44,8 +44,8 @@ def dropped(count: int = 0) -> Gap:
     """Return the gap of events that have left the sending site's history. `count` is 0 if their number is unknown."""
     events = f"at least {_events(count)}" if count else "events"
     message = (
-        f"the sending site's history has dropped {events} that had yet to cross. Unless somebody has deleted them, "
-        "raise its `bytes_max`, `age_s` or `topic_limit`"
+        f"the sending site's history has dropped {events} that had yet to cross. If no deletion or change of its `uri` "
+        "is the cause, raise its `bytes_max`, `age_s` or `topic_limit`"
     )
     return Gap(DROPPED, message, count or None)
 

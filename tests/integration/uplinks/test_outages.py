@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -139,22 +140,52 @@ def test_a_pattern_that_moves_to_stored_continues_behind_its_last_event(
     assert stream.gap_causes() == (["pattern_changed"] * 2 if has_missed else NO_GAP)
 
 
-def test_a_removed_pattern_reports_its_waiting_events_and_releases_them(sites: Sites) -> None:
+@pytest.mark.parametrize("remaining", [[], ["orders.ship1.other"]])
+def test_a_removed_or_narrowed_pattern_reports_and_releases_its_events(sites: Sites, remaining: list[str]) -> None:
     stream = stream_of(sites, "import")
     sites.start()
     cross(stream, 0)
     stop(sites.edge)
     stream.publish(range(1, 1501))
-    del sites.uplink["import"]["stored"]
+    sites.uplink["import"]["stored"] = remaining
     sites.edge.start()
     notice = eventually(lambda: gap_notice(sites.hub), START_S, "a gap", sites.log, poll_s=0.2)
     assert (notice["cause"], notice["pattern"], notice["count"]) == ("pattern_changed", "orders.ship1.*", 1500)
 
     def is_released() -> bool:
         stream.publish([0])
-        return kept(stream) == 1000
+        return kept(stream) <= 1100
 
     eventually(is_released, START_S, "`limit` applies", sites.log, poll_s=0.2)
+
+
+def test_a_pattern_that_returns_to_stored_reports_no_loss_of_events_that_crossed(sites: Sites) -> None:
+    stream = stream_of(sites, "export")
+    set_limits(sites.edge, limit=10)
+    sites.start()
+    cross(stream, 0)
+    stop(sites.edge)
+    lists = sites.uplink["export"]
+    patterns = lists.pop("stored")
+    lists["topics"] += patterns
+    sites.edge.start()
+    sites.wait_until_linked()
+    stream.publish(range(1, 50))
+    stream.arrived_until(49)
+    numbers = count(50)
+
+    def is_released() -> bool:
+        cross(stream, next(numbers))
+        return kept(stream) <= 11
+
+    eventually(is_released, START_S, "`limit` applies", sites.log, poll_s=0.2)
+    stop(sites.edge)
+    lists["topics"].pop()
+    lists["stored"] = patterns
+    sites.edge.start()
+    last = next(numbers)
+    assert cross(stream, last) == list(range(last + 1))
+    assert stream.gap_causes() == NO_GAP
 
 
 # ---- retained values

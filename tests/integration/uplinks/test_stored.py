@@ -150,7 +150,7 @@ def test_both_sites_learn_that_the_history_has_overflowed_in_an_outage(sites: Si
     assert stream.arrived_until(200) == [0, *range(151, 201)]
     assert stream.gap_causes() == ["history_dropped"] * 2
     sites.edge.wait_for_problem("uplink_gap", "history has dropped at least 150 events")
-    assert "gaps in stored events" in command(sites.hub, "status")
+    assert "history has dropped at least 150 events" in " ".join(command(sites.hub, "status").split())
     eventually(lambda: sites.edge.active()[1]["backlog_bytes"] == 0, START_S, "no backlog", sites.log, poll_s=0.2)
     assert sites.edge.active()[1]["gaps"] == 1
 

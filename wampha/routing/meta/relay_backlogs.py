@@ -7,6 +7,7 @@ from functools import partial
 from typing import Final
 
 from wampha.errors import NotAuthorized
+from wampha.names.patterns import matcher
 from wampha.names.uplinks import COUNT_BACKLOG, COUNT_LOSSES
 from wampha.routing.ports import Ports
 from wampha.routing.realms.realm import Realm
@@ -33,22 +34,28 @@ class BacklogApi:
     def _count_backlog(self, realm: str, call: MetaCall) -> None:
         name, after = _arguments(call)
         histories = self._histories(realm, name, call, is_fresh=False)
-        steps = self._counting(realm, histories, name, after, call)
+        steps = self._counting(realm, histories, call, name=name, after=after, without=_without(call))
         self._ports.work.run(self, Task(steps, lambda: not call.ended, call.caller.client.failed, takes_turns=True))
         if not call.ended:
             call.let_pass()
 
     def _counting(
-        self, realm: str, histories: dict[Pattern, Readers], name: str, after: int, call: MetaCall
+        self, realm: str, histories: dict[Pattern, Readers], call: MetaCall, *, name: str, after: int, without: set[str]
     ) -> Iterator[None]:
-        """Answer with the events that wait. If several histories have them, the most complete one counts."""
+        """Answer with the events that wait. If several histories have them, the most complete one counts.
+
+        Omit the topics of the readers in `without`.
+        """
         most = {"events": 0, "bytes": 0, "age_ms": 0}
         for pattern, readers in histories.items():
             if (reader := readers.by_name.get(name)) is None:
                 continue
             found = {"events": 0, "bytes": 0, "age_ms": 0}
             reader = reader._replace(position=max(reader.position, after))
-            for events in held_by(reader, self._held.history(realm, pattern)):
+            others = [readers.by_name[each] for each in without if each in readers.by_name]
+            matchers = [matcher(each.match, each.uri) for each in others]
+            for held in held_by(reader, self._held.history(realm, pattern)):
+                events = [each for each in held if not any(matches(each.event.topic) for matches in matchers)]
                 if events and not found["events"]:
                     found["age_ms"] = max(self._ports.ledger.time.now_ms() - events[0].event.time_ms, 0)
                 found["events"] += len(events)
@@ -81,3 +88,8 @@ def _arguments(call: MetaCall) -> tuple[str, int]:
     if not owns(call.caller, name):
         raise NotAuthorized(f"{call.procedure} is only for uplinks, and for their own patterns.")
     return name, call.optional(1, "after", int, "a position") or 0
+
+
+def _without(call: MetaCall) -> set[str]:
+    names = call.optional(-1, "without", list, "a list of receipts") or ()
+    return {name for name in names if type(name) is str and owns(call.caller, name)}

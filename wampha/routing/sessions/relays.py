@@ -7,7 +7,7 @@ from typing import Any, Final
 from wampha.errors import InvalidArgument, NotAuthorized
 from wampha.messages.model import NO_OPTIONS, Options
 from wampha.messages.options import FORWARD_FOR
-from wampha.names.uplinks import FIRST_MS, UPLINKS, own_prefix
+from wampha.names.uplinks import FIRST_MS, UPLINKS, WAITED_MS, own_prefix
 from wampha.names.uri import check_not_reserved
 from wampha.routing.rules.auth_procedures import COMPONENT
 from wampha.routing.rules.realm_rules import RealmRules
@@ -54,14 +54,13 @@ def earlier_senders(relay: Session, options: Options) -> Options:
     return {FORWARD_FOR: senders}
 
 
-def first_time(options: Options) -> Options:
-    """Return the detail with the time at which an uplink's event was first stored. Raise WampError if it is no time."""
-    if FIRST_MS not in options:
-        return NO_OPTIONS
-    time_ms = options[FIRST_MS]
-    if type(time_ms) is not int or not 0 <= time_ms <= _TIME_MS_MAX:
-        raise InvalidArgument(f"The option `{FIRST_MS}` must be the milliseconds since 1970, as an integer.")
-    return {FIRST_MS: time_ms}
+def earlier_times(options: Options) -> Options:
+    """Return the details that say when an uplink's event was first stored. Raise WampError if one is no time."""
+    times = {name: options[name] for name in (FIRST_MS, WAITED_MS) if name in options}
+    for name, time_ms in times.items():
+        if type(time_ms) is not int or not 0 <= time_ms <= _TIME_MS_MAX:
+            raise InvalidArgument(f"The option `{name}` must be milliseconds, as an integer that is not negative.")
+    return times
 
 
 def _is_sender(entry: Any) -> bool:

@@ -28,6 +28,7 @@ class FakeSession:
     batch_bytes_max = 64 << 10
     batch_messages_max = 1000
     is_open = True
+    cut_at = 0.0
 
     def __init__(self) -> None:
         self.retained: Final[dict[str, bytes]] = {}

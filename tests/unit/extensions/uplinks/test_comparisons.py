@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from tests.unit.extensions.uplinks.fake_sessions import SENDER
+from tests.unit.extensions.uplinks.fake_sessions import SENDER, brought_by
 from wampha.extensions.uplinks.child import doubts
 from wampha.extensions.uplinks.child.doubts import ROUND_TOPICS_MAX, Doubts
 from wampha.extensions.uplinks.child.pages import stamp
@@ -23,12 +23,12 @@ def original(age_ms: int, digest: bytes = b"a") -> Value:
     return Value(digest, False, age_ms, 0)
 
 
-def copy(age_ms: int, digest: bytes = b"b", first_ms: int | None = None) -> Value:
-    return Value(digest, True, age_ms, 0, first_ms)
+def copy(age_ms: int, digest: bytes = b"b", waited_ms: int = 0) -> Value:
+    return Value(digest, True, age_ms, 0, waited_ms)
 
 
-def site(value: Value | None, known_ms: float = 100, now_ms: int = DAY_MS) -> Site:
-    return Site({"n": value} if value else {}, now_ms, known_ms)
+def site(value: Value | None, known_ms: float = 100) -> Site:
+    return Site({"n": value} if value else {}, known_ms)
 
 
 @pytest.mark.parametrize(
@@ -49,9 +49,9 @@ def test_at_most_one_site_changes_the_other(one: Site, other: Site, verdicts: tu
     assert (verdict("n", one, other), verdict("n", other, one)) == verdicts
 
 
-def test_of_two_swapped_values_the_later_change_wins_although_the_clocks_differ() -> None:
-    hub = site(copy(5, b"from the shop", first_ms=2 * DAY_MS - 900), now_ms=DAY_MS)
-    shop = site(copy(9, b"from the hub", first_ms=DAY_MS - 800), now_ms=2 * DAY_MS)
+def test_of_two_swapped_values_the_later_change_wins() -> None:
+    hub = site(copy(5, b"from the shop", waited_ms=900))
+    shop = site(copy(9, b"from the hub", waited_ms=800))
     assert (verdict("n", shop, hub), verdict("n", hub, shop)) == (Verdict.SEND, None)
 
 
@@ -112,6 +112,16 @@ def test_the_first_sites_time_passes_further_sites() -> None:
     options = routes("device.*", None).publication(event).options
     assert options["x_first_ms"] == 5
     assert STORED_AT not in options and event.details[STORED_AT] <= time.monotonic()
+
+
+def test_a_value_adds_its_wait_at_each_site_and_can_return_to_all() -> None:
+    route = routes("device.*", None)
+    origin, other_site = ({"session": 1, "authid": name, "authrole": "r"} for name in ("device", "ship2"))
+    details = {**brought_by(route), "forward_for": [origin, other_site, SENDER], "_retain": True, "x_waited_ms": 500}
+    stamp(details, DAY_MS, DAY_MS + 2000)
+    options = route.value(Message("ship1.device.a", details, pack(), 1)).options
+    assert 2500 <= options["x_waited_ms"] < 4000
+    assert options["forward_for"] == [origin, SENDER]
 
 
 @pytest.mark.parametrize(("detail", "position"), [(7, 7), (8, 0), ("7", 0), (None, 0)])

@@ -65,7 +65,7 @@ class Rig:
         self.source: Final = Source()
         self.target: Final = FakeSession()
         self.history: Final = History(self.source.typed, "")
-        way = Way(ROUTE, cast(End, None), cast(End, None), Status(lambda _: None))
+        way = Way(ROUTE, cast(End, self.source), cast(End, self.target), Status(lambda _: None))
         start = Start(Mark(1, PLACE), None, PLACE, None, [])
         self.crossing: Final = Crossing(way, self.history, start, source=self.source.typed, target=self.target.typed)
 

@@ -239,6 +239,17 @@ def test_the_backlog_has_only_the_readers_events_that_still_exist() -> None:
     assert 2000 <= backlog["age_ms"] < 3000
 
 
+def test_a_backlog_can_omit_the_topics_of_another_own_pattern() -> None:
+    site = Site()
+    site.confirm(uri="log.")
+    wide = site.receipt_topic(site.relay)
+    site._direction = "exported"
+    site.confirm()
+    site.publish(2)
+    site.publish(3, "log.b")
+    assert site.ask(COUNT_BACKLOG, wide, without=[site.receipt_topic(site.relay), 7])["events"] == 3
+
+
 def test_a_deadline_still_drops_a_waiting_event() -> None:
     site = Site(exports=True, age_s=5)
     site.publish(20)
@@ -338,13 +349,13 @@ def test_a_full_site_stores_due_testaments_and_finally_refuses_new_ones() -> Non
     site = Site(exports=True)
     sales = site.publish(10, size=20_000)
     answers = []
-    for _ in range(12):
+    for _ in range(22):
         device = site.cluster["c"].join()
-        answers.append(site.ask("wamp.session.add_testament", "log.a.will", ["x" * 20_000], {}, relay=device))
+        answers.append(site.ask("wamp.session.add_testament", "log.a.will", ["x" * 10_000], {}, relay=device))
         device.client_handler.lost()
         site.run()
-    assert answers.count(FULL) == 2
-    assert (len(kept := site.kept()), kept[:10]) == (20, sales)
+    assert answers.count(FULL) == 3
+    assert (len(kept := site.kept()), kept[:10]) == (29, sales)
 
 
 def test_at_a_standalone_site_large_events_displace_only_large_ones_that_have_crossed() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from typing import Any
 
 import msgspec
@@ -43,9 +44,13 @@ class Backlog:
         return self._waiting.bytes, self._waiting.age_ms / 1000 + time.monotonic() - self._counted_at
 
 
-async def count_waiting(source: RelaySession, receipt: str, after: int = 0) -> Waiting:
-    """Count the events behind a receipt's confirmed position, and behind `after`. Raises Lost."""
-    return await _ask(source, Waiting, COUNT_BACKLOG, receipt, after)
+async def count_waiting(source: RelaySession, receipt: str, after: int = 0, without: Sequence[str] = ()) -> Waiting:
+    """Count the events behind a receipt's confirmed position, and behind `after`. Raises Lost.
+
+    Omit the topics of the receipts in `without`.
+    """
+    keywords = {"without": list(without)} if without else {}
+    return await _ask(source, Waiting, COUNT_BACKLOG, receipt, after, **keywords)
 
 
 async def count_losses(source: RelaySession, receipt: str, after: int) -> Losses:
@@ -53,9 +58,11 @@ async def count_losses(source: RelaySession, receipt: str, after: int) -> Losses
     return await _ask(source, Losses, COUNT_LOSSES, receipt, after)
 
 
-async def _ask[Count: (Waiting, Losses)](source: RelaySession, kind: type[Count], *call: Any) -> Count:
+async def _ask[Count: (Waiting, Losses)](
+    source: RelaySession, kind: type[Count], *call: Any, **keywords: Any
+) -> Count:
     """A count only informs, so a router that cannot give one stops no events."""
     try:
-        return msgspec.convert(await source.ask(*call), kind)
+        return msgspec.convert(await source.ask(*call, **keywords), kind)
     except WampError, msgspec.ValidationError:
         return kind()

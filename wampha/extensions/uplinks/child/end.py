@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import random
 import time
 from collections.abc import Callable, Iterator
@@ -39,6 +40,8 @@ class End:
     def __init__(self, name: str, connect: Callable[[], RelayClient], status: Status) -> None:
         self.name: Final = name
         self.down_since = time.monotonic()
+        self.cut_at = self.down_since  # from then until the present session, messages may have been lost
+        self._first_loss_at = math.inf
         self._connect: Final = connect
         self._status: Final = status
         self._session: RelaySession | None = None
@@ -99,7 +102,14 @@ class End:
         await session.ended()
         self.down_since = time.monotonic()
 
+    def note_loss(self, sent_at: float) -> None:
+        """Note a message that the end of a session has lost. The outage began no later than that."""
+        self._first_loss_at = min(self._first_loss_at, sent_at)
+
     def _offer(self, session: RelaySession) -> None:
+        if session is not self._session:
+            self.cut_at = min(self._first_loss_at, self.down_since)
+            self._first_loss_at = math.inf
         self._session = session
         self._offered.set()
 

@@ -30,6 +30,7 @@ class Former(NamedTuple):
     matches: Callable[[str], bool]
     place: Place
     since: int = 0  # the events before this position may not have crossed
+    covers_route: bool = False  # it has all topics of the present pattern
 
     def has_passed(self, event: Message) -> bool:
         return event.id <= self.place.position and self.matches(event.uri)
@@ -97,7 +98,8 @@ class FormerReceipts:
             if any(each.key not in found or not found[each.key].holds for each in heirs):
                 has_more = True
                 continue
-            if not heirs and (count := (await count_waiting(source, receipts.topic(key))).events):
+            kept = [receipts.topic(each.key) for each in heirs]
+            if count := (await count_waiting(source, receipts.topic(key), without=kept)).events:
                 gap = gaps.abandoned(count)
                 await gap.report(self._status, (source, target), self._prefix, f"{direction} {_spelled(receipt)}")
             await publish(source, receipts.retaining(key, replace(receipt, holds=False)))

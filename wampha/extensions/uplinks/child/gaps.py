@@ -68,8 +68,8 @@ def moved(count: int) -> Gap:
 
 
 def abandoned(count: int) -> Gap:
-    """Return the gap of a pattern that was removed from `stored` while events waited."""
-    return Gap("pattern_changed", f"is no longer under `stored`, so {_events(count)} will not cross", count)
+    """Return the gap of a pattern that was narrowed, or removed from `stored`, while events waited."""
+    return Gap("pattern_changed", f"is no longer under `stored`, so {_events(count)} of it will not cross", count)
 
 
 def _events(count: int) -> str:

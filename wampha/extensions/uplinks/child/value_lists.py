@@ -23,7 +23,7 @@ from wampha_client import WampError
 from wampha_client.relay import Message, Publication, RelaySession, pack
 
 FORMAT: Final = 1  # of the retained event that says since when a site has had its data
-_FETCHED_MAX: Final = 200  # names in one call
+NAMES_MAX: Final = 200  # in one call
 _EMPTY_LIST: Final = 0x80  # in CBOR; a payload's first byte is this plus its length
 
 
@@ -32,7 +32,12 @@ class Value(msgspec.Struct, frozen=True, array_like=True):
     is_copy: bool  # this uplink has published it
     age_ms: int  # by its site's clock
     position: int  # in an ordered history, or 0
-    first_ms: int | None = None  # the time at which another site first stored it
+    waited_ms: int = 0  # its age at its arrival from another site
+
+    @property
+    def rank(self) -> tuple[bool, int]:
+        """A key by which the winner of two values comes first."""
+        return self.is_copy, self.age_ms + self.waited_ms
 
 
 class ValueList(msgspec.Struct, frozen=True):
@@ -41,7 +46,6 @@ class ValueList(msgspec.Struct, frozen=True):
     values: dict[str, Value] | None  # None if they equal those of the other site
     end: str | None = None  # the list covers the names before this one; None for all
     digest: bytes = b""
-    now_ms: int = 0
     oldest_ms: int = 0  # the age of its oldest value
     known_ms: int | None = None  # the site has had its data for this long; None if that is unknown
 
@@ -82,7 +86,7 @@ class Values:
         """Yield the present values of these names, in portions."""
         options = {"match": self._route.match}
         while names:
-            payload = await self._session.ask_raw(GET_VALUES, self._uri, options, names=names[:_FETCHED_MAX])
+            payload = await self._session.ask_raw(GET_VALUES, self._uri, options, names=names[:NAMES_MAX])
             events, count = read_values(payload)
             names = names[max(count, 1) :]
             yield events
@@ -96,11 +100,12 @@ class Values:
 class SubscribedValues(Values):
     """One end of a route, at a hub that cannot list its values, such as Crossbar.io. It serves one comparison.
 
-    That hub's ages are unknown. So its value wins if it sends that topic, and it causes no deletion.
+    That hub's ages are unknown. So all its originals count as `age_ms` old, and it causes no deletion.
     """
 
-    def __init__(self, route: Route, session: RelaySession, *, is_source: bool) -> None:
+    def __init__(self, route: Route, session: RelaySession, *, is_source: bool, age_ms: int) -> None:
         super().__init__(route, session, is_source=is_source)
+        self._age_ms: Final = age_ms
         self._events: dict[str, Message] | None = None  # by name
 
     async def list_of(self, names: Names, digest: bytes | None = None) -> ValueList:
@@ -111,7 +116,7 @@ class SubscribedValues(Values):
 
     async def fetch(self, names: list[str]) -> AsyncIterator[list[Message]]:
         assert self._events is not None, "the names are from `list_of`"
-        for portion in batched(names, _FETCHED_MAX, strict=False):
+        for portion in batched(names, NAMES_MAX, strict=False):
             yield [self._events[name] for name in portion]
 
     async def record_age(self, age_ms: int) -> None:
@@ -139,7 +144,8 @@ class SubscribedValues(Values):
         data = normal_payload(event)
         digest = value_digest(Payload(Family.CBOR, data[0] - _EMPTY_LIST, data[1:]))
         is_copy = self._route.is_copy(event, is_at_source=self._is_source)
-        return Value(digest, is_copy, -1, position_of(event))
+        age_ms = -1 if is_copy else self._age_ms  # of two swapped values, the one at the hub wins
+        return Value(digest, is_copy, age_ms, position_of(event))
 
 
 def _by_name(events: Iterable[Message], prefix: str) -> dict[str, Message]:

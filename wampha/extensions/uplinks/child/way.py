@@ -49,6 +49,11 @@ class Way:
         self.target: Final = target
         self.status: Final = status
 
+    @property
+    def far(self) -> End:
+        """The connection to the other site."""
+        return self.target if self.route.is_export else self.source
+
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.route.name}>"
 

@@ -1,0 +1,169 @@
+"""Retained values that several patterns, sites or clients set (protocol rule 644)."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.chaos.proxy import Weather
+from tests.integration.uplinks.streams import let_users_watch, retained, stop, wipe
+from tests.released.checkout import Checkout
+from tests.support import mqtt
+from tests.support.nodes import START_S, eventually
+from tests.support.releases import LAST
+from tests.support.sites import Site, Sites, StateWatch
+from tests.support.wampclient import EVENT, Session
+
+COMPARED_S = 2.5  # a comparison that should send nothing shows no end
+
+
+@pytest.fixture
+def sites(tmp_path: Path) -> Iterator[Sites]:
+    with Sites(tmp_path) as sites:
+        let_users_watch(sites)
+        yield sites
+
+
+def put(site: Site, topic: str, value: Any, **options: Any) -> None:
+    with site.session() as session:
+        session.publish(topic, [value], retain=True, **options)
+
+
+def value(site: Site, topic: str) -> Any:
+    with site.session() as session:
+        event = retained(session, topic)
+    return event and event[4][0]
+
+
+def wait_for(site: Site, topic: str, wanted: Any) -> None:
+    eventually(lambda: value(site, topic) == wanted, START_S, f"{topic} is {wanted}", site.log, poll_s=0.1)
+
+
+def cut(sites: Sites) -> None:
+    with StateWatch(sites.edge) as watch:
+        watch.wait_for("up")
+        sites.wire.refuse()
+        watch.wait_for("down")
+
+
+def mend(sites: Sites) -> None:
+    with StateWatch(sites.edge) as watch:
+        sites.wire.mend()
+        watch.wait_for("up")
+    time.sleep(COMPARED_S)
+
+
+def events(session: Session) -> list[Any]:
+    session.synchronize()
+    return [each[4][0] for each in session.inbox if each[0] == EVENT and len(each) > 4 and each[4]]
+
+
+@pytest.mark.parametrize("direction", ["export", "import"])
+def test_two_patterns_with_one_target_keep_each_others_values(sites: Sites, direction: str) -> None:
+    sender, receiver = (sites.edge, sites.hub) if direction == "export" else (sites.hub, sites.edge)
+    sites.uplink[direction]["topics"] += [
+        {"uri": f"office.{each}.*", "as": "site.ship1.x.*"} for each in ("all", "own")
+    ]
+    sites.start().wait_until_linked()
+    for topic in ("all.kept", "own.also", "all.cleared", "all.both", "own.both"):
+        put(sender, f"office.{topic}", topic)
+        wait_for(receiver, f"site.ship1.x.{topic[4:]}", topic)
+    cut(sites)
+    put(sender, "office.all.cleared", None, _clear=True)
+    with receiver.session() as watcher:
+        watcher.subscribe("site.ship1.x.", match="prefix")
+        mend(sites)
+        wait_for(receiver, "site.ship1.x.cleared", None)
+        assert events(watcher) == []
+    assert [value(receiver, f"site.ship1.x.{each}") for each in ("kept", "also", "both")] == [
+        "all.kept",
+        "own.also",
+        "own.both",
+    ]
+
+
+def test_a_value_that_excludes_the_other_sites_crosses_once(sites: Sites) -> None:
+    sites.start().wait_until_linked()
+    with sites.hub.session() as office:
+        office.subscribe("chat.a")
+        put(sites.edge, "chat.a", "once", exclude_authrole=["site"])
+        wait_for(sites.hub, "chat.a", "once")
+        time.sleep(COMPARED_S)
+        assert events(office) == ["once"]
+
+
+@pytest.mark.parametrize(("kind", "case"), [("topics", "outage"), ("topics", "empty hub"), ("stored", "outage")])
+def test_the_later_change_of_two_sites_wins(sites: Sites, kind: str, case: str) -> None:
+    other = sites.add("other")
+    wire = sites.link(other, sites.hub, "ship2")
+    for site in sites.all:
+        site.realm["history"] = [{"uri": "chat.*", "ordered": True}]
+        for uplink in site.uplinks:
+            uplink |= {"export": {kind: ["chat.*"]}, "import": {kind: ["chat.*"]}}
+    sites.start()
+    put(other, "chat.a", "first")
+    wait_for(sites.edge, "chat.a", "first")
+    wire.refuse()
+    cut(sites)
+    if case == "outage":
+        put(sites.edge, "chat.a", "earlier")
+    else:
+        stop(sites.hub)
+        wipe(sites.hub)
+        sites.hub.start()
+    time.sleep(1.5)
+    put(other, "chat.a", "later")
+    if kind == "stored":  # the earlier event arrives last
+        wire.mend()
+        wait_for(sites.hub, "chat.a", "later")
+    mend(sites)
+    wire.mend()
+    eventually(lambda: [value(site, "chat.a") for site in sites.all] == ["later"] * 3, START_S, "all agree", sites.log)
+
+
+@pytest.mark.parametrize("exported", ["stored", "topics"])
+def test_a_stored_command_that_the_device_clears_in_an_outage_comes_once(sites: Sites, exported: str) -> None:
+    for site in sites.all:
+        site.realm["history"] = [{"uri": "chat.*", "ordered": True}]
+    sites.uplink["export"] = {exported: ["chat.*"]}
+    sites.uplink["import"] = {"stored": ["chat.*"]}
+    sites.wire.set(Weather(delay_s=0.05))
+    sites.start()
+    with sites.edge.session() as device:
+        device.subscribe("chat.command")
+        put(sites.hub, "chat.command", "open")
+        wait_for(sites.edge, "chat.command", "open")
+        cut(sites)
+        for number in range(100):
+            device.publish("chat.reading", [number])
+        device.publish("chat.command", [], retain=True, _clear=True)
+        mend(sites)
+        assert events(device) == ["open"]
+
+
+def test_a_later_change_at_an_importing_site_survives_a_reconnect(sites: Sites) -> None:
+    sites.start().wait_until_linked()
+    put(sites.hub, "office.news.setpoint", "central")
+    wait_for(sites.edge, "office.news.setpoint", "central")
+    time.sleep(1)
+    put(sites.edge, "office.news.setpoint", "local")
+    cut(sites)
+    mend(sites)
+    assert value(sites.edge, "office.news.setpoint") == "local"
+
+
+def test_a_compared_stored_value_reaches_a_hub_of_the_last_release_as_json(sites: Sites, tmp_path: Path) -> None:
+    Checkout.of(LAST, tmp_path / "code").prepare(sites.hub.first)
+    mqtt.accept_mqtt(sites.edge.first)
+    sites.edge.realm["history"][0]["age_s"] = 1
+    sites.wire.refuse()
+    sites.start()
+    with mqtt.connect(sites.edge.first.port) as device:
+        device.publish("log/state", b'{"price": 21.5}', qos=1, retain=True)
+    time.sleep(2.5)  # the value's event leaves the history
+    sites.wire.mend()
+    wait_for(sites.hub, "log.ship1.state", {"price": 21.5})

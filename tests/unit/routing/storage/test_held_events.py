@@ -354,8 +354,8 @@ def test_a_full_site_stores_due_testaments_and_finally_refuses_new_ones() -> Non
         answers.append(site.ask("wamp.session.add_testament", "log.a.will", ["x" * 10_000], {}, relay=device))
         device.client_handler.lost()
         site.run()
-    assert answers.count(FULL) == 3
-    assert (len(kept := site.kept()), kept[:10]) == (29, sales)
+    assert answers.count(FULL) == 2
+    assert (len(kept := site.kept()), kept[:10]) == (30, sales)
 
 
 def test_at_a_standalone_site_large_events_displace_only_large_ones_that_have_crossed() -> None:

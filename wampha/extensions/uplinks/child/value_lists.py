@@ -46,6 +46,7 @@ class ValueList(msgspec.Struct, frozen=True):
     values: dict[str, Value] | None  # None if they equal those of the other site
     end: str | None = None  # the list covers the names before this one; None for all
     digest: bytes = b""
+    now_ms: int = 0  # by its site's clock
     oldest_ms: int = 0  # the age of its oldest value
     known_ms: int | None = None  # the site has had its data for this long; None if that is unknown
 

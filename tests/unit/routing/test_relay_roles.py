@@ -424,6 +424,7 @@ def test_only_a_relay_can_state_when_an_event_was_first_stored(hub: Hub) -> None
     assert [event.details.get("x_first_ms") for event in reader.take()] == [None, 5]
 
 
+@pytest.mark.limit("_TIME_MS_MAX")
 @pytest.mark.parametrize("time_ms", ["5", 5.0, True, -1, 1 << 53])
 def test_a_first_time_that_no_library_could_show_is_refused(hub: Hub, time_ms: object) -> None:
     site = hub.site()

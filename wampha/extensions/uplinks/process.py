@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from wampha.base.problems import Problem
+from wampha.base.problems import MESSAGE_CHARACTERS_MAX, Problem
 from wampha.config.components import ComponentSettings
 from wampha.config.forwarders import LOSS_SHOWN_S
 from wampha.config.uplinks import UplinkSettings
@@ -26,7 +26,7 @@ from wampha.supervisor.child_process import Variables, python_command
 from wampha.supervisor.output import Output
 
 STOP_S: Final = 25.0  # between SIGTERM and SIGKILL; the process ends its work within 20 s
-_ROUTE_CHARACTERS_MAX: Final = 200  # in a problem's subject
+
 _COMMAND: Final = python_command("wampha.extensions.uplinks.child")
 # The process inherits only these variables and Python's own, because any other may hold a secret (protocol rule 646).
 _INHERITED: Final = ("HOME", "LANG", "LC_ALL", "LD_LIBRARY_PATH", "PATH", "SSL_CERT_DIR", "SSL_CERT_FILE", "TZ")
@@ -164,7 +164,7 @@ class UplinkProcess(OverlappingComponent):
         name = self.settings.name
         for route, gap in gaps.items():
             message = f"{name} found a gap at {time_text(gap.time_ms)}: {gap.text}"
-            yield Problem("uplink_gap", message, f"{name} gap {plain_text(route, _ROUTE_CHARACTERS_MAX)}")
+            yield Problem("uplink_gap", message, f"{name} gap {plain_text(route, MESSAGE_CHARACTERS_MAX)}")
 
     def _describe(self, kind: str, subject: str, message: str) -> str:
         if kind == "down":

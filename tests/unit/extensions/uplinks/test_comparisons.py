@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 import time
+from types import SimpleNamespace
 
 import pytest
 
-from tests.unit.extensions.uplinks.fake_sessions import SENDER, brought_by
+from tests.unit.extensions.uplinks.fake_sessions import ROUTE, SENDER, brought_by
 from wampha.extensions.uplinks.child import doubts
 from wampha.extensions.uplinks.child.doubts import ROUND_TOPICS_MAX, Doubts
 from wampha.extensions.uplinks.child.pages import stamp
 from wampha.extensions.uplinks.child.route import STORED_AT, Route, has_expired, position_of
-from wampha.extensions.uplinks.child.value_lists import Value
+from wampha.extensions.uplinks.child.value_lists import NAMES_MAX, Value, Values
 from wampha.extensions.uplinks.child.values import Site, Verdict, verdict
 from wampha_client.relay import Message, pack
 
@@ -67,6 +69,23 @@ def test_doubts_are_settled_in_rounds_or_all_at_once(monkeypatch: pytest.MonkeyP
     for topic in topics:
         some.add(topic)
     assert [some.take(), some.take()] == [None, []]
+
+
+@pytest.mark.limit("NAMES_MAX")
+def test_values_are_fetched_in_portions_as_far_as_each_answer_reaches() -> None:
+    asked = []
+
+    async def ask_raw(*_: object, names: list[str]) -> bytes:
+        asked.append((names[0], len(names)))
+        return pack({"events": [], "count": min(len(names), 150), "now": "2027-01-01T00:00:00Z"})
+
+    async def fetch() -> None:
+        values = Values(ROUTE, SimpleNamespace(ask_raw=ask_raw), is_source=True)
+        async for _ in values.fetch([str(number) for number in range(400)]):
+            pass
+
+    asyncio.run(fetch())
+    assert asked == [("0", NAMES_MAX), ("150", NAMES_MAX), ("300", 100)]
 
 
 # ---- an event crosses as it is

@@ -108,6 +108,7 @@ def test_a_site_that_is_still_up_is_absent_since_the_hub_first_missed_it(office:
     assert office.absent() == {"ship1": office.now_ms}
 
 
+@pytest.mark.limit("_NAME_CHARACTERS_MAX")
 @pytest.mark.parametrize("name", ["shop.berlin", "Köln 1", "100%25", "a`b\n\x1b[2J", "x" * 500, "\ud800"])
 def test_any_name_is_listed_and_stays_text(office: Office, name: str) -> None:
     office.retain(name, "state", DOWN)
@@ -136,6 +137,7 @@ def test_invented_topics_make_no_sites_and_are_skipped(office: Office) -> None:
     assert part_from.call_count <= 3
 
 
+@pytest.mark.limit("NAMED_SERIES_MAX", "_NAMES_MAX")
 def test_thousands_of_sites_have_limited_rows_series_and_notes(office: Office) -> None:
     for number in range(3000):
         office.retain(f"ship{number}", "state", DOWN, age_s=number)
@@ -184,6 +186,7 @@ def test_a_gap_names_its_site_for_an_hour(office: Office) -> None:
     assert office.notes() == []
 
 
+@pytest.mark.limit("_NOTICE_BYTES_MAX", "_CHARACTERS_MAX")
 @pytest.mark.parametrize(
     "notice",
     [

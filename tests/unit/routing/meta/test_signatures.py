@@ -39,6 +39,7 @@ LENIENT = {
     *(f"wamp.subscription.{name}" for name in ("list_subscribers", "count_subscribers")),
     *(f"wampha.session.{name}" for name in ("drain", "flush", "move", "renew", "stay")),
     *("wampha.cluster.nodes", "wampha.cluster.status", "wampha.history.position", "wampha.history.resume"),
+    *(f"wampha.relay.{name}" for name in ("list_values", "get_values", "count_backlog", "count_losses")),
     "wampha.retained.list",
 }
 # The keywords of Crossbar.io 26.11. It replaces a caller's `details` with its own.

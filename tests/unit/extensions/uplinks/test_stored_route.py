@@ -1,0 +1,210 @@
+"""A stored pattern from its start: the receiver's check, its values, its edits and its backlog (rules 639-652)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any, Final, cast
+
+import pytest
+
+from tests.unit.extensions.uplinks.fake_routers import EPOCH, FIRST, SERIES, FakeRouter, Kept
+from tests.unit.extensions.uplinks.fake_sessions import SENDER, settle
+from wampha.extensions.uplinks.child import crossing, stored
+from wampha.extensions.uplinks.child.end import End
+from wampha.extensions.uplinks.child.marks import Mark, Marks, Place, PlainPlace
+from wampha.extensions.uplinks.child.route import Route
+from wampha.extensions.uplinks.child.status import Status
+from wampha.extensions.uplinks.child.stored import Stored
+from wampha.extensions.uplinks.child.way import race
+from wampha.names.uplinks import COUNT_BACKLOG, GAP, LIST_VALUES, UPLINKS
+from wampha.names.uri import HISTORY_POSITION, HISTORY_RESUME
+from wampha_client.relay import unpack
+
+
+@pytest.fixture(autouse=True)
+def _no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(stored, "_LOOK_S", 0)
+    monkeypatch.setattr(stored, "_LOOK_PART", 0)
+    monkeypatch.setattr(crossing, "_COMPARE_S", 0)
+
+
+class Pair:
+    """Two sites with the route `log.*`. The sender's history has had the events 1 to 5."""
+
+    def __init__(self, direction: str = "export", *, mark: int | None = None, dropped: int = 0) -> None:
+        self.route: Final = Route(direction, "log.*", None, SENDER)
+        self.source: Final = FakeRouter(is_hub=direction == "import")
+        self.target: Final = FakeRouter(is_hub=direction == "export")
+        self.status: Final = Status(lambda _: None)
+        self.way: Final = Stored(self.route, cast(End, self.source), cast(End, self.target), self.status)
+        positions = [FIRST + number for number in range(1, 6)]
+        self.source.dropped = positions[:dropped]
+        self.source.events = positions[dropped:]
+        if mark is not None:
+            place = Place(SERIES, EPOCH, FIRST + mark, FIRST + mark)
+            self.source.hold(Marks(self.route).receipt(place, 1))
+            self.target.hold(Marks(self.route).mark(Mark(1, place)))
+
+    def share(self) -> None:
+        self.route.opposites = [Route("import" if self.route.is_export else "export", "log.*", None, SENDER)]
+
+    def run(self, steps: Callable[[], Awaitable[None]] = settle) -> list[Any]:
+        """Return the number of each event that has crossed, and each compared value."""
+
+        async def when_ready() -> None:
+            await settle()
+            await steps()
+
+        asyncio.run(race(self.way.run(), when_ready()))
+        sent = [each for batch in self.target.batches for each in batch if not each.topic.startswith(UPLINKS)]
+        keys = [each.options.get("_key") for each in sent]
+        return [
+            int(key.partition(".")[2], 16) - FIRST if key else unpack(each.payload)[0][0]
+            for key, each in zip(keys, sent, strict=True)
+        ]
+
+    def gap(self) -> tuple[str, int | None] | None:
+        notice = self.target.retained.get(self.route.prefix + GAP)
+        return notice and (unpack(notice)[1]["cause"], unpack(notice)[1]["count"])
+
+    def backlog_bytes(self) -> int:
+        return self.status.backlogs[self.route.name]()[0]
+
+
+def test_no_event_crosses_to_a_site_without_an_ordered_history() -> None:
+    pair = Pair()
+    pair.target.is_ordered = False
+    assert pair.run() == []
+    assert "no ordered history" in pair.status.problems["refused", pair.route.name]
+
+
+@pytest.mark.parametrize(("error", "sent"), [("no_such_procedure", [4, 5]), ("not_authorized", [])])
+def test_only_a_hub_without_the_procedure_needs_no_ordered_history(error: str, sent: list[int]) -> None:
+    pair = Pair(mark=3)
+    pair.target.errors[HISTORY_POSITION] = f"wamp.error.{error}"
+    assert pair.run() == sent
+
+
+def test_a_route_that_has_finished_sends_nothing() -> None:
+    pair = Pair()
+    asyncio.run(pair.way.finish())
+    assert pair.run() == []
+
+
+# ---- values
+
+
+@pytest.mark.parametrize(
+    ("mark", "dropped", "sent", "gap"),
+    [(2, 2, [3, 4, 5], None), (1, 2, ["value", 3, 4, 5], ("history_dropped", 1))],
+)
+def test_the_values_are_compared_before_the_events_behind_a_gap(
+    mark: int, dropped: int, sent: list[Any], gap: object
+) -> None:
+    pair = Pair(mark=mark, dropped=dropped)
+    pair.source.values["log.n"] = Kept("value", position=FIRST + 1)
+    assert (pair.run()[:4], pair.gap()) == (sent, gap)
+
+
+def test_a_value_that_a_deadline_has_dropped_among_the_events_follows_them() -> None:
+    pair = Pair(mark=2)
+    pair.source.dropped = [pair.source.events.pop(3)]
+    pair.source.values["log.n"] = Kept("value", position=FIRST + 4)
+    assert (pair.run(), pair.gap()) == ([3, 5, "value"], ("history_dropped", 1))
+
+
+def test_a_new_site_gets_the_values_without_an_event_first() -> None:
+    pair = Pair("import")
+    pair.source.begins_after = FIRST + 3
+    pair.source.values.update({"log.old": Kept("old", position=FIRST + 3), "log.a": Kept("new", position=FIRST + 4)})
+    assert (pair.run(), pair.gap()) == (["old", 4, 5], None)
+
+
+def test_a_shared_pattern_repairs_a_swap_and_restores_no_cleared_command() -> None:
+    pair = Pair("import", mark=3)
+    pair.share()
+    pair.source.values.update({"log.cleared": Kept("cleared"), "log.n": Kept("original")})
+    pair.target.values["log.n"] = Kept("copy", is_copy=True)
+
+    async def doubt() -> None:
+        pair.route.doubts.add("log.cleared")
+        await settle()
+
+    assert pair.run(doubt) == [4, 5, "original"]
+    assert len(pair.target.calls_of(LIST_VALUES)) == 2
+
+
+# ---- a move from `topics`
+
+
+@pytest.mark.parametrize(("since", "gap"), [(1, None), (2, ("pattern_changed", None))])
+def test_a_moved_pattern_repeats_no_event_and_reports_those_that_it_may_have_missed(since: int, gap: object) -> None:
+    pair = Pair()
+    pair.source.hold(Marks(pair.route).plain_place(PlainPlace("prefix", "log.", EPOCH, FIRST + 3, FIRST + since)))
+    assert (pair.run(), pair.gap()) == ([4, 5], gap)
+
+
+# ---- the backlog
+
+
+def test_an_export_counts_its_backlog_in_an_outage() -> None:
+    pair = Pair()
+    pair.target.is_ordered = False
+    pair.source.waiting = 3
+
+    async def lose_the_sender() -> None:
+        assert pair.backlog_bytes() == 300
+        pair.source.current = None
+        await settle()
+
+    pair.run(lose_the_sender)
+    assert pair.backlog_bytes() == 0
+
+
+def test_unconfirmed_events_are_a_backlog() -> None:
+    pair = Pair("import", mark=3)
+    pair.target.holds = True
+    pair.source.waiting = 2
+    pair.run()
+    assert pair.backlog_bytes() == 200
+    assert pair.source.calls_of(COUNT_BACKLOG)[-1][0][1] == FIRST + 3
+
+
+@pytest.mark.parametrize(
+    ("direction", "is_shared", "counter", "counts"),
+    [
+        ("export", False, "calls", True),
+        ("import", False, "events", False),
+        ("import", True, "calls", False),
+        ("import", True, "events", True),
+        ("import", True, "stored_events", True),
+    ],
+)
+def test_an_idle_import_counts_only_after_the_uplink_has_added_to_its_history(
+    direction: str, is_shared: bool, counter: str, counts: bool
+) -> None:
+    pair = Pair(direction, mark=3)
+    if is_shared:
+        pair.share()
+
+    async def send() -> None:
+        pair.source.asked.clear()
+        pair.status.counts[counter] += 1
+        await settle()
+
+    pair.run(send)
+    assert bool(pair.source.calls_of(COUNT_BACKLOG)) == counts
+
+
+@pytest.mark.parametrize("waiting", [0, 1])
+def test_an_idle_route_passes_the_events_that_its_subscription_never_gets(waiting: int) -> None:
+    pair = Pair(mark=3)
+
+    async def hide_an_event() -> None:
+        pair.source.asked.clear()
+        pair.source.waiting = waiting
+        await settle()
+
+    pair.run(hide_an_event)
+    assert bool(pair.source.calls_of(HISTORY_RESUME)) == bool(waiting)

@@ -48,7 +48,10 @@ class FakeRouter(FakeSession):
         self.now_ms = NOW_MS
         self.listed_max = 1000
         self.events: list[int] = []  # the positions that the history still has
+        self.details: Final[dict[int, dict[str, Any]]] = {}  # an event's position -> its details, if it has some
+        self.age_ms = 0  # of all events
         self.dropped: list[int] = []  # those that it has lost
+        self.epoch = EPOCH  # in the answer of `HISTORY_POSITION`
         self.begins_after = FIRST  # for a new pattern
         self.reset_at = FIRST  # the events after this position are new to a caller from another epoch
         self.is_ordered = True
@@ -97,7 +100,11 @@ class FakeRouter(FakeSession):
         if procedure == COUNT_BACKLOG:
             return {"events": self.waiting, "bytes": 100 * self.waiting}
         assert procedure == HISTORY_POSITION
-        return {"ordered": True, "epoch": EPOCH, "position": self._position} if self.is_ordered else {"ordered": False}
+        return (
+            {"ordered": True, "epoch": self.epoch, "position": self._position}
+            if self.is_ordered
+            else {"ordered": False}
+        )
 
     async def ask_raw(self, procedure: str, *args: Any, **keywords: Any) -> bytes:
         self._note(procedure, *args, **keywords)
@@ -147,8 +154,8 @@ class FakeRouter(FakeSession):
         if after == FIRST:
             start = self.begins_after
         later = [each for each in self.events if each > start]
-        common = {"timestamp": iso(self.now_ms), "topic": "log.a"}
-        events = [{**common, "publication": each, "details": {}} for each in later[:limit]]
+        common = {"timestamp": iso(self.now_ms - self.age_ms), "topic": "log.a"}
+        events = [{**common, "publication": each, "details": self.details.get(each, {})} for each in later[:limit]]
         position = later[limit] - 1 if later[limit:] else self._position
         missed = epoch != EPOCH or any(each > after for each in self.dropped)
         page = {"events": events, "epoch": EPOCH, "position": position, "last": position, "more": bool(later[limit:])}

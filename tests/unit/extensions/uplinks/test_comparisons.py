@@ -143,6 +143,12 @@ def test_a_value_adds_its_wait_at_each_site_and_can_return_to_all() -> None:
     assert options["forward_for"] == [origin, SENDER]
 
 
+def test_an_event_of_another_site_is_no_copy() -> None:
+    route = routes("device.*", None)
+    event = Message("ship1.device.a", {**brought_by(route), "publisher_authid": "ship2"}, pack(), 1)
+    assert not route.is_copy(event)
+
+
 @pytest.mark.parametrize(("detail", "position"), [(7, 7), (8, 0), ("7", 0), (None, 0)])
 def test_a_publisher_cannot_make_up_a_position(detail: object, position: int) -> None:
     assert position_of(Message("a", {"_publication": detail}, pack(), 7)) == position

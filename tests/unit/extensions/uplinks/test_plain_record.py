@@ -89,3 +89,12 @@ def test_a_stop_saves_the_record_without_the_line(site: FakeRouter) -> None:
     record.on_sent(FIRST + 4)
     asyncio.run(record.save(None, site.typed))
     assert asyncio.run(saved(site)) == (4, 4)
+
+
+def test_a_new_session_records_no_position_with_the_former_epoch(site: FakeRouter) -> None:
+    record = PlainRecord(ROUTE)
+    spans(site, record)
+    site.epoch = "after a restart"
+    site.errors[HISTORY_POSITION] = "wamp.error.unavailable"
+    record.on_sent(FIRST + 4)
+    assert spans(site, record) == [(3, 2)]

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from types import SimpleNamespace
 from typing import Any, Final, cast
 
 import pytest
 
 from tests.unit.extensions.uplinks.fake_routers import EPOCH, FIRST, SERIES, FakeRouter, Kept
-from tests.unit.extensions.uplinks.fake_sessions import SENDER, settle
-from wampha.extensions.uplinks.child import crossing, stored
+from tests.unit.extensions.uplinks.fake_sessions import SENDER, brought_by, settle
+from wampha.extensions.uplinks.child import backlog, crossing, stored
+from wampha.extensions.uplinks.child.backlog import Backlog, Waiting
 from wampha.extensions.uplinks.child.end import End
 from wampha.extensions.uplinks.child.marks import Mark, Marks, Place, PlainPlace
 from wampha.extensions.uplinks.child.route import Route
@@ -135,6 +137,26 @@ def test_a_shared_pattern_repairs_a_swap_and_restores_no_cleared_command() -> No
     assert len(pair.target.calls_of(LIST_VALUES)) == 2
 
 
+@pytest.mark.parametrize(("is_shared", "compared"), [(False, []), (True, [None, ["a"]])])
+def test_only_a_value_that_crosses_both_ways_is_compared_after_its_event(is_shared: bool, compared: list[Any]) -> None:
+    pair = Pair(mark=3)
+    if is_shared:
+        pair.share()
+    pair.source.details[FIRST + 4] = {"_retain": True}
+    assert pair.run() == [4, 5]
+    assert [keywords.get("names") for _, keywords in pair.target.calls_of(LIST_VALUES)] == compared
+
+
+def test_an_expired_message_is_a_gap_and_puts_its_value_in_doubt() -> None:
+    pair = Pair(mark=2)
+    pair.source.age_ms = 61_000
+    expiry = {"_mqtt": {"message_expiry": 60}}
+    pair.source.details[FIRST + 3] = {**expiry, "_retain": True}
+    pair.source.details[FIRST + 4] = {**expiry, **brought_by(pair.route)}
+    assert (pair.run(), pair.gap()) == ([5], ("request_expired", 1))
+    assert [keywords["names"] for _, keywords in pair.target.calls_of(LIST_VALUES)] == [["a"]]
+
+
 # ---- a move from `topics`
 
 
@@ -146,6 +168,13 @@ def test_a_moved_pattern_repeats_no_event_and_reports_those_that_it_may_have_mis
 
 
 # ---- the backlog
+
+
+def test_a_backlog_grows_older_from_its_count_on(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(backlog, "time", SimpleNamespace(monotonic=iter((100.0, 103.0)).__next__))
+    counted = Backlog()
+    counted.set(Waiting(events=1, bytes=50, age_ms=2000))
+    assert counted.figures() == (50, 5.0)
 
 
 def test_an_export_counts_its_backlog_in_an_outage() -> None:

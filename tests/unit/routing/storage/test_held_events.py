@@ -194,6 +194,18 @@ def test_a_full_site_refuses_its_publishers_until_events_have_crossed(size: int,
     assert site.advice() == []
 
 
+def test_a_full_history_of_all_topics_admits_the_receipt_that_frees_it() -> None:
+    site = Site(exports=True, uri="*")
+    site.confirm()
+    site.publish(10, size=20_000)
+    site.run(2)
+    answers = site.publish(3, size=20_000)
+    assert answers[-1] == FULL
+    history = site.cluster["a"].ledger.tables.kept.of("realm1").histories["prefix", ""]
+    assert isinstance(site.confirm(history.events[-1].event.publication), Published)
+    assert FULL not in site.publish(1)
+
+
 def test_confirmed_events_make_room_for_waiting_ones() -> None:
     site = Site(exports=True, limit=1000)
     site.confirm(site.publish(9, size=20_000)[-1])
@@ -267,6 +279,24 @@ def test_a_testament_drops_no_waiting_event() -> None:
     site.run()
     device.client_handler.lost()
     assert site.kept()[:-1] == positions
+
+
+def test_a_receipt_holds_nothing_once_its_realm_has_no_relay_role() -> None:
+    site = Site()
+    site.confirm()
+    site.publish(30)
+    history = [{"uri": "log.*", "ordered": True, "limit": LIMIT}]
+    user = {"name": "user", "permissions": [{"uri": "*", "allow": ALLOW}]}
+    realms = [
+        {"name": "realm1", "roles": [user], "history": history},
+        {"name": "realm2", "roles": [{**user, "relay": True}]},
+    ]
+    for node in site.cluster.nodes.values():
+        node.router.reconfigure([realm_rules(Realm.model_validate(each)) for each in realms])
+    site.run(1)
+    assert site.cluster["a"].router.held_events.readers_of("realm1") == {}
+    site.publish(1)
+    assert len(site.kept()) <= KEPT
 
 
 def test_a_new_site_gets_only_what_limit_would_have_kept() -> None:
@@ -387,6 +417,14 @@ def test_a_huge_receipt_holds_nothing() -> None:
     site.confirm(junk="x" * receipts.RECEIPT_BYTES_MAX)
     site.publish(30)
     assert len(site.kept()) == LIMIT
+
+
+@pytest.mark.parametrize("procedure", [COUNT_BACKLOG, COUNT_LOSSES])
+def test_a_pattern_without_a_receipt_has_no_backlog_and_no_losses(procedure: str) -> None:
+    site = Site()
+    site.confirm()
+    site.publish(3)
+    assert site.ask(procedure, site.receipt_topic(site.relay, "exported"))["events"] == 0
 
 
 @pytest.mark.parametrize("procedure", [COUNT_BACKLOG, COUNT_LOSSES])

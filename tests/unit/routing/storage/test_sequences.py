@@ -158,6 +158,14 @@ def test_no_event_passes_a_value_whose_topic_another_client_has_just_cleared() -
         uplink.send("log.a")
 
 
+def test_events_without_a_value_share_a_commit_although_the_store_is_full() -> None:
+    uplink = Uplink(limits=Limits(retained_topics_max=1))
+    uplink.cluster["a"].ledger.hold = True
+    for _ in range(3):
+        uplink.send("log.a")
+    assert (uplink.errors(), uplink.delivered()) == ([], [0, 1, 2])
+
+
 def test_values_of_new_topics_share_a_commit_while_the_store_has_much_room(uplink: Uplink) -> None:
     uplink.cluster["a"].ledger.hold = True
     for number in range(3):

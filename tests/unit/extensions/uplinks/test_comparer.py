@@ -11,6 +11,7 @@ import pytest
 from tests.unit.extensions.uplinks.fake_routers import FakeRouter, Kept
 from tests.unit.extensions.uplinks.fake_sessions import SENDER
 from wampha.extensions.uplinks.child.route import Route
+from wampha.extensions.uplinks.child.value_lists import Names, SubscribedValues
 from wampha.extensions.uplinks.child.values import Comparer, Scope
 from wampha.names.uplinks import GET_VALUES, LIST_VALUES, since_prefix
 from wampha.state.session_updates import CLEAR
@@ -311,4 +312,22 @@ def test_a_sending_hub_must_permit_the_pattern_but_not_each_topic() -> None:
     assert pair.compare(["a.1", "a.3"]) == [1]
     pair.hub.errors["subscribe a."] = DENIED
     with pytest.raises(WampError, match=DENIED):
+        pair.compare()
+
+
+def test_a_hub_without_lists_names_whole_topics_for_a_wildcard() -> None:
+    async def listed() -> list[str]:
+        values = SubscribedValues(Route("import", "a.*.c", None, SENDER), hub.typed, is_source=True, age_ms=0)
+        return list((await values.list_of(Names(["a.b.c"]))).values)
+
+    hub = FakeRouter(is_hub=True)
+    hub.values.update({"a.b.c": Kept(1), "a.d.c": Kept(2)})
+    assert asyncio.run(listed()) == ["a.b.c"]
+    assert [each[0] for each in hub.asked] == ["subscribe a.b.c"]
+
+
+def test_a_malformed_list_is_an_error_of_the_other_site() -> None:
+    pair = Pair()
+    pair.hub.known_ms = "soon"
+    with pytest.raises(WampError, match="wrong result"):
         pair.compare()

@@ -176,7 +176,8 @@ def release(pair: Pair, *steps: Any) -> list[list[str]]:
 
     far = pair.target if pair.route.is_export else pair.source
     ends = (cast(End, pair.home), cast(End, far))
-    receipts = FormerReceipts(*ends, Status(lambda _: None), prefix=pair.route.prefix, routes=[pair.route])
+    opposite = Route("import" if pair.route.is_export else "export", "*", None, SENDER)  # it is no heir
+    receipts = FormerReceipts(*ends, Status(lambda _: None), prefix=pair.route.prefix, routes=[pair.route, opposite])
     asyncio.run(race(receipts.run(), watch()))
     return holding
 
@@ -212,3 +213,10 @@ def test_both_sites_learn_of_the_waiting_events_of_a_removed_pattern(direction: 
             "pattern_changed",
             3,
         ]
+
+
+def test_the_receipts_are_read_once_if_none_must_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(formers, "pauses", lambda: [0] * 1000)
+    pair = Pair()
+    release(pair)
+    assert [len(site.asked) for site in (pair.source, pair.target)] == [2, 1], "the test reads the exports too"

@@ -187,7 +187,7 @@ class DryRun:
             planned = future.of(realm)
             may_shrink = bool(stores.unknown) or planned.histories_by_file != stores.of(realm).histories_by_file
             if archive is not None and may_shrink:
-                readers = self._router.held_events.readers_of(realm)
+                readers = self._router.unread_events.readers_of(realm)
                 yield from count_deletions(archive, future, realm, ledger.time, readers)
             yield 0
 

@@ -26,7 +26,6 @@ from wampha.supervisor.child_process import Variables, python_command
 from wampha.supervisor.output import Output
 
 STOP_S: Final = 25.0  # between SIGTERM and SIGKILL; the process ends its work within 20 s
-
 _COMMAND: Final = python_command("wampha.extensions.uplinks.child")
 # The process inherits only these variables and Python's own, because any other may hold a secret (protocol rule 646).
 _INHERITED: Final = ("HOME", "LANG", "LC_ALL", "LD_LIBRARY_PATH", "PATH", "SSL_CERT_DIR", "SSL_CERT_FILE", "TZ")

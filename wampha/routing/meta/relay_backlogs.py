@@ -14,8 +14,8 @@ from wampha.routing.realms.realm import Realm
 from wampha.routing.rpc.meta_procedures import MetaCall
 from wampha.routing.runtime.work import Task
 from wampha.routing.sessions.relays import owns
-from wampha.routing.storage.held_events import HeldEvents
-from wampha.routing.storage.readers import LostEvents, Readers, held_by
+from wampha.routing.storage.readers import LostEvents, Readers, unread_by
+from wampha.routing.storage.unread_events import UnreadEvents
 from wampha.routing.storage_settings.store_settings import Pattern
 from wampha.state.stored_event import weights
 
@@ -23,9 +23,9 @@ from wampha.state.stored_event import weights
 class BacklogApi:
     """Answers from this node's tables. Only the events after the argument `after` count."""
 
-    def __init__(self, ports: Ports, held: HeldEvents) -> None:
+    def __init__(self, ports: Ports, unread: UnreadEvents) -> None:
         self._ports: Final = ports
-        self._held: Final = held
+        self._unread: Final = unread
 
     def add_procedures(self, realm: Realm) -> None:
         realm.procedures.add(COUNT_BACKLOG, partial(self._count_backlog, realm.name))
@@ -54,8 +54,8 @@ class BacklogApi:
             reader = reader._replace(position=max(reader.position, after))
             others = [readers.by_name[each] for each in without if each in readers.by_name]
             matchers = [matcher(each.match, each.uri) for each in others]
-            for held in held_by(reader, self._held.history(realm, pattern)):
-                events = [each for each in held if not any(matches(each.event.topic) for matches in matchers)]
+            for unread in unread_by(reader, self._unread.history(realm, pattern)):
+                events = [each for each in unread if not any(matches(each.event.topic) for matches in matchers)]
                 if events and not found["events"]:
                     found["age_ms"] = max(self._ports.ledger.time.now_ms() - events[0].event.time_ms, 0)
                 found["events"] += len(events)
@@ -76,7 +76,7 @@ class BacklogApi:
     def _histories(self, realm: str, name: str, call: MetaCall, *, is_fresh: bool) -> dict[Pattern, Readers]:
         """Return the histories that have this reader. Raise NotAuthorized if the caller may no longer read them."""
         found = {}
-        for pattern, readers in self._held.readers_of(realm, is_fresh=is_fresh).items():
+        for pattern, readers in self._unread.readers_of(realm, is_fresh=is_fresh).items():
             if reader := readers.by_name.get(name):
                 call.caller.permissions.require_pattern("subscribe", reader.match, reader.uri)
                 found[pattern] = readers

@@ -10,9 +10,9 @@ from wampha.base.problems import Problem, quoted
 from wampha.names.workers import node_of
 from wampha.routing.ports import Ports
 from wampha.routing.runtime.work import Steps, Task
-from wampha.routing.storage.held_events import HeldEvents
 from wampha.routing.storage.readers import Reader, Readers
 from wampha.routing.storage.surplus import filled_bytes
+from wampha.routing.storage.unread_events import UnreadEvents
 from wampha.routing.storage_settings.store_settings import Pattern
 from wampha.state.history import DROPS_MAX, History
 from wampha.state.sorted_events import id_at
@@ -26,9 +26,9 @@ _VALID_S_PER_EVENT: Final = 5e-5  # so the searches take a few percent of the ti
 class BacklogAdvice:
     """Searches the histories in slices, and only while somebody asks for the status."""
 
-    def __init__(self, ports: Ports, held: HeldEvents) -> None:
+    def __init__(self, ports: Ports, unread: UnreadEvents) -> None:
         self._ports: Final = ports
-        self._held: Final = held
+        self._unread: Final = unread
         self._problems: list[Problem] = []
         self._valid_until = 0.0
         self._examined = 0  # events, in the present search
@@ -37,7 +37,7 @@ class BacklogAdvice:
         """Return the result of the last search that has ended, and begin another one if that is old."""
         ports = self._ports
         leader = ports.ledger.tables.leader
-        if not self._held.is_on or (leader and node_of(leader) != node_of(ports.ledger.incarnation.name)):
+        if not self._unread.is_on or (leader and node_of(leader) != node_of(ports.ledger.incarnation.name)):
             self._problems = []  # all nodes have the same data, so one reports it
         elif ports.clock.now() >= self._valid_until and self not in ports.work:
             ports.work.run(self, Task(self._searching(), needs_lease=False))
@@ -46,8 +46,8 @@ class BacklogAdvice:
     def _searching(self) -> Steps:
         found: dict[str, Problem] = {}  # by subject, which the realms of a template share
         self._examined = 0
-        for realm in self._held.realms():
-            for pattern, readers in list(self._held.readers_of(realm).items()):
+        for realm in self._unread.realms():
+            for pattern, readers in list(self._unread.readers_of(realm).items()):
                 subject = f"the history {' '.join(pattern)} of {self._ports.stores.public_name(realm)}"
                 if advice := (yield from self._advice(realm, pattern, readers)):
                     found[subject] = Problem("uplink_backlog", f"{subject} {advice}", subject)
@@ -57,7 +57,7 @@ class BacklogAdvice:
 
     def _advice(self, realm: str, pattern: Pattern, readers: Readers) -> Generator[None, None, str | None]:
         spec = self._ports.stores.of(realm).history_index.get(*pattern)
-        history = self._held.history(realm, pattern)
+        history = self._unread.history(realm, pattern)
         for group in list(readers.groups):
             reader = group.slowest[0]
             if not reader.may_refuse and (count := group.lost.count_after(reader.position)):
@@ -69,7 +69,7 @@ class BacklogAdvice:
         if filled_bytes(stores, spec, history.bytes, history.large_bytes) < WARNING_SHARE * spec.bytes_max:
             return None
         firsts = []
-        for first in readers.first_held(history):
+        for first in readers.first_unread(history):
             if first is not None:
                 firsts.append(first)
             yield None

@@ -53,8 +53,8 @@ def find_surplus(
         return Surplus(_find_oldest(history, spec, readers, 0, lacks_memory=lacks_memory)[0], 0, is_full=False)
     excess_bytes = history.bytes - extra_bytes(stores, spec, history.large_bytes) - spec.bytes_max
     wanted_bytes = max(excess_bytes, history.bytes // _FREED_PART) if lacks_memory else excess_bytes
-    oldest, is_held = _find_oldest(history, spec, readers, wanted_bytes, lacks_memory=lacks_memory)
-    is_full = excess_bytes >= 0 and oldest is None and is_held
+    oldest, is_unread = _find_oldest(history, spec, readers, wanted_bytes, lacks_memory=lacks_memory)
+    is_full = excess_bytes >= 0 and oldest is None and is_unread
     if not stores.is_standalone or history.large_bytes < spec.bytes_max:
         return Surplus(oldest, 0, is_full)
     is_full |= readers.hold_of(history.large[0]) is Hold.LIMIT_AND_BYTES

@@ -334,17 +334,17 @@ def test_a_backlog_is_no_excess_and_no_preview_deletes_it() -> None:
     site.confirm(site.publish(20)[-1])
     site.publish(30)
     node = site.cluster["a"]
-    held = node.router.held_events
+    unread = node.router.unread_events
     stores = node.router.stores
     (section,) = stores.own.sections
     site.reload(limit=LIMIT)
     archive = node.ledger.tables.kept.of("realm1")
     assert section != stores.own.sections[0]
-    assert sum(count_deletions(archive, stores, "realm1", node.ledger.time, held.readers_of("realm1"))) == (
+    assert sum(count_deletions(archive, stores, "realm1", node.ledger.time, unread.readers_of("realm1"))) == (
         len(archive.histories[PATTERN].events) - 30
     )
     assert len(site.kept()) == 30
-    excess = ExcessData(node.router._ports, held)
+    excess = ExcessData(node.router._ports, unread)
     assert list(excess._history_notes("realm1")) == []
 
 

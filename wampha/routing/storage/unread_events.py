@@ -1,7 +1,7 @@
 """Keep the events that readers hold, in all realms (protocol rule 650).
 
 The tables know no readers. The proposer lifts a history's limits in its commands, and later deletes the surplus with
-`Expire`. So nodes that write at the same time can exceed a limit, but never drop a held event.
+`Expire`. So nodes that write at the same time can exceed a limit, but never drop an unread event.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class _RealmReaders:
         self._covering: dict[Pattern, list[Pattern]] = {}  # a reader's pattern -> its histories
 
     def update(self, rules: RealmRules, stores: RealmStores, archive: Archive) -> None:
-        """Read the receipts again, and count the held events that the histories have lost meanwhile."""
+        """Read the receipts again, and count the unread events that the histories have lost meanwhile."""
         found = self._by_history(self.receipts.readers(archive.retained, rules.exports), stores)
         former = self.by_history
         self.by_history = {pattern: former.get(pattern) or Readers() for pattern in found}
@@ -80,7 +80,7 @@ class _RealmReaders:
         return found
 
 
-class HeldEvents(Part):
+class UnreadEvents(Part):
     """Applies the limits of the histories that have readers."""
 
     def __init__(self, ports: Ports, *, writer: EventStoreWriter, room: StoreRoom) -> None:
@@ -232,7 +232,7 @@ class HeldEvents(Part):
         kept = ports.ledger.tables.kept
         for realm in [realm for realm in self._realms if kept.of(realm) is None]:
             self._forget(realm)
-        agenda = kept.index.agenda(HeldEvents, self._version + ports.stores.version)
+        agenda = kept.index.agenda(UnreadEvents, self._version + ports.stores.version)
 
         def look(realm: str) -> None:
             if not self._look(realm):

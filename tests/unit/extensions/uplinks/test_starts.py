@@ -89,7 +89,7 @@ def test_a_restored_sender_continues_with_its_new_data_but_not_before_its_receip
 
 
 @pytest.mark.parametrize(("dropped", "outcome"), [(0, (0, None)), (2, (2, "history_dropped"))])
-def test_a_new_pattern_reports_only_the_held_events_that_are_lost(dropped: int, outcome: object) -> None:
+def test_a_new_pattern_reports_only_the_unread_events_that_are_lost(dropped: int, outcome: object) -> None:
     assert Pair(dropped=dropped).outcome() == outcome
 
 

@@ -294,7 +294,7 @@ def test_a_receipt_holds_nothing_once_its_realm_has_no_relay_role() -> None:
     for node in site.cluster.nodes.values():
         node.router.reconfigure([realm_rules(Realm.model_validate(each)) for each in realms])
     site.run(1)
-    assert site.cluster["a"].router.held_events.readers_of("realm1") == {}
+    assert site.cluster["a"].router.unread_events.readers_of("realm1") == {}
     site.publish(1)
     assert len(site.kept()) <= KEPT
 

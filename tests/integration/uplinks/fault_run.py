@@ -5,7 +5,7 @@ outages exceed its `limit`. The run reads each receiver's history, and then ofte
 So only the marks prevent repeats, as after an outage of hours.
 
 Only a full hub and a loss of data may cause a gap. Each of these faults excuses just the events that G25 names, and
-both sites must report their loss.
+both sites must report their loss. A kill during a rewrite of the journal may report one too, but loses nothing.
 """
 
 from __future__ import annotations
@@ -41,6 +41,7 @@ from tests.released.checkout import Checkout
 from tests.support.nodes import eventually
 from tests.support.sites import Site, Sites
 from tests.support.wampclient import AnsweredError
+from wampha.ledger.disk.seal import SEAL_FILE
 
 _RECOVERY_S: Final = 90.0
 _SETTLE_S: Final = 0.4
@@ -250,13 +251,21 @@ class FaultRun:
             node.stop()
         else:
             node.kill()
+        is_unsure = not is_planned and _lacks_run_seal(site)
+        has_outage |= is_unsure
         if has_outage:
             self._sites.wire.refuse()
         node.launch().wait_until_serving()
         if has_outage:
             self._read_histories(may_empty=None if is_planned else self._other(site))
             self._change(is_outage=True)
+        if not is_unsure:
             self._sites.wire.mend()
+            return
+        self.injected["kill during a rewrite of the journal"] += 1
+        with self._allowing_gaps() as watch:  # it excuses no event
+            notices = [notice for each in self.ledgers.values() for found in watch.notices(each) for notice in found]
+            assert {each["cause"] for each in notices} <= {"sender_reset"}
 
     # ---- full histories
 
@@ -392,6 +401,12 @@ class FaultRun:
     def _check_resets(self, watch: GapWatch) -> None:
         for name, ledger in self._busy.items():
             assert all(watch.notices(ledger)), f"{name}: a site has no notice of the lost data"
+
+
+def _lacks_run_seal(site: Site) -> bool:
+    """Return True if a killed standalone node will not know which events its histories have dropped (rule 594)."""
+    seal = Path(site.first.settings["node"]["data_dir"]) / SEAL_FILE
+    return len(site.nodes) == 1 and not (seal.exists() and seal.read_bytes().startswith(b"wampha run seal 1\n"))
 
 
 def _configure(sites: Sites) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -167,3 +168,70 @@ def test_a_compared_stored_value_reaches_a_hub_of_the_last_release_as_json(sites
     time.sleep(2.5)  # the value's event leaves the history
     sites.wire.mend()
     wait_for(sites.hub, "log.ship1.state", {"price": 21.5})
+
+
+@pytest.mark.parametrize("direction", ["export", "import"])
+def test_a_value_that_can_never_cross_is_not_sent_again_and_again(sites: Sites, direction: str) -> None:
+    sender, receiver = (sites.edge, sites.hub) if direction == "export" else (sites.hub, sites.edge)
+    receiver.first.settings["limits"] = {"message_bytes_max": 100_000}
+    sites.start().wait_until_linked()
+    cut(sites)
+    put(receiver, "chat.a", "small")
+    time.sleep(1)
+    put(sender, "chat.a", random.randbytes(200_000))
+    mend(sites)
+    time.sleep(COMPARED_S)  # a contested value is tried twice
+    before = (sites.edge.active()[1]["events_dropped"], sites.wire.bytes)
+    time.sleep(COMPARED_S)
+    after = (sites.edge.active()[1]["events_dropped"], sites.wire.bytes)
+    assert (after[0] - before[0], (after[1] - before[1]) // 100_000) == (0, 0)
+
+
+def test_a_refused_pattern_does_not_stop_another_one_with_its_target(sites: Sites) -> None:
+    sites.uplink["import"]["topics"] += [{"uri": f"{each}.*", "as": "x.*"} for each in ("office.all", "forbidden")]
+    sites.wire.refuse()
+    sites.start()
+    put(sites.hub, "office.all.price", 5)
+    sites.wire.mend()
+    wait_for(sites.edge, "x.price", 5)
+
+
+def test_a_refused_pattern_does_not_stop_the_stored_events_of_another_one(sites: Sites) -> None:
+    sites.uplink["import"]["stored"].append({"uri": "orders.all.*", "as": "orders.*"})
+    sites.hub.realm["history"][1]["limit"] = 2
+    sites.wire.refuse()
+    sites.start()
+    put(sites.hub, "orders.ship1.price", 5)
+    for number in range(9):
+        put(sites.hub, "orders.ship1.last", number)
+    time.sleep(1)
+    sites.wire.mend()
+    wait_for(sites.edge, "orders.last", 8)
+
+
+def test_a_deleted_value_does_not_stay_because_a_stored_pattern_has_an_older_one(sites: Sites) -> None:
+    sites.uplink["export"]["topics"].append({"uri": "manual.*", "as": "log.ship1.*"})
+    sites.start().wait_until_linked()
+    for topic in ("log.a", "manual.a"):
+        put(sites.edge, topic, topic)
+        wait_for(sites.hub, "log.ship1.a", topic)
+    cut(sites)
+    put(sites.edge, "manual.a", None, _clear=True)
+    mend(sites)
+    wait_for(sites.hub, "log.ship1.a", "log.a")
+
+
+@pytest.mark.parametrize(("kind", "result"), [("topics", "later"), ("stored", None)])
+def test_a_deletion_and_a_change_in_one_outage_end_alike(sites: Sites, kind: str, result: str | None) -> None:
+    for site in sites.all:
+        site.realm["history"] = [{"uri": "chat.*", "ordered": True}]
+    sites.uplink |= {"export": {kind: ["chat.*"]}, "import": {kind: ["chat.*"]}}
+    sites.start()
+    put(sites.hub, "chat.a", "first")
+    wait_for(sites.edge, "chat.a", "first")
+    cut(sites)
+    put(sites.hub, "chat.a", None, _clear=True)
+    time.sleep(1.5)
+    put(sites.edge, "chat.a", "later")
+    mend(sites)
+    eventually(lambda: [value(site, "chat.a") for site in sites.all] == [result] * 2, START_S, "both agree", sites.log)

@@ -46,14 +46,15 @@ class BacklogApi:
 
         Omit the topics of the readers in `without`.
         """
+        of_realm = self._unread.readers_of(realm).values()
+        others = {each.by_name[other] for each in of_realm for other in without if other in each.by_name}
+        matchers = [matcher(each.match, each.uri) for each in others]
         most = {"events": 0, "bytes": 0, "age_ms": 0}
         for pattern, readers in histories.items():
             if (reader := readers.by_name.get(name)) is None:
                 continue
             found = {"events": 0, "bytes": 0, "age_ms": 0}
             reader = reader._replace(position=max(reader.position, after))
-            others = [readers.by_name[each] for each in without if each in readers.by_name]
-            matchers = [matcher(each.match, each.uri) for each in others]
             for unread in unread_by(reader, self._unread.history(realm, pattern)):
                 events = [each for each in unread if not any(matches(each.event.topic) for matches in matchers)]
                 if events and not found["events"]:

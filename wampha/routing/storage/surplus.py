@@ -83,7 +83,8 @@ def _find_oldest(
 def _deletion(times_ms: list[int], staying_ms: int) -> Oldest | None:
     if earlier := list(takewhile(lambda time_ms: time_ms < staying_ms, times_ms)):
         return Oldest(staying_ms, len(earlier))
-    if times_ms[0] > staying_ms + _SKEW_MS:  # the clock has gone back, so no time separates the events
+    has_clock_gone_back = times_ms[0] > staying_ms + _SKEW_MS
+    if has_clock_gone_back or len(times_ms) == DROPS_MAX:  # no later event will separate them by its time
         return Oldest(max(times_ms) + 1, len(times_ms), is_repeatable=False)
     return None
 

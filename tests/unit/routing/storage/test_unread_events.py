@@ -18,6 +18,7 @@ from wampha.routing.storage.excess_data import ExcessData
 from wampha.routing.storage.history_limits import count_deletions
 from wampha.routing.storage.readers import LostEvents
 from wampha.routing.storage.surplus import Oldest, _deletion
+from wampha.state.history import DROPS_MAX
 from wampha.state.stored_event import LARGE_BYTES, POSITION_MIN
 
 ALLOW = dict.fromkeys(("call", "register", "publish", "subscribe"), True)
@@ -262,6 +263,24 @@ def test_a_backlog_can_omit_the_topics_of_another_own_pattern() -> None:
     assert site.ask(COUNT_BACKLOG, wide, without=[site.receipt_topic(site.relay), 7])["events"] == 3
 
 
+def test_a_widened_pattern_leaves_no_backlog_in_a_narrower_history() -> None:
+    site = Site()
+    roles = [
+        {"name": "user", "permissions": [{"uri": "*", "allow": ALLOW}]},
+        {"name": "site", "relay": True, "permissions": [{"uri": "log.*", "allow": ALLOW}]},
+    ]
+    histories = [{"uri": uri, "ordered": True} for uri in ("log.*", "log.a.*")]
+    rules = realm_rules(Realm.model_validate({"name": "realm1", "roles": roles, "history": histories}))
+    for node in site.cluster.nodes.values():
+        node.router.reconfigure([rules])
+    site.confirm()
+    narrow = site.receipt_topic(site.relay)
+    site._direction = "exported"
+    site.confirm(uri="log.")
+    site.publish(2)
+    assert site.ask(COUNT_BACKLOG, narrow, without=[site.receipt_topic(site.relay)])["events"] == 0
+
+
 def test_a_deadline_still_drops_a_waiting_event() -> None:
     site = Site(exports=True, age_s=5)
     site.publish(20)
@@ -372,6 +391,23 @@ def test_a_full_site_refuses_although_the_times_of_two_nodes_interleave(monkeypa
             site.run()
     site.confirm(site.kept()[1])
     assert site.publish(12, size=20_000)[10:] == [FULL] * 2
+
+
+def test_a_history_is_trimmed_although_one_event_is_slightly_ahead_of_many(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The clock goes back by 0.9 s, or two nodes' clocks differ by that. A burst follows."""
+    site = Site(exports=True, names="a")
+    clock = site.cluster["a"].clock
+    with monkeypatch.context() as patch:
+        ahead_ms = clock.wall_ms() + 900
+        patch.setattr(clock, "wall_ms", lambda: ahead_ms)
+        site.publish(1, "log.local")
+    for number in range(DROPS_MAX + 100):
+        site.user.publish("log.local")
+        if number % 20 == 0:
+            site.run(0.002)
+    site.run(5)
+    site.publish(50, "log.local", 20_000)
+    assert len(site.kept()) <= KEPT
 
 
 @pytest.mark.limit("TESTAMENTS_SHARE_MAX")

@@ -43,6 +43,13 @@ class Doubts:
             self._has_any.clear()
         return topics
 
+    def put_back(self, topics: list[str] | None) -> None:
+        """Undo `take` after a comparison has failed."""
+        if topics is None:
+            self.add_all()
+        for topic in topics or ():
+            self.add(topic)
+
     @property
     def has_more(self) -> bool:
         """True if the next round will be full."""

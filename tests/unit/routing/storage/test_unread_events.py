@@ -393,6 +393,7 @@ def test_a_full_site_refuses_although_the_times_of_two_nodes_interleave(monkeypa
     assert site.publish(12, size=20_000)[10:] == [FULL] * 2
 
 
+@pytest.mark.slow
 def test_a_history_is_trimmed_although_one_event_is_slightly_ahead_of_many(monkeypatch: pytest.MonkeyPatch) -> None:
     """The clock goes back by 0.9 s, or two nodes' clocks differ by that. A burst follows."""
     site = Site(exports=True, names="a")

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.endurance.cluster import faketime
 from tests.integration.uplinks.streams import Stream, gap_notice, let_users_watch, retained, stop, stream_of, wipe
 from tests.support.nodes import START_S, eventually
 from tests.support.sites import Site, Sites
@@ -199,6 +200,14 @@ def share(sites: Sites, kind: str) -> None:
     sites.uplink["import"] = {kind: ["chat.*"]}
 
 
+def shift_clock(site: Site, offset: str) -> None:
+    if faketime() is None:
+        pytest.skip("libfaketime is missing")
+    site.first.environment.update(
+        LD_PRELOAD=str(faketime()), FAKETIME=offset, FAKETIME_DONT_FAKE_MONOTONIC="1", FAKETIME_FORCE_MONOTONIC_FIX="0"
+    )
+
+
 def change(site: Site, **values: str | None) -> None:
     with site.session() as session:
         for name, value in values.items():
@@ -216,9 +225,13 @@ def wait_for_values(sites: Sites, **values: str) -> None:
     eventually(lambda: [*map(values_of, sites.all)] == [values] * 2, START_S, f"{values}", sites.log, poll_s=0.1)
 
 
-@both_lists
-def test_after_an_outage_both_sites_have_the_later_change_and_no_cleared_value(sites: Sites, kind: str) -> None:
+@pytest.mark.parametrize(("kind", "offset"), [("topics", ""), ("stored", ""), ("topics", "+1d"), ("stored", "-1d")])
+def test_after_an_outage_both_sites_have_the_later_change_and_no_cleared_value(
+    sites: Sites, kind: str, offset: str
+) -> None:
     share(sites, kind)
+    if offset:
+        shift_clock(sites.hub, offset)
     sites.start()
     change(sites.edge, a="ship", c="ship")
     change(sites.hub, b="hub", d="hub")

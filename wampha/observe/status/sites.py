@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 from urllib.parse import unquote
 
-from wampha.base.problems import PROBLEMS_MAX, Problem
+from wampha.base.problems import GAP_REPORTED, PROBLEMS_MAX, SITE_ABSENT, Problem
 from wampha.names.uplinks import UPLINKS, own_prefix
 from wampha.observe.status.gaps import gap_text, plain_text, recent_gap, time_text
 from wampha.routing.sessions.relays import admits_sites, connected_sites
@@ -21,8 +21,6 @@ if TYPE_CHECKING:
     from wampha.state.commands import KeptEvent
     from wampha.state.session_table import SessionRow
 
-SITE_ABSENT: Final = "site_absent"
-GAP_REPORTED: Final = "uplink_gap_reported"
 NAMED_SERIES_MAX: Final = 1000  # further sites share one series for each realm
 _NAMES_MAX: Final = 5  # in one note
 _NAME_CHARACTERS_MAX: Final = 64  # in a note or a label

@@ -68,23 +68,24 @@ def _find_oldest(
     excess_events = len(history.events) - spec.events_max
     hold = Hold.NONE
     times_ms = []  # of the surplus events, and then of the first one that stays
-    for stored in islice(history.events, DROPS_MAX + 1):
+    for stored in history.events:
         times_ms.append(stored.event.time_ms)
         hold = readers.hold_of(stored)
         exceeds_limit = excess_events > 0 and (lacks_memory or hold is Hold.NONE)
         if hold is Hold.LIMIT_AND_BYTES or not (exceeds_limit or excess_bytes > 0):
             break
+        if len(times_ms) > DROPS_MAX and not 0 <= times_ms[0] - times_ms[-1] <= _SKEW_MS:
+            break  # enough for one deletion, and this time can end it
         excess_events -= 1
         excess_bytes -= weight(stored.event)
-    oldest = _deletion(times_ms[:-1], times_ms[-1]) if len(times_ms) > 1 else None
+    oldest = _deletion(times_ms[:-1][:DROPS_MAX], times_ms[-1]) if len(times_ms) > 1 else None
     return oldest, hold is Hold.LIMIT_AND_BYTES
 
 
 def _deletion(times_ms: list[int], staying_ms: int) -> Oldest | None:
     if earlier := list(takewhile(lambda time_ms: time_ms < staying_ms, times_ms)):
         return Oldest(staying_ms, len(earlier))
-    has_clock_gone_back = times_ms[0] > staying_ms + _SKEW_MS
-    if has_clock_gone_back or len(times_ms) == DROPS_MAX:  # no later event will separate them by its time
+    if times_ms[0] > staying_ms + _SKEW_MS:  # the clock has gone back, so no time separates the events
         return Oldest(max(times_ms) + 1, len(times_ms), is_repeatable=False)
     return None
 

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import pytest
 
-from tests.unit.extensions.uplinks.fake_routers import FakeRouter, Kept
+from tests.unit.extensions.uplinks.fake_routers import NOW_MS, FakeRouter, Kept
 from tests.unit.extensions.uplinks.fake_sessions import SENDER
 from wampha.extensions.uplinks.child.route import Route
 from wampha.extensions.uplinks.child.value_lists import Names, SubscribedValues
@@ -205,6 +205,18 @@ def test_a_contested_or_lost_value_stays_in_doubt(ours: Kept, theirs: Kept | Non
     assert (pair.route.doubts.take(), pair.opposite.doubts.take()) == doubts
 
 
+@both_directions
+def test_each_contest_causes_one_doubt_although_its_values_recur(direction: str) -> None:
+    pair = Pair(direction, is_shared=True)
+    doubts = []
+    for later_ms, age_ms in ((0, 10), (500, 510), (60_000, 10)):
+        pair.source.now_ms = pair.target.now_ms = NOW_MS + later_ms
+        pair.put("n", copy("on", age_ms), copy("off", age_ms + 2))
+        pair.compare()
+        doubts.append(pair.route.doubts.take())
+    assert doubts == [["a.n"], [], ["a.n"]]
+
+
 def test_a_value_that_crosses_one_way_is_never_contested() -> None:
     pair = Pair()
     pair.put("n", Kept(1, 10), Kept(2, 20))
@@ -225,6 +237,33 @@ def test_of_two_patterns_with_one_target_the_younger_value_wins(direction: str) 
     pair.put("gone", None, copy("gone"))
     pair.source.values.update(dict.fromkeys(("c.younger", "c.older", "c.theirs", "d"), Kept("rival", 20)))
     assert pair.compare() == [DELETED, "younger"]
+
+
+@both_directions
+def test_another_patterns_value_is_in_doubt_only_if_the_target_differs(direction: str) -> None:
+    pair = Pair(direction)
+    rival = Route(direction, "c.*", "b.*", SENDER)
+    pair.route.rivals = [rival]
+    pair.put("settled", None, copy("rival"))
+    pair.put("stale", None, copy("former"))
+    pair.put("missing", Kept("older", 30))
+    pair.source.values.update(dict.fromkeys(("c.settled", "c.stale", "c.missing"), Kept("rival", 20)))
+    assert pair.compare() == []
+    assert sorted(rival.doubts.take()) == ["c.missing", "c.stale"]
+
+
+def test_a_refused_pattern_keeps_its_copies_and_stops_no_value(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def refuse_rival(procedure: str, uri: str, *args: Any, **keywords: Any) -> Any:
+        if uri == "c.":
+            raise WampError(DENIED, "No permission.")
+        return await FakeRouter.ask(pair.source, procedure, uri, *args, **keywords)
+
+    pair = Pair("import")
+    pair.route.rivals = [Route("import", "c.*", "b.*", SENDER)]
+    pair.put("theirs", None, copy("rival"))
+    pair.put("ours", Kept("new"), copy("former"))
+    monkeypatch.setattr(pair.source, "ask", refuse_rival)
+    assert pair.compare() == ["new"]
 
 
 def test_the_ages_of_two_patterns_values_count_from_one_moment(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -407,6 +407,7 @@ def test_a_history_is_trimmed_although_one_event_is_slightly_ahead_of_many(monke
         if number % 20 == 0:
             site.run(0.002)
     site.run(5)
+    assert len(site.kept()) > DROPS_MAX  # a deletion by count could race with another one, and drop unread events
     site.publish(50, "log.local", 20_000)
     assert len(site.kept()) <= KEPT
 

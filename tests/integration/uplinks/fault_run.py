@@ -347,6 +347,9 @@ class FaultRun:
             if ledger.stream.receiver is site:
                 ledger.excuse_until(ledger.publisher.last)
         self.values.change(is_outage=True)
+        if len(site.nodes) > 1:  # the last node lacks a majority, so its guard may kill the uplink's process
+            for node in site:
+                node.expect_log("uplink .* was ended by SIGKILL")
         stop(site)
         for ledger in self._busy.values():
             if ledger.stream.sender is site:

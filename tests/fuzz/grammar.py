@@ -38,6 +38,7 @@ PROCEDURES: Final = (
     "wampha.session.drain",
     "wampha.session.claim",
     *("wampha.session.move", "wampha.session.stay", "wampha.session.flush"),
+    *(f"wampha.relay.{name}" for name in ("count_backlog", "count_losses", "get_values", "list_values")),
 )
 _STRANGE: Final = (
     *(None, True, False, 0, -1, 1, 2**31, 2**53, 2**53 + 1, 2**63, 2**64 - 1, 2**64, -(2**63), -(2**63) - 1, 10**300),

@@ -10,7 +10,7 @@ from typing import Any, Final
 import pytest
 
 from tests.integration.dashboard import CONTRAST, go, log_in, shows
-from tests.integration.uplinks.test_operating import Console, Watched, row_of
+from tests.integration.uplinks.consoles import Console, Watched, row_of
 from tests.support.browser import browser, program
 from tests.support.commands import commands
 from tests.support.nodes import REALM, START_S, eventually

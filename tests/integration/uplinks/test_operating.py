@@ -5,17 +5,17 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import pytest
 
 from tests.integration.dashboard import CONTRAST, activate, go, log_in, shows
+from tests.integration.uplinks.consoles import Console, Watched, row_of
 from tests.support.browser import HOW, browser, program
-from tests.support.commands import Commands, Done, commands
+from tests.support.commands import commands
 from tests.support.nodes import REALM, START_S, eventually
-from tests.support.ports import free_ports
 from tests.support.promlint import complaints, value
-from tests.support.sites import SHIP, Site, Sites, uplink_settings
+from tests.support.sites import SHIP, uplink_settings
 from tests.support.wampclient import EVENT
 from tests.support.web import ask
 
@@ -25,60 +25,10 @@ MARKUP: Final = "<b>ship2</b>"
 UPLINK: Final = {"realm": REALM, "uplink": SHIP}
 
 
-class Console:
-    """The commands and the monitoring port of a site's only node."""
-
-    def __init__(self, site: Site, wampha: Commands) -> None:
-        (self.port,) = free_ports(1)
-        self.url: Final = f"http://127.0.0.1:{self.port}/"
-        self._site: Final = site
-        self._wampha: Final = wampha
-        self._file: Final = site.folder / f"{site.first.name}.yaml"
-        login = {"operators": {"ops": {"access": "read", "ticket": "ops-password"}}, "public_overview": True}
-        site.first.settings["monitoring"] = {"endpoint": f"tcp:{self.port}:interface=127.0.0.1", "auth": login}
-        site.first.settings["node"]["run_dir"] = str(site.folder / f"{site.name}-run")
-
-    def run(self, *arguments: str) -> Done:
-        return self._wampha(*arguments, "-c", str(self._file))
-
-    def reload(self, *arguments: str) -> Done:
-        self._file.write_text(json.dumps(self._site.first.settings))
-        return self.run("reload", *arguments)
-
-    def status(self) -> Any:
-        return json.loads(ask(self.port, "/status").text)
-
-    def metrics(self) -> str:
-        return ask(self.port, "/metrics").text
-
-    def wait_for_states(self, **states: str) -> None:
-        def has_states() -> bool:
-            return {each["name"]: each["state"] for each in self.status()["uplinks"]} == states
-
-        eventually(has_states, START_S, f"the states {states}", self._site.log)
-
-    def wait_for_sites(self, count: int) -> None:
-        eventually(lambda: self.status()["sites"] == {REALM: count}, START_S, f"{count} sites", self._site.log)
-
-
-class Watched(Sites):
-    """Sites with a console each. Only the hub admits sites."""
-
-    def __init__(self, folder: Path, wampha: Commands) -> None:
-        super().__init__(folder)
-        self.edge.realm["roles"].remove(self.edge.site_role)
-        self.at_hub: Final = Console(self.hub, wampha)
-        self.at_edge: Final = Console(self.edge, wampha)
-
-
 @pytest.fixture
 def sites(tmp_path: Path) -> Iterator[Watched]:
     with commands(tmp_path) as wampha, Watched(tmp_path, wampha) as sites:
         yield sites
-
-
-def row_of(name: str, output: str) -> list[str]:
-    return next(line.split() for line in output.splitlines() if line.startswith(name))
 
 
 def test_both_sites_show_the_line_and_its_outage(sites: Watched) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.core import ALL, Node, Peer
 from tests.support.default_rules import rules_with
-from tests.unit.routing.test_relay_roles import DENIED, Hub, shown
+from tests.unit.routing.hubs import DENIED, Hub, shown
 from wampha.auth.steps import ProcedureResult
 from wampha.errors import AwaitingAuthorization
 from wampha.messages.json_bytes import JSON_BYTES, as_bytes

@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.core import Peer
 from tests.unit.observe.readings import cluster
-from tests.unit.routing.test_relay_roles import Hub, hub_rules
+from tests.unit.routing.hubs import Hub, hub_rules
 from wampha.admin.lists.searches import ListQuery
 from wampha.admin.lists.site_list import SiteList
 from wampha.base.problems import MESSAGE_CHARACTERS_MAX, PROBLEMS_MAX

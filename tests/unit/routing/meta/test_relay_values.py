@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+from random import Random
 from typing import Any
 
 import pytest
 
 from tests.support.core import Peer
-from tests.unit.routing.test_relay_roles import DENIED, Hub
+from tests.unit.routing.hubs import DENIED, Hub
 from wampha.config.realms import Realm
 from wampha.config.rules import realm_rules
 from wampha.messages.model import Result
 from wampha.messages.payload import Family, Payload
 from wampha.messages.value_digests import value_digest
-from wampha.names.uplinks import GET_VALUES, LIST_VALUES, own_prefix
+from wampha.names.uplinks import COUNT_BACKLOG, COUNT_LOSSES, GET_VALUES, LIST_VALUES, own_prefix
 from wampha.routing.meta import relay_values
 
 PREFIX = {"match": "prefix"}
@@ -123,6 +124,23 @@ def test_a_site_knows_since_when_it_has_had_its_data(hub: Hub, record: dict[str,
     hub.run(1)
     assert 900 < ask(hub, site, LIST_VALUES, "app.", PREFIX)["known_ms"] - earlier_ms < 1200
     assert ask(hub, hub.site(), LIST_VALUES, "app.", PREFIX)["known_ms"] is None
+
+
+@pytest.mark.parametrize("procedure", [LIST_VALUES, GET_VALUES, COUNT_BACKLOG, COUNT_LOSSES])
+def test_random_arguments_get_a_result_or_a_refusal(hub: Hub, procedure: str) -> None:
+    chance = Random(procedure)
+    site = hub.site()
+    retain(hub, hub["a"].join(), "app.a", "app.log.b")
+    receipt = f"{own_prefix(site.authid)}imported.key"
+    texts = ["", "a", "app.", "app..b", "\0", "\u00fc", "x" * 2000, receipt]
+    values = [None, True, -1, 2**63, 1.5, {}, {"match": []}, PREFIX, [[]], [None], texts, *texts]
+    answers = set()
+    for _ in range(200):
+        args = [chance.choice(["app.", receipt, *values]), *chance.sample(values, chance.randrange(3))]
+        names = chance.sample(["names", "start", "end", "digest", "as_receiver", "without", "after"], 2)
+        answer = ask(hub, site, procedure, *args, **{name: chance.choice(values) for name in names})
+        answers.add(answer if isinstance(answer, str) else "result")
+    assert answers <= {"result", DENIED, "wamp.error.invalid_argument", "wamp.error.invalid_uri"}
 
 
 def test_a_digest_depends_only_on_the_values() -> None:

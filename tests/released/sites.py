@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import shutil
 from pathlib import Path
 from typing import Any, Final
@@ -12,9 +13,11 @@ from tests.released.checkout import Checkout
 from tests.released.stored import EXPECTED
 from tests.support.nodes import START_S, eventually
 from tests.support.sites import Site, Sites
+from wampha.ledger.disk.journal_file import FILE
 
 SITE, HUB = "site", "hub"  # the two samples of one release belong together
 
+_TIMES: Final = "times.json"  # of both journals; a seal is valid only with that time, which git does not keep
 _DIRECTIONS: Final = ("export", "import")
 _CROSSED: Final = range(1, 4)
 _WAITING: Final = range(4, 7)
@@ -45,8 +48,10 @@ def write_samples(checkout: Checkout, folder: Path, site_sample: Path, hub_sampl
         stop(sites.hub)
         for site, sample in ((sites.edge, site_sample), (sites.hub, hub_sample)):
             shutil.copytree(_data_dir(site), sample, ignore=shutil.ignore_patterns("lock", ".gitignore"))
+        times = {site.name: int((_data_dir(site) / FILE).stat().st_mtime) for site in sites.all}
     expected = {"values": {"kept": "crossed", "changed": "waiting"}, "events": [*_CROSSED, *_WAITING]}
     (site_sample / EXPECTED).write_text(json.dumps(expected) + "\n")
+    (site_sample / _TIMES).write_text(json.dumps(times) + "\n")
 
 
 def check_samples(checkout: Checkout, folder: Path, site_sample: Path, hub_sample: Path) -> None:
@@ -54,7 +59,9 @@ def check_samples(checkout: Checkout, folder: Path, site_sample: Path, hub_sampl
     expected = json.loads((site_sample / EXPECTED).read_text())
     with _sites(checkout, folder) as sites:
         for site, sample in ((sites.edge, site_sample), (sites.hub, hub_sample)):
-            shutil.copytree(sample, _data_dir(site), ignore=shutil.ignore_patterns(EXPECTED))
+            shutil.copytree(sample, _data_dir(site), ignore=shutil.ignore_patterns(EXPECTED, _TIMES))
+            written = json.loads((site_sample / _TIMES).read_text())[site.name]
+            os.utime(_data_dir(site) / FILE, (written, written))
         sites.start().wait_until_linked()
         _wait_for(sites, expected["values"], expected["events"])
         assert stream_of(sites, "export").gap_causes() == [None, None]

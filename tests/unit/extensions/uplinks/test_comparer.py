@@ -217,6 +217,17 @@ def test_each_contest_causes_one_doubt_although_its_values_recur(direction: str)
     assert doubts == [["a.n"], [], ["a.n"]]
 
 
+@both_directions
+def test_the_time_of_the_hubs_value_makes_no_contest_new(direction: str) -> None:
+    """A hub that cannot list its values has no times, so the doubts would never end."""
+    pair = Pair(direction, is_shared=True)
+    pair.put("n", copy("on", 10), copy("off", 20))
+    pair.compare()
+    assert pair.route.doubts.take() == ["a.n"]
+    pair.hub.now_ms += 500
+    assert (pair.compare(), pair.route.doubts.take()) == (["on"], [])
+
+
 def test_a_value_that_crosses_one_way_is_never_contested() -> None:
     pair = Pair()
     pair.put("n", Kept(1, 10), Kept(2, 20))

@@ -16,8 +16,8 @@ from wampha.names.uplinks import COUNT_BACKLOG, COUNT_LOSSES, own_prefix
 from wampha.routing.storage import readers, receipts
 from wampha.routing.storage.excess_data import ExcessData
 from wampha.routing.storage.history_limits import count_deletions
-from wampha.routing.storage.readers import LostEvents
-from wampha.routing.storage.surplus import Oldest, _deletion
+from wampha.routing.storage.readers import LostEvents, Readers
+from wampha.routing.storage.surplus import Oldest, _deletion, find_surplus
 from wampha.state.history import DROPS_MAX
 from wampha.state.stored_event import LARGE_BYTES, POSITION_MIN
 
@@ -544,3 +544,14 @@ def test_a_repeated_deletion_stops_before_the_event_that_stays(
     times_ms: list[int], staying_ms: int, deletion: Oldest | None
 ) -> None:
     assert _deletion(times_ms, staying_ms) == deletion
+
+
+def test_the_search_for_a_surplus_ends_after_one_deletions_worth(monkeypatch: pytest.MonkeyPatch) -> None:
+    site = Site(exports=True, names="a")
+    site.publish(2 * LIMIT)
+    node = site.cluster["a"]
+    history = node.router.unread_events.history("realm1", PATTERN)
+    spec = node.router.stores.of("realm1").history_index.get(*PATTERN)
+    monkeypatch.setattr("wampha.routing.storage.surplus.DROPS_MAX", 3)
+    surplus = find_surplus(history, spec, Readers(), node.router.stores, lacks_memory=False)
+    assert surplus.oldest == Oldest(list(history.events)[3].event.time_ms, 3)

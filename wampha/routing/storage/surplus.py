@@ -68,17 +68,15 @@ def _find_oldest(
     excess_events = len(history.events) - spec.events_max
     hold = Hold.NONE
     times_ms = []  # of the surplus events, and then of the first one that stays
-    for stored in history.events:
+    for stored in islice(history.events, DROPS_MAX + 1):
         times_ms.append(stored.event.time_ms)
         hold = readers.hold_of(stored)
         exceeds_limit = excess_events > 0 and (lacks_memory or hold is Hold.NONE)
         if hold is Hold.LIMIT_AND_BYTES or not (exceeds_limit or excess_bytes > 0):
             break
-        if len(times_ms) > DROPS_MAX and not 0 <= times_ms[0] - times_ms[-1] <= _SKEW_MS:
-            break  # enough for one deletion, and this time can end it
         excess_events -= 1
         excess_bytes -= weight(stored.event)
-    oldest = _deletion(times_ms[:-1][:DROPS_MAX], times_ms[-1]) if len(times_ms) > 1 else None
+    oldest = _deletion(times_ms[:-1], times_ms[-1]) if len(times_ms) > 1 else None
     return oldest, hold is Hold.LIMIT_AND_BYTES
 
 
@@ -87,6 +85,9 @@ def _deletion(times_ms: list[int], staying_ms: int) -> Oldest | None:
         return Oldest(staying_ms, len(earlier))
     if times_ms[0] > staying_ms + _SKEW_MS:  # the clock has gone back, so no time separates the events
         return Oldest(max(times_ms) + 1, len(times_ms), is_repeatable=False)
+    if len(times_ms) == DROPS_MAX:  # no search goes further; the rest is a margin for another node's deletion
+        ahead = list(takewhile(lambda time_ms: time_ms >= staying_ms, times_ms[: DROPS_MAX // 2]))
+        return Oldest(max(ahead) + 1, len(ahead), is_repeatable=False)
     return None
 
 

@@ -407,7 +407,6 @@ def test_a_history_is_trimmed_although_one_event_is_slightly_ahead_of_many(monke
         if number % 20 == 0:
             site.run(0.002)
     site.run(5)
-    assert len(site.kept()) > DROPS_MAX  # a deletion by count could race with another one, and drop unread events
     site.publish(50, "log.local", 20_000)
     assert len(site.kept()) <= KEPT
 
@@ -538,6 +537,8 @@ def test_many_losses_are_counted_in_runs(monkeypatch: pytest.MonkeyPatch) -> Non
         ([3, 1], 3, None),
         ([900, 1], 3, None),
         ([9000, 1], 3, Oldest(9001, 2, is_repeatable=False)),
+        ([900, 901, *[1] * (DROPS_MAX - 2)], 3, Oldest(902, 2, is_repeatable=False)),
+        ([3] * DROPS_MAX, 3, Oldest(4, DROPS_MAX // 2, is_repeatable=False)),
     ],
 )
 def test_a_repeated_deletion_stops_before_the_event_that_stays(

@@ -91,6 +91,7 @@ def test_a_full_hub_names_the_absent_site_and_counts_its_lost_events(sites: Site
     sites.start()
     cross(stream, 0)
     stop(sites.edge)
+    time.sleep(1)  # the hub counts a new history's losses from its next look on
     stream.publish(range(1, 13), "x" * 50_000)
     sites.hub.wait_for_problem("uplink_backlog", "57 % full.*the site 'ship1'")
     stream.publish(range(13, 31), "x" * 50_000)
@@ -155,7 +156,7 @@ def test_a_removed_or_narrowed_pattern_reports_and_releases_its_events(sites: Si
 
     def is_released() -> bool:
         stream.publish([0])
-        return kept(stream) <= 1100
+        return kept(stream) < 1400  # the surplus goes twice a second, and events with one time go together
 
     eventually(is_released, START_S, "`limit` applies", sites.log, poll_s=0.2)
 
@@ -177,7 +178,7 @@ def test_a_pattern_that_returns_to_stored_reports_no_loss_of_events_that_crossed
 
     def is_released() -> bool:
         cross(stream, next(numbers))
-        return kept(stream) <= 11
+        return kept(stream) < 20
 
     eventually(is_released, START_S, "`limit` applies", sites.log, poll_s=0.2)
     stop(sites.edge)

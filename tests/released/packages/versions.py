@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -37,10 +38,23 @@ def copy(commit: str, folder: Path, *paths: str) -> Path:
     if commit and short_id(commit) is None:
         assert commit not in (os.environ.get("RELEASED_OLD"), NEW), f"{commit} is no commit of this repository"
         pytest.skip(f"there is no commit {commit} here")
-    pack = ["git", "archive", commit, "--"] if commit else ["tar", "-c", "--exclude=node_modules"]
-    archive = subprocess.run([*pack, *paths], cwd=ROOT, capture_output=True, check=True).stdout
+    if not commit:
+        for path in paths:
+            _copy_working(ROOT / path, folder / path)
+        return folder
+    archive = subprocess.run(["git", "archive", commit, "--", *paths], cwd=ROOT, capture_output=True, check=True).stdout
     subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
     return folder
+
+
+def _copy_working(source: Path, target: Path) -> None:
+    """Omit the bytecode, which other tests write meanwhile. `tar` fails if a directory changes."""
+    target.parent.mkdir(parents=True, exist_ok=True)
+    if source.is_dir():
+        ignore = shutil.ignore_patterns("node_modules", "__pycache__")
+        shutil.copytree(source, target, symlinks=True, ignore=ignore, dirs_exist_ok=True)
+    else:
+        shutil.copy2(source, target)
 
 
 def mixed(folder: Path) -> Path:

@@ -17,8 +17,9 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-_FIRST: Final = 10_000
-_END: Final = 32_768  # start of Linux's ephemeral port range
+# Browsers and Node.js refuse the Fetch standard's "bad ports", of which 10080 is the highest.
+# Linux's ephemeral ports start at 32768.
+PORTS: Final = range(10_250, 32_768)
 _BLOCK: Final = 250  # more ports than any single test uses
 _FOLDER: Final = Path(tempfile.gettempdir())
 _lock: Final = threading.Lock()
@@ -80,7 +81,7 @@ def _listening() -> Iterator[tuple[str, int]]:
 
 def _own_block() -> range:
     """Reserve a block of ports until this process exits."""
-    for first in range(_FIRST, _END - _BLOCK, _BLOCK):
+    for first in range(PORTS.start, PORTS.stop - _BLOCK, _BLOCK):
         try:
             file = os.open(_FOLDER / f"wampha-ports-{first}.lock", os.O_RDWR | os.O_CREAT, 0o600)
         except PermissionError:

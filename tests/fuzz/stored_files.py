@@ -13,7 +13,8 @@ from tests.fuzz.records import _founded, _some, recorded, records
 from wampha.cli.escapes import escape_controls
 from wampha.cli.operate.stored_file import describe, facts_of
 from wampha.cli.values import to_json
-from wampha.ledger.disk.backup_file import HEAD, Origin, backup_parts, sealed, snapshot_frames
+from wampha.ledger.disk import backup_file
+from wampha.ledger.disk.backup_file import Origin, backup_parts, sealed, snapshot_frames
 from wampha.ledger.disk.journal_file import COMMAND, HEADS, Frame, FrameReader, pack
 from wampha.ledger.disk.stored_file import UnusableFileError, read_stored_file
 from wampha.state.commands import EndPeriod, Identity, Incarnation, RememberCookie, StoreBatch, encode
@@ -29,7 +30,7 @@ def _file_of(data: bytes) -> bytes:
     parts = records(rest)
     line = next(parts, b"") if form == 1 else b""
     frames = (pack(Frame(part[0], 5, part[1:])) for part in parts if part)
-    return b"".join(sealed(HEAD + line + b"\n", frames) if form == 1 else (HEADS[form - 1], *frames))
+    return b"".join(sealed(backup_file.HEADS[1] + line + b"\n", frames) if form == 1 else (HEADS[form - 1], *frames))
 
 
 def stored_file(data: bytes) -> bool:
@@ -56,7 +57,7 @@ def stored_file_seeds() -> list[bytes]:
     cookie = RememberCookie(owner, b"digest", Identity("realm1", "joe", "ticket", b"proof"), 10, 10)
     commands = [encode(command) for command in (batch, cookie, EndPeriod(owner, 1))]
     seeds = [
-        b"\1" + recorded([lines[len(HEAD) : -1], *pieces, end]),
+        b"\1" + recorded([lines[len(backup_file.HEADS[1]) : -1], *pieces, end]),
         b"\2" + recorded([*pieces, end, *(bytes([COMMAND]) + each for each in commands)]),
         b"\3" + recorded([*pieces, end + bytes(8), *(bytes([COMMAND]) + (10).to_bytes(8) + each for each in commands)]),
     ]

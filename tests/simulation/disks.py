@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import errno
+from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from io import BytesIO
 from pathlib import Path
@@ -15,6 +17,7 @@ from wampha.ledger.disk.data_directory import DataDirectory, Task, Writer
 from wampha.ledger.frames import VoterList
 
 STEP_S: Final = 0.05  # a disk runs some operations at this interval
+READ_S: Final = 0.005  # for one search in segments
 
 
 @dataclass(eq=False)
@@ -93,6 +96,7 @@ class SimulatedDirectory(DataDirectory):
         super().__init__(Path("/data"))
         self._disk, self._clock, self._chance = disk, clock, chance
         self._writer: Writer | None = None
+        self._reads = deque[Callable[[], None]]()
 
     def kill(self) -> None:
         """Drop the queued writes, as the end of the process does."""
@@ -108,7 +112,19 @@ class SimulatedDirectory(DataDirectory):
         return name in self._disk.files
 
     def names(self) -> list[str]:
-        return list(self._disk.files)
+        return [name for name in self._disk.files if "/" not in name]
+
+    def names_in(self, subdirectory: str) -> list[str]:
+        return [name.partition("/")[2] for name in self._disk.files if name.startswith(f"{subdirectory}/")]
+
+    def make_subdirectory(self, name: str) -> None:
+        self._disk.check_writable()
+        self._disk.files[name] = Inode()
+        self.sync_names()
+
+    def remove_subdirectory(self, name: str) -> None:
+        if not self.names_in(name):
+            self.remove(name)
 
     def size_and_time(self, name: str) -> tuple[int, float]:
         return len(self._disk.files[name].data), 0.0
@@ -121,6 +137,8 @@ class SimulatedDirectory(DataDirectory):
 
     def open(self, name: str, mode: str) -> IO[bytes]:
         if mode == "rb":
+            if name not in self._disk.files:
+                raise FileNotFoundError(errno.ENOENT, "No such file or directory")
             return BytesIO(self._disk.files[name].data)
         self._disk.check_writable()
         if mode == "wb" or name not in self._disk.files:
@@ -132,7 +150,13 @@ class SimulatedDirectory(DataDirectory):
         inode.synced = len(inode.data)
 
     def sync_names(self) -> None:
-        self._disk.synced_files = dict(self._disk.files)
+        self.sync_names_in("")
+
+    def sync_names_in(self, subdirectory: str) -> None:
+        disk = self._disk
+        others = {name: inode for name, inode in disk.synced_files.items() if name.rpartition("/")[0] != subdirectory}
+        own = {name: inode for name, inode in disk.files.items() if name.rpartition("/")[0] == subdirectory}
+        disk.synced_files = others | own
 
     def is_unchanged(self, name: str, file: IO[bytes], length: int) -> bool:
         return self._disk.files.get(name) is cast(WrittenFile, file).inode and file.tell() == length
@@ -146,6 +170,20 @@ class SimulatedDirectory(DataDirectory):
 
     def keep(self, name: str, second_name: str) -> None:
         self._disk.files[second_name] = self._disk.files[name]
+
+    def read_later(self, read: Callable[[], None]) -> None:
+        self._reads.append(read)
+        if len(self._reads) == 1:
+            self._clock.call_later(READ_S, self._read)
+
+    def _read(self) -> None:
+        if self._writer is None:
+            return
+        if not self._disk.hanging:
+            self._reads[0]()
+            self._reads.popleft()
+        if self._reads:
+            self._clock.call_later(STEP_S if self._disk.hanging else READ_S, self._read)
 
     def run(self, task: Task, wait_s: float) -> None:
         if self._disk.load_s:

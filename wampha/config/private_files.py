@@ -26,7 +26,7 @@ _PYTHON: Final = re.compile(r".*\.(py[cow]?|so)|__pycache__", re.DOTALL | re.IGN
 # The node's names in `data_dir` and `run_dir`. They matter only if such a directory is itself the served one.
 _STATE: Final = re.compile(
     r"journal(\.(damaged|former|incomplete|new|unused)\b.*)?|(status-history|(voter|lineage)\.json|restored)(\.new)?"
-    r"|lock|.*\.(incarnations|voters(\.new)?)|wampha-\w{8}|node\d+-of-\d+|worker-\d"
+    r"|lock|segments|.*\.(incarnations|voters(\.new)?)|wampha-\w{8}|node\d+-of-\d+|worker-\d"
 )
 _COPY: Final = re.compile(r"[._~-]")  # follows the original's name in node.log.1, users.db-wal and config.yaml~
 _NUMBERED: Final = re.compile(r"[._-]\d[\d_-]*(?=\.log)")  # as in node.1.log

@@ -27,7 +27,7 @@ from wampha.routing.sessions.entitlement import Entitlement
 from wampha.routing.sessions.session import Session
 from wampha.routing.storage.history_limits import count_deletions
 from wampha.routing.storage_settings.store_settings import Section
-from wampha.routing.storage_settings.stores import Stores
+from wampha.routing.storage_settings.stores import RealmStores, Stores
 from wampha.state.commands import JOBS
 from wampha.state.inbox_table import Inbox, InboxTable
 
@@ -118,13 +118,13 @@ class DryRun:
         for realm in list(self._ports.ledger.tables.kept.archives):
             losses.jobs_stranded += self._stranded_jobs(realm, future)
             yield None
-        for count in self._deletions(future):
+        for count in self._deletions(preview, future):
             losses.events_deleted_finally += count
             yield None
         if not stores.unknown:  # otherwise no history shrinks
             own = node_of(self._ports.ledger.incarnation.name)  # its workers reload together
             future.set_others([each for each in stores.others if each.name != own], ())
-            for count in self._deletions(future):
+            for count in self._deletions(preview, future):
                 losses.events_deleted_now += count
                 yield None
         done(losses)
@@ -178,18 +178,23 @@ class DryRun:
         removed -= {queue.name for queue in future.of(realm).queues}
         return sum(len(archive.histories[JOBS, name].events) for name in removed if (JOBS, name) in archive.histories)
 
-    def _deletions(self, future: Stores) -> Iterator[int]:
+    def _deletions(self, preview: Preview, future: Stores) -> Iterator[int]:
         """Yield partial counts of the events that the realms with changed histories would lose, one for each step."""
         ledger = self._ports.ledger
         stores = self._ports.stores
         for realm in list(ledger.tables.kept.archives):
             archive = ledger.tables.kept.of(realm)
             planned = future.of(realm)
-            may_shrink = bool(stores.unknown) or planned.histories_by_file != stores.of(realm).histories_by_file
+            may_shrink = bool(stores.unknown) or _limits_of(planned) != _limits_of(stores.of(realm))
             if archive is not None and may_shrink:
-                readers = self._router.unread_events.readers_of(realm)
+                readers = self._router.unread_events.readers_under(realm, preview.realms.rules_for(realm), planned)
                 yield from count_deletions(archive, future, realm, ledger.time, readers)
             yield 0
+
+
+def _limits_of(stores: RealmStores) -> object:
+    """Return all settings that decide which events a realm's histories keep."""
+    return stores.histories_by_file, stores.disk_limits, stores.exports
 
 
 def _is_forbidden(entitlement: Entitlement, permissions: Permissions) -> bool:

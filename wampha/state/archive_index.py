@@ -22,7 +22,7 @@ class Summary(msgspec.Struct, frozen=True, gc=False):
 
     size: int = 0  # in bytes
     has_data: bool = False  # events or jobs; losses and the keys of finished jobs are only bookkeeping
-    kinds: tuple[str, ...] = ()  # the match policies of the histories that have events
+    kinds: tuple[str, ...] = ()  # the match policies of the histories that have events, and a mark for segments
     empty: tuple[EmptyHistory, ...] = ()
     saved_bytes: int = 0  # by packing
 

@@ -68,6 +68,18 @@ class Losses:
         if self._bytes > self.bytes_max or len(by_topic) > TOPICS_MAX:
             self._merge_oldest()
 
+    def add_possible(self, topic: str, position: int) -> None:
+        """Record that a topic may have lost events up to `position`. `recent` lists only certain losses."""
+        recent = self.recent
+        self.recent = None
+        self.add(topic, position)
+        self.recent = recent
+
+    def raise_floor(self, position: int) -> None:
+        """Record that any topic may have lost events up to `position`."""
+        self.floor = max(self.floor, position)
+        self.newest = max(self.newest, position)
+
     def _merge_oldest(self) -> None:
         """Merge several records into `floor`, because finding the first item of a large dictionary can be slow.
 

@@ -2,8 +2,9 @@
 
 POST /accept-loss?voters=NAME,NAME     ends this voter's wait for those voters' data
 POST /accept-loss                      clears the problem `data_may_be_lost` on all nodes
+POST /accept-loss/segments             drops the segments that no running voter can read (rule 666)
 
-Only the admin socket has this route. The dashboard's login may need a serving cluster, and the voters have none.
+Only the admin socket has these routes. The dashboard's login may need a serving cluster, and the voters have none.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ import attrs
 
 from wampha.admin.http.actions import Action
 from wampha.admin.http.server import HttpRequest, Respond, Routes, text
+from wampha.routing.storage.segment_problems import SegmentProblems
 
 
 class WaitingLedger(Protocol):
@@ -26,9 +28,30 @@ class WaitingLedger(Protocol):
 @attrs.frozen(eq=False, repr=False)
 class DataLoss:
     _ledger: Callable[[], WaitingLedger | None]  # returns None on a standalone node, which a reload can change
+    _segments: SegmentProblems
 
     def routes(self) -> Routes:
-        return {"/accept-loss": {"POST": Action(self._accept, options=("voters",))}}
+        return {
+            "/accept-loss": {"POST": Action(self._accept, options=("voters",))},
+            "/accept-loss/segments": {"POST": Action(self._give_up_segments)},
+        }
+
+    def _give_up_segments(self, _: HttpRequest, respond: Respond) -> None:
+        ranges = list(self._segments.lost_ranges())
+        if not ranges:
+            message = "Nothing was changed: this node reports no lost segments. Use a voter that reports them."
+            respond(text(message, HTTPStatus.CONFLICT))
+            return
+
+        def done(is_complete: bool) -> None:
+            if is_complete:
+                count = sum(each.events for each in ranges)
+                respond(text(f"Gave up {count} events. A reader that resumes before them gets `missed`."))
+            else:
+                message = "The cluster did not confirm the change. See `wampha status`, and repeat the command."
+                respond(text(message, HTTPStatus.SERVICE_UNAVAILABLE))
+
+        self._segments.give_up(ranges, done)
 
     def _accept(self, request: HttpRequest, respond: Respond) -> None:
         names = request.query.get("voters")

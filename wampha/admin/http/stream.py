@@ -8,6 +8,7 @@ from typing import Any, Final
 from wampha.system.logger import Logger
 
 STALLED_S: Final = 120.0  # a client that reads nothing for this long is disconnected, to free its response's data
+_WAITING_S: Final = 0.002  # after an empty part, which means that the next one is not ready
 
 
 class StreamedBody:
@@ -46,9 +47,9 @@ class StreamedBody:
         if self._timer is not None and self._timer.active():
             self._timer.cancel()
 
-    def _schedule(self) -> None:
+    def _schedule(self, pause_s: float = 0) -> None:
         self._cancel_timer()
-        delay_s, step = (STALLED_S, self._abort) if self._paused else (0, self._write_part)
+        delay_s, step = (STALLED_S, self._abort) if self._paused else (pause_s, self._write_part)
         self._timer = self._reactor.callLater(delay_s, step)
 
     def _write_part(self) -> None:
@@ -61,6 +62,8 @@ class StreamedBody:
         if part is None:
             self._request.unregisterProducer()
             self._request.finish()
+        elif not part:
+            self._schedule(_WAITING_S)
         else:
             self._schedule()
             self._request.write(part)

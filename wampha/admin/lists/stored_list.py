@@ -19,6 +19,7 @@ from wampha.routing.ports import Ledger
 from wampha.routing.storage.store_users import StoreId, StoreUsageByUser
 from wampha.state.commands import JOBS
 from wampha.state.event_table import Archive
+from wampha.state.history import History
 from wampha.state.retained_part import RetainedRange
 from wampha.state.retained_table import View
 from wampha.state.stored_event import weight
@@ -153,10 +154,17 @@ def _history_rows(realm: str, archive: Archive, search: str) -> Iterable[list[_S
     for (match, pattern), history in archive.event_histories().items():
         names = [pattern] if matches(search, pattern) else list(history.topics)
         for at in range(0, len(names), _NAMES_PER_STEP):
-            if (events := history.events) and matches(search, "\n".join(names[at : at + _NAMES_PER_STEP])):
-                yield [_Stored(pattern, match, realm, "history", len(events), history.bytes, events[-1].event.time_ms)]
+            if not history.is_empty and matches(search, "\n".join(names[at : at + _NAMES_PER_STEP])):
+                size = history.bytes + history.disk_bytes
+                yield [_Stored(pattern, match, realm, "history", history.count, size, _last_ms(history))]
                 break
             yield []
+
+
+def _last_ms(history: History) -> int:
+    if history.segments is not None and not history.events:
+        return history.segments.rows[-1].last_ms
+    return history.events[-1].event.time_ms
 
 
 def _retained_row(realm: str, part: RetainedRange, topic: str) -> _Stored:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import shutil
 from contextlib import suppress
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.journal_file import FILE
 from wampha.ledger.disk.journal_load import read_format
 from wampha.ledger.disk.voter_files import VoterRecord, read_voter
+from wampha.limits import MIB
 from wampha.node.lost_journal import refuse_lost_journal
 from wampha.node.worker_journals import worker_directories
 from wampha.system.directories import can_write
@@ -42,7 +44,22 @@ def check_directory(settings: Settings, config: Path) -> list[str]:
         return [f"warning: a node with this file could not start on this machine: {error}"]
     except OSError as error:  # the node may run as another user, or in a container
         return [f"warning: node.data_dir: this user cannot use {error.filename or directory.path}: {error.strerror}"]
-    return []
+    return _warn_of_small_disk(settings, directory.path)
+
+
+def _warn_of_small_disk(settings: Settings, path: Path) -> list[str]:
+    """Compare the histories' `disk_bytes_max` with the disk. A realm template counts as one realm."""
+    realms = (*settings.realms, *settings.realm_templates)
+    wanted = sum(history.disk_bytes_max or 0 for realm in realms for history in realm.history)
+    if not wanted:
+        return []
+    total = shutil.disk_usage(next(each for each in (path, *path.parents) if each.exists())).total
+    if not 0 < total < wanted:
+        return []
+    return [
+        f"warning: the histories' disk_bytes_max total {wanted // MIB} MiB, but the disk of {path} has only "
+        f"{total // MIB} MiB; unless their events compress well, they fill it and then refuse publishers"
+    ]
 
 
 def _read(directory: DataDirectory, voter: VoterRecord | None) -> None:

@@ -15,8 +15,9 @@ from wampha.cli.values import print_note
 
 @click.command("accept-loss", cls=StrictCommand)
 @click.argument("voters", nargs=-1)
+@click.option("--segments", is_flag=True, help="give up the events of histories whose files no running voter can read")
 @socket_options
-def accept_loss(voters: tuple[str, ...], path: Path | None, config: Path | None) -> None:
+def accept_loss(voters: tuple[str, ...], segments: bool, path: Path | None, config: Path | None) -> None:
     """Start the cluster without the stored data of the missing VOTERS. Run this on one voter that waits for them.
 
     The cluster loses the acknowledged events that only those voters have. The command deletes no file: a voter that
@@ -24,10 +25,18 @@ def accept_loss(voters: tuple[str, ...], path: Path | None, config: Path | None)
 
     Afterwards, each node reports that data may be lost. Run the command without VOTERS, on any node, to clear that.
 
+    With --segments, run it on a standalone node or voter that reports the problem `segments_lost`.
+
     \b
         wampha accept-loss c -c config.yaml
         wampha accept-loss -c config.yaml
+        wampha accept-loss --segments -c config.yaml
     """
+    if segments and voters:
+        raise click.UsageError("--segments takes no VOTERS")
+    if segments:
+        print_note(admin_request(socket_path(path, config), "/accept-loss/segments"))
+        return
     query = f"?{urlencode({'voters': ','.join(voters)}, errors='surrogateescape')}" if voters else ""
     address = socket_path(path, config, "a start of each missing voter with an empty node.data_dir" if voters else "")
     print_note(admin_request(address, f"/accept-loss{query}"))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator, Mapping
 from functools import partial
+from pathlib import Path
 from typing import Any, Final
 
 import click
@@ -14,6 +15,9 @@ from wampha.cli.exit_status import CommandFailed, Exit
 from wampha.cli.operate.table import table
 from wampha.cli.values import Printer, escaped, is_terminal, print_note, to_json
 from wampha.ledger.disk.backup_file import Origin
+from wampha.ledger.disk.backup_segments import SegmentSink
+from wampha.ledger.disk.data_directory import DataDirectory
+from wampha.ledger.disk.segment_directory import SegmentDirectory
 from wampha.ledger.disk.stored_data import durable_sessions, format_time, queued_events, stored_jobs
 from wampha.ledger.disk.stored_file import JOURNAL, StoredFile, UnusableFileError, read_stored_file
 from wampha.state.event_table import Archive
@@ -29,13 +33,13 @@ def name_of(path: str) -> str:
     return "standard input" if path == STANDARD else path
 
 
-def read_file(path: str, *, only_whole: bool = False) -> StoredFile:
+def read_file(path: str, *, only_whole: bool = False, sink: SegmentSink | None = None) -> StoredFile:
     """Read a file, or standard input, with `read_stored_file`. Also raises CommandFailed."""
-    read = partial(read_stored_file, only_whole=only_whole, report=lambda mb: print_note(f"Read {mb} MB so far."))
+    read = partial(read_stored_file, only_whole=only_whole, report=_report_progress, sink=sink)
     try:
         if path != STANDARD:
             with open(path, "rb") as file:
-                return read(file)
+                return read(file, beside=SegmentDirectory(DataDirectory(Path(path).parent)))
         if is_terminal(sys.stdin):
             advice = "redirect it from the backup, and run `kubectl exec` or `docker run` with -i, but without -t"
             raise CommandFailed(Exit.USAGE, f"standard input is a terminal; {advice}")
@@ -43,6 +47,10 @@ def read_file(path: str, *, only_whole: bool = False) -> StoredFile:
     except OSError as error:
         advice = "name a backup or journal file that this user may read"
         raise CommandFailed(Exit.FAILED, f"cannot read {name_of(path)}: {error.strerror}; {advice}") from None
+
+
+def _report_progress(megabytes: int) -> None:
+    print_note(f"Read {megabytes} MB so far.")
 
 
 def show_file(path: str, *, as_json: bool) -> None:
@@ -91,12 +99,12 @@ def facts_of(stored: StoredFile) -> dict[str, Any]:
 
 
 def _counts(archive: Archive) -> dict[str, int]:
-    histories = [history for history in archive.event_histories().values() if history.events]
+    histories = [history for history in archive.event_histories().values() if not history.is_empty]
     return {
         "retained_topics": len(archive.retained),
         "histories": len(histories),
-        "history_events": sum(len(history.events) for history in histories),
-        "bytes": archive.retained_bytes + sum(history.bytes for history in histories),
+        "history_events": sum(history.count for history in histories),
+        "bytes": archive.retained_bytes + sum(history.bytes + history.disk_bytes for history in histories),
     }
 
 

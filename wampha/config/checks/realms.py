@@ -79,3 +79,16 @@ def check_histories(data: Any) -> Iterator[Problem]:
                     f"the histories of a realm may total at most {HISTORIES_BYTES_MAX} bytes; with this one they "
                     f"total {HISTORIES_BYTES_MAX - room}",
                 )
+
+
+def check_disk_histories(data: Any) -> Iterator[Problem]:
+    """Reject `disk_bytes_max` beside `topic_limit`, and on a voter or standalone node without a data directory."""
+    voters = [name for _, name in select(data, "cluster", "voters", EACH, "name")]
+    stores = not voters or string(data, "node", "name") in voters
+    for path, bytes_max in of_realms(data, "history", EACH, "disk_bytes_max"):
+        if bytes_max is None:
+            continue
+        if any(limit is not None for _, limit in select(data, *path[:-1], "topic_limit")):
+            yield path, "excludes topic_limit, because the disk drops only the oldest events of all topics; remove one"
+        if stores and not string(data, "node", "data_dir"):
+            yield path, "needs node.data_dir on a voter or a standalone node; set that, or remove this setting"

@@ -17,9 +17,11 @@ from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.journal_file import FILE, HEADS
 from wampha.ledger.disk.journal_load import JournalLoad, LoadedJournal, opening
 from wampha.ledger.disk.kept_journals import FORMER, free_name, kept_journals
+from wampha.ledger.disk.segment_directory import SEGMENTS, SegmentDirectory
 from wampha.ledger.disk.stored_data import NO_DATA, StoredData, persistent_part
 from wampha.ledger.disk.voter_files import INCOMPLETE, LINEAGE_FILE, VOTER_FILE, VoterRecord
 from wampha.state.machine import Machine
+from wampha.state.segments import decode_events
 from wampha.system.logger import Logger
 
 _NEW: Final = f"{FILE}.new"  # a starting node removes it
@@ -65,12 +67,27 @@ def _write_newest(first: DataDirectory, others: Sequence[DataDirectory]) -> None
             place = directory.path
     newest.report(place / FILE)
     data = newest.data
+    _gather_segments(data, first, others)
     with first.open(_NEW, "wb") as file:
         file.write(HEADS[1])
         file.writelines(frames_of(persistent_part(data.tables), max(1, data.last_index), data.time_ms))
         first.sync(file)
     first.rename(_NEW, FILE)
     first.sync_names()
+
+
+def _gather_segments(data: StoredData, first: DataDirectory, others: Sequence[DataDirectory]) -> None:
+    """Give `first` a whole file for each segment of `data`, if any worker has its events."""
+    target = SegmentDirectory(first)
+    for segments in data.tables.kept.all_segments().values():
+        for name in (row.name for row in segments.rows):
+            if target.is_whole(name):
+                continue
+            sources = [SegmentDirectory(each) for each in others]
+            if name in segments.unwritten:
+                target.write(name, segments.hidden.visible(decode_events(segments.unwritten[name])))
+            elif source := next((each for each in sources if each.is_whole(name)), None):
+                target.write(name, segments.hidden.visible(source.events(name)))
 
 
 def _load(directory: DataDirectory) -> LoadedJournal:
@@ -99,5 +116,7 @@ def _delete(directory: DataDirectory) -> None:
     """Delete a worker's files, and its directory unless that has other files too."""
     for name in (FILE, _NEW, *_VOTER_FILES):
         directory.remove(name)
+    if directory.exists(SEGMENTS):
+        shutil.rmtree(directory.path / SEGMENTS)
     if _OTHER_FILES.issuperset(directory.names()):
         shutil.rmtree(directory.path)

@@ -64,17 +64,12 @@ class RunSeal(msgspec.Struct, frozen=True):
                 if replayed is None:
                     continue
                 losses = found.setdefault((realm, pattern), Losses(replayed.bytes_max, self.floor, self.floor))
-                _raise_floor(losses, replayed.floor)
+                losses.raise_floor(replayed.floor)
                 for loss in replayed.by_topic.values():
                     losses.add(loss.topic, loss.position)
         for losses in found.values():
-            _raise_floor(losses, kept.ordering.floor)  # the replay may have forgotten a history's losses
+            losses.raise_floor(kept.ordering.floor)  # the replay may have forgotten a history's losses
         return [losses_after(0, realm, pattern, losses) for (realm, pattern), losses in found.items()]
-
-
-def _raise_floor(losses: Losses, position: int) -> None:
-    losses.floor = max(losses.floor, position)
-    losses.newest = max(losses.newest, position)
 
 
 class _Sealed(NamedTuple):

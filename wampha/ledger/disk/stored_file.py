@@ -12,16 +12,21 @@ from wampha.base.gc_pause import uncollected
 from wampha.base.metrics import Counters
 from wampha.ledger.disk import backup_file, journal_file
 from wampha.ledger.disk.backup_file import TRAILER_BYTES, Origin, TrailerCheck
-from wampha.ledger.disk.journal_file import FrameReader
+from wampha.ledger.disk.backup_segments import SegmentSink, read_files, read_parts
+from wampha.ledger.disk.journal_file import FrameReader, IntactFrames
 from wampha.ledger.disk.journal_replay import Replay
+from wampha.ledger.disk.segment_directory import SegmentDirectory
 from wampha.ledger.disk.stored_data import Position, StoredData
 from wampha.state.commands import UnreadableError
 from wampha.state.machine import Machine
+from wampha.state.segments import HistoryName
+from wampha.state.stored_event import StoredEvent
 
 BACKUP: Final = "backup"
 JOURNAL: Final = "journal"
 _FIRST_LINE_BYTES: Final = 32
 _JOURNAL_FORMATS: Final = {head: number for number, head in journal_file.HEADS.items()}
+_BACKUP_FORMATS: Final = {head: number for number, head in backup_file.HEADS.items()}
 _NEWER: Final = "use the release that wrote it, or a later one"
 
 
@@ -59,22 +64,50 @@ class _Input(TrailerCheck):
         self._has_ended = len(data) < size
         return data
 
+    def skip_rest(self) -> None:
+        while self.read(1 << 20):
+            pass
+
     def tell(self) -> int:
         return self.length
 
 
-def read_stored_file(file: IO[bytes], *, only_whole: bool = False, report: Callable[[int], object] = int) -> StoredFile:
+class _Unused:
+    """The `SegmentSink` of a reader that only checks a file."""
+
+    def add(self, history: HistoryName, events: list[StoredEvent]) -> None:
+        pass
+
+    def discard(self, history: HistoryName) -> None:
+        pass
+
+
+def read_stored_file(
+    file: IO[bytes],
+    *,
+    only_whole: bool = False,
+    report: Callable[[int], object] = int,
+    beside: SegmentDirectory | None = None,
+    sink: SegmentSink | None = None,
+) -> StoredFile:
     """Read a backup or journal to its end, and load its data. `file` may be a pipe, or a journal that is growing.
 
+    `sink` gets the events of the segments. Those of a journal must be `beside` it.
     Raises UnusableFileError or OSError. With `only_whole`, a cut or damaged file raises IncompleteFileError.
     """
     head = file.readline(_FIRST_LINE_BYTES)
-    line = file.readline() if head == backup_file.HEAD else b""
-    frames = FrameReader(cast("IO[bytes]", source := _Input(file, head + line)), report)
-    if head == backup_file.HEAD:
-        stored = _read_backup(line, source, frames)
+    line = file.readline() if head in _BACKUP_FORMATS else b""
+    source = _Input(file, head + line)
+    reader = IntactFrames if head == backup_file.HEADS[2] else FrameReader
+    frames = reader(cast("IO[bytes]", source), report)
+    if head in _BACKUP_FORMATS:
+        stored = _read_backup(line, source, frames, _BACKUP_FORMATS[head], sink or _Unused())
     elif head in _JOURNAL_FORMATS:
         stored = _read_journal(source, frames, _JOURNAL_FORMATS[head])
+        lacking = read_files(stored.data.tables.kept, beside, sink or _Unused())
+        if lacking and not stored.fault:
+            fault = f"it needs {lacking} further file(s) from the directory `segments` beside it, which are unreadable"
+            stored = attrs.evolve(stored, fault=fault)
     else:
         raise UnusableFileError(_explain_first_line(head))
     if only_whole and stored.fault:
@@ -85,7 +118,7 @@ def read_stored_file(file: IO[bytes], *, only_whole: bool = False, report: Calla
 def _explain_first_line(head: bytes) -> str:
     if not head:
         return "it is empty; check the command that wrote it, and use another backup"
-    if any(known.startswith(head) for known in (backup_file.HEAD, *journal_file.HEADS.values())):
+    if any(known.startswith(head) for known in (*_BACKUP_FORMATS, *_JOURNAL_FORMATS)):
         return f"it was cut after {len(head)} bytes; use another backup"
     for kind, name in ((BACKUP, backup_file.NAME), (JOURNAL, journal_file.NAME)):
         number = head.removeprefix(name)
@@ -99,21 +132,24 @@ def _explain_first_line(head: bytes) -> str:
     )
 
 
-def _read_backup(line: bytes, check: _Input, frames: FrameReader) -> StoredFile:
+def _read_backup(line: bytes, check: _Input, frames: FrameReader, file_format: int, sink: SegmentSink) -> StoredFile:
     try:
         origin = msgspec.json.decode(line, type=Origin)
         data = _load(frames, 1)
     except (ValueError, RecursionError, UnusableFileError) as error:
-        while check.read(1 << 20):  # the checksum may show the true cause
-            pass
+        check.skip_rest()  # the checksum may show the true cause
         if isinstance(error, UnusableFileError) and not check.fault():
             raise
         raise UnusableFileError(f"{check.fault() or 'its second line is unreadable'}; use another backup") from None
-    if not (fault := check.fault()) and (data.damaged or frames.torn_bytes != TRAILER_BYTES):
+    parts = (frame.content for frame in frames) if isinstance(frames, IntactFrames) else ()
+    lacking = read_parts(data.tables.kept, parts, sink)
+    check.skip_rest()
+    has_unreadable = data.damaged or lacking or frames.damaged or check.length - frames.offset != TRAILER_BYTES
+    if not (fault := check.fault()) and has_unreadable:
         fault = "it has unreadable records"
     return StoredFile(
         kind=BACKUP,
-        file_format=backup_file.FORMAT,
+        file_format=file_format,
         size_bytes=check.length,
         origin=origin,
         data=attrs.evolve(data, position=Position(origin.generation, origin.log_index), time_ms=origin.time_ms),

@@ -30,6 +30,7 @@ from wampha.state.commands import (
     InboxStoreBatch,
     Posted,
     StoreBatch,
+    without_limits,
 )
 from wampha.state.event_table import EventTable
 from wampha.state.session_table import Terms
@@ -97,7 +98,9 @@ class LeftTestaments:
     def _histories(self, kept: EventTable, realm: str, topic: str) -> tuple[ExtendedHistorySpec, ...]:
         """Return an ordered topic's histories. None may shrink, because the other nodes' limits are not known yet."""
         archive = kept.of(realm)
+        on_disk = self._stores.of(realm).disk_limits
         specs = self._ordered.histories(realm, topic)
+        specs = tuple(without_limits(each) if (each.match, each.topic) in on_disk else each for each in specs)
         return tuple(ExtendedHistorySpec.of(without_exceeded(self._stores, archive, each, topic)) for each in specs)
 
     def _batch_of(self, writes: list[Write], kept: EventTable) -> StoreBatch:

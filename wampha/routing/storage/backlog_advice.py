@@ -4,19 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Generator
 from itertools import batched
+from operator import attrgetter
 from typing import Final
 
 from wampha.base.problems import Problem, quoted
 from wampha.names.workers import node_of
 from wampha.routing.ports import Ports
 from wampha.routing.runtime.work import Steps, Task
+from wampha.routing.storage.disk_use import DiskUse
 from wampha.routing.storage.readers import Reader, Readers
 from wampha.routing.storage.surplus import filled_bytes
 from wampha.routing.storage.unread_events import UnreadEvents
 from wampha.routing.storage_settings.store_settings import Pattern
 from wampha.state.history import DROPS_MAX, History
 from wampha.state.sorted_events import id_at
-from wampha.state.stored_event import LARGE_BYTES, StoredEvent, weights
+from wampha.state.stored_event import LARGE_BYTES, LAST, StoredEvent, order_at, weights
 
 WARNING_SHARE: Final = 0.5  # of `bytes_max`
 _VALID_S: Final = 0.4  # of a search's result; a node caches its status for a little longer
@@ -66,7 +68,11 @@ class BacklogAdvice:
         stores = self._ports.stores
         if spec is None:
             return None
-        if filled_bytes(stores, spec, history.bytes, history.large_bytes) < WARNING_SHARE * spec.bytes_max:
+        use = self._unread.disk_use(realm, pattern)
+        if use.governs(history):
+            return self._disk_advice(realm, history, use, readers)
+        is_filling = filled_bytes(stores, spec, history.bytes, history.large_bytes) >= WARNING_SHARE * spec.bytes_max
+        if not is_filling or use.may_take_more(history, spec, self._ports.ledger):
             return None
         firsts = []
         for first in readers.first_unread(history):
@@ -78,7 +84,30 @@ class BacklogAdvice:
         oldest, reader = min(firsts, key=lambda first: first[0].order)
         all_bytes, large_bytes = yield from self._bytes_from(history, oldest)
         share = filled_bytes(stores, spec, all_bytes, large_bytes) / spec.bytes_max
-        return _filling(min(share, 1), self._site(realm, reader), reader) if share >= WARNING_SHARE else None
+        return self._filling(realm, share, reader, "raise the history's bytes_max")
+
+    def _disk_advice(self, realm: str, history: History, use: DiskUse, readers: Readers) -> str | None:
+        """Count all segments behind the slowest reader, because only their files know the topics."""
+        if history.segments is None:
+            return None
+        holding = [each for each in readers.by_name.values() if each.may_refuse or use.kept_bytes]
+        reader = min(holding, key=attrgetter("position"), default=None)
+        if reader is None:
+            return None
+        size = sum(segment.size for segment in history.segments.between(order_at(reader.position), LAST))
+        share = size / use.capacity_bytes if use.capacity_bytes else 1
+        return self._filling(realm, share, reader, "give the history a higher disk_bytes_max")
+
+    def _filling(self, realm: str, share: float, reader: Reader, remedy: str) -> str | None:
+        if share < WARNING_SHARE:
+            return None
+        site = self._site(realm, reader)
+        state = f"is {int(100 * min(share, 1))} % full, because it keeps the events that wait for {site}"
+        if reader.may_refuse:
+            effect = f"it refuses publishers. Repair the uplink, or {remedy}"
+        else:
+            effect = f"it drops the oldest events. {_HUB_REMEDY}"
+        return f"{state}, and all later ones. When it is full, {effect}"
 
     def _bytes_from(self, history: History, oldest: StoredEvent) -> Generator[None, None, tuple[int, int]]:
         """Return the bytes of an event and all later ones, which stay behind it, and those of the large ones."""
@@ -98,11 +127,6 @@ class BacklogAdvice:
         return f"the {'uplink' if reader.may_refuse else 'site'} {quoted(reader.owner)}"
 
 
-_HUB_REMEDY: Final = "Reconnect that site, or give the history more room. If the site is gone, delete its topics"
-
-
-def _filling(share: float, site: str, reader: Reader) -> str:
-    state = f"is {int(100 * share)} % full, because it keeps the events that wait for {site}, and all later ones"
-    if reader.may_refuse:
-        return f"{state}. When it is full, it refuses publishers. Repair the uplink, or raise the history's bytes_max"
-    return f"{state}. When it is full, it drops the oldest events. {_HUB_REMEDY}"
+_HUB_REMEDY: Final = (
+    "Reconnect that site, or give the history more room with disk_bytes_max. If the site is gone, delete its topics"
+)

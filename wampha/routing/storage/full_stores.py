@@ -87,7 +87,7 @@ class FullStores(Part):
     def _follow_history(self, fill: StoreUsage, state: _Watched) -> None:
         store = fill.store
         history = self._ports.ledger.tables.kept.archives[store.realm].histories[store.match, store.name]
-        is_displacing = fill.share > NEARLY_FULL and history.dropped > state.dropped
+        is_displacing = fill.share > NEARLY_FULL and history.dropped > state.dropped and history.segments is None
         if is_displacing and len(history.topics) < state.topics:
             state.has_lost_topics = True
         state.topics = len(history.topics)

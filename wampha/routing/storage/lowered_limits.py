@@ -9,12 +9,11 @@ from msgspec.structs import replace
 from wampha.base.reserves import with_reserve, without_reserve
 from wampha.routing.storage.large_events import limited_bytes
 from wampha.routing.storage_settings.stores import Stores
-from wampha.state.commands import ExtendedHistorySpec, HistorySpec
+from wampha.state.commands import NO_LIMIT, ExtendedHistorySpec, HistorySpec
 from wampha.state.event_table import Archive
 from wampha.state.stored_event import OVERHEAD_BYTES
 
 _EXCESS_MAX: Final = 20_000  # events that one new event displaces, in about 40 ms
-_NO_LIMIT: Final = 1 << 53
 
 
 def next_step(archive: Archive | None, spec: HistorySpec) -> HistorySpec:
@@ -37,9 +36,9 @@ def without_exceeded(stores: Stores, archive: Archive | None, spec: HistorySpec,
     if history is None:
         return spec
     if len(history.events) > spec.events_max:
-        spec = _raised(spec, _NO_LIMIT)
+        spec = _raised(spec, NO_LIMIT)
     if limited_bytes(stores, spec, history) > spec.bytes_max:
-        spec = replace(spec, bytes_max=_NO_LIMIT)
+        spec = replace(spec, bytes_max=NO_LIMIT)
     if isinstance(spec, ExtendedHistorySpec) and history.count_of(topic) > spec.topic_events_max:
         spec = replace(spec, topic_events_max=0)
     return spec

@@ -1,7 +1,7 @@
 """Derive a realm's readers from its uplinks (protocol rule 650).
 
 Each `stored` pattern that sends from this site retains a *receipt* here (`extensions/uplinks/child/marks.py`). An
-export in this node's file is a reader even before that. Only such an export may refuse publishers, so that no other
+export in a file of this site is a reader even before that. Only such an export may refuse publishers, so that no other
 site can stop a hub.
 """
 

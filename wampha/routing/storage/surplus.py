@@ -106,4 +106,5 @@ def _count_large(history: History, spec: HistorySpec, readers: Readers) -> int:
 def before_limit(history: History, spec: ExtendedHistorySpec) -> Order:
     """Return the place before the events that a history would have kept without readers."""
     is_one_topic_full = spec.has_reserve and history.highest_topic_count() > spec.topic_events_max
-    return history.events.before_newest(spec.topic_events_max if is_one_topic_full else spec.events_max)
+    in_memory = history.events.before_newest(spec.topic_events_max if is_one_topic_full else spec.events_max)
+    return max(in_memory, history.segments.last) if history.segments else in_memory

@@ -2,10 +2,13 @@
 
 The tables know no readers. The proposer lifts a history's limits in its commands, and later deletes the surplus with
 `Expire`. So nodes that write at the same time can exceed a limit, but never drop an unread event.
+
+A history that uses the disks gets no limits in its commands either. `spilling.py` then takes the place of `Expire`.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import Final
@@ -19,6 +22,7 @@ from wampha.routing.ports import Ports
 from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.runtime.work import Task, in_steps
+from wampha.routing.storage.disk_use import DiskUse
 from wampha.routing.storage.event_store_writer import EventStoreWriter
 from wampha.routing.storage.readers import Reader, Readers
 from wampha.routing.storage.receipts import Receipts
@@ -29,7 +33,15 @@ from wampha.routing.storage_settings.store_settings import Pattern
 from wampha.routing.storage_settings.stores import RealmStores
 from wampha.state.batch_notes import DropOldestLarge
 from wampha.state.changes import EventsStored
-from wampha.state.commands import Clear, EventToStore, Expire, ExtendedHistorySpec, HistorySpec
+from wampha.state.commands import (
+    NO_LIMIT,
+    SEGMENTS_SINCE,
+    Clear,
+    EventToStore,
+    Expire,
+    ExtendedHistorySpec,
+    HistorySpec,
+)
 from wampha.state.event_table import Archive
 from wampha.state.history import DROPS_MAX, History
 from wampha.state.stored_event import Order
@@ -37,7 +49,16 @@ from wampha.state.stored_event import Order
 _LOOK_S: Final = 0.5  # between two readings of the changed realms' receipts; an old position only keeps more
 _OVERSHOOT: Final = 1.05  # of `bytes_max`; a history above that does not wait for the next look
 TESTAMENTS_SHARE_MAX: Final = 2  # of `bytes_max`; a history cannot refuse a testament once that is due
-_NO_LIMIT: Final = 1 << 53
+_REFUSAL_S: Final = 60.0  # the status shows a refusal for this long
+_BACKLOG_FULL: Final = "is full of events that wait for the uplink. Try again later, or raise its {setting}"
+_BACKLOG_WITHOUT_DISK: Final = (
+    "is full of events that wait for the uplink, and the disk is nearly full, slow or failing. Try again later, or "
+    "free some space"
+)
+_NO_DISK: Final = (
+    "must move its oldest events to a disk, but the disks are nearly full, slow or failing. Try again later, free "
+    "some space, or lower its disk_bytes_max"
+)
 
 
 class _RealmReaders:
@@ -46,15 +67,15 @@ class _RealmReaders:
     def __init__(self, archive: Archive) -> None:
         self.by_history: dict[Pattern, Readers] = {}  # only histories that have some
         self.receipts: Final = Receipts(archive.retained)
-        self.rules: RealmRules | None = None  # None if `by_history` is outdated
+        self.is_outdated = False  # `by_history` lacks a new receipt
         self.stores: RealmStores | None = None  # those of the last `update`
         self.deleting: Final[set[Pattern]] = set()  # the histories whose deletion is under way
         self.overdue: Final[dict[Pattern, Order]] = {}  # history -> its oldest event, while that is known to be surplus
         self._covering: dict[Pattern, list[Pattern]] = {}  # a reader's pattern -> its histories
 
-    def update(self, rules: RealmRules, stores: RealmStores, archive: Archive) -> None:
+    def update(self, stores: RealmStores, archive: Archive) -> None:
         """Read the receipts again, and count the unread events that the histories have lost meanwhile."""
-        found = self._by_history(self.receipts.readers(archive.retained, rules.exports), stores)
+        found = self.find(stores, archive)
         former = self.by_history
         self.by_history = {pattern: former.get(pattern) or Readers() for pattern in found}
         for pattern, readers in self.by_history.items():
@@ -62,10 +83,12 @@ class _RealmReaders:
             readers.count_losses(_take_dropped(archive, pattern, further=[]))
         for pattern in former.keys() - found.keys():
             _take_dropped(archive, pattern, further=None)
-        self.rules = rules
+        self.is_outdated = False
         self.stores = stores
 
-    def _by_history(self, readers: Mapping[str, Reader], stores: RealmStores) -> dict[Pattern, dict[str, Reader]]:
+    def find(self, stores: RealmStores, archive: Archive) -> dict[Pattern, dict[str, Reader]]:
+        """Return each history's readers by their names."""
+        readers = self.receipts.readers(archive.retained, stores.exports)
         known = self._covering if stores is self.stores else {}
         self._covering = {}
         found: dict[Pattern, dict[str, Reader]] = {}
@@ -81,27 +104,34 @@ class _RealmReaders:
 
 
 class UnreadEvents(Part):
-    """Applies the limits of the histories that have readers."""
+    """Applies the limits of the histories that have readers, and lifts those of the histories on the disks."""
 
     def __init__(self, ports: Ports, *, writer: EventStoreWriter, room: StoreRoom) -> None:
-        self._realms: Final[dict[str, _RealmReaders]] = {}  # by name; only those with a relay role
-        self.is_on = False  # some realm has a relay role
-        self.may_refuse = False  # this node's file exports stored events
+        self._realms: Final[dict[str, _RealmReaders]] = {}  # by name; only those with a relay role or an export
+        self.is_on = False  # some realm has one of these
+        self.may_refuse = False  # some file of this cluster exports stored events, or has `disk_bytes_max`
+        self._has_relays = False
         self._rules_of: Callable[[str], RealmRules | None] = lambda _: None
         self._ports: Final = ports
         self._writer: Final = writer
         self._room: Final = room
         self._look_at = 0.0
         self._version = 0  # grows with each change of the rules
+        ports.stores.on_files_changed = self._follow_files
 
     def adapt(self, sections: Iterable[RealmRules], rules_of: Callable[[str], RealmRules | None]) -> None:
         """Take the rules of all realms and templates."""
-        with_relays = [rules for rules in sections if rules.relay_roles]
-        self.is_on = bool(with_relays)
-        self.may_refuse = any(rules.exports for rules in with_relays)
+        self._has_relays = any(rules.relay_roles for rules in sections)
         self._rules_of = rules_of
         self._version += 1
-        self._writer.lift_limits = self._lift_batch if self.is_on else None
+        self._follow_files()
+
+    def _follow_files(self) -> None:
+        """Take the other nodes' files too, so that a node without the uplink drops nothing (guarantee G23)."""
+        stores = self._ports.stores
+        self.is_on = self._has_relays or stores.has_exports
+        self.may_refuse = stores.may_use_disks
+        self._writer.lift_limits = self._lift_batch if self.is_on or stores.has_disk_limits else None
         if not self.is_on:
             for realm in list(self._realms):
                 self._forget(realm)
@@ -110,17 +140,29 @@ class UnreadEvents(Part):
 
     def readers_of(self, realm: str, *, is_fresh: bool = False) -> Mapping[Pattern, Readers]:
         """Return the readers of each history that has some. Without `is_fresh`, their positions may be old."""
-        rules = self._rules_of(realm)
-        if rules is None or not rules.relay_roles:
+        stores = self._ports.stores.of(realm)
+        if not _has_readers(self._rules_of(realm), stores):
             self._forget(realm)
             return {}
         known = self._realms.get(realm)
         if known is None:
             known = self._realms[realm] = _RealmReaders(self._archive(realm))
-        stores = self._ports.stores.of(realm)
-        if is_fresh or known.rules is not rules or known.stores is not stores:
-            known.update(rules, stores, self._archive(realm))
+        if is_fresh or known.is_outdated or known.stores is not stores:
+            known.update(stores, self._archive(realm))
         return known.by_history
+
+    def readers_under(self, realm: str, rules: RealmRules | None, stores: RealmStores) -> dict[Pattern, Readers]:
+        """Return the readers that a realm would have with other settings. This changes nothing."""
+        archive = self._archive(realm)
+        found = _RealmReaders(archive).find(stores, archive) if _has_readers(rules, stores) else {}
+        by_history = {pattern: Readers() for pattern in found}
+        for pattern, readers in by_history.items():
+            readers.replace(found[pattern])
+        return by_history
+
+    def disk_use(self, realm: str, pattern: Pattern) -> DiskUse:
+        readers = self.readers_of(realm).get(pattern) if self.is_on else None
+        return DiskUse.of(self._ports.stores.of(realm), pattern, readers, self._ports.ledger.tables.readable())
 
     def realms(self) -> list[str]:
         """Return the realms that had readers at the last look."""
@@ -143,12 +185,12 @@ class UnreadEvents(Part):
             for realm, stored in entry.events:
                 topic = stored.event.topic
                 if topic.startswith(UPLINKS) and (known := self._realms.get(realm)) and known.receipts.add(topic):
-                    known.rules = None
+                    known.is_outdated = True
 
     def installed(self) -> None:
         for realm, known in self._realms.items():
             known.receipts.search(self._archive(realm).retained)
-            known.rules = None
+            known.is_outdated = True
 
     def reset(self) -> None:
         """Forget all, because the node may follow another log from now on."""
@@ -159,12 +201,23 @@ class UnreadEvents(Part):
 
     def lifted(self, realm: str, specs: tuple[HistorySpec, ...]) -> tuple[HistorySpec, ...]:
         """Return the limits for the log. A stated `topic_limit` and `age_s` stay, because they are deadlines."""
-        by_history = self.readers_of(realm) if self.is_on else None
-        if not by_history:
+        by_history = self.readers_of(realm) if self.is_on else {}
+        stores = self._ports.stores.of(realm)
+        if not (by_history or stores.disk_limits):
             return specs
-        rules = self._realms[realm].rules
-        assert rules is not None, "`readers_of` has updated them"
-        return tuple(_lifted(spec, by_history.get((spec.match, spec.topic)), rules) for spec in specs)
+        return tuple(self._lifted(spec, by_history.get((spec.match, spec.topic)), stores) for spec in specs)
+
+    def _lifted(self, spec: HistorySpec, readers: Readers | None, stores: RealmStores) -> HistorySpec:
+        pattern = (spec.match, spec.topic)
+        is_on_disk = pattern in stores.disk_limits and self._ports.ledger.tables.readable() >= SEGMENTS_SINCE
+        if readers is None and not is_on_disk:
+            return spec
+        spec = replace(spec, events_max=NO_LIMIT)
+        if is_on_disk or (readers is not None and readers.may_refuse):
+            spec = replace(spec, bytes_max=NO_LIMIT)
+        if isinstance(spec, ExtendedHistorySpec) and pattern not in stores.with_topic_limit:
+            spec = replace(spec, topic_events_max=0)  # that limit only protects the reserve (rule 621)
+        return spec
 
     def _lift_batch(self, writes: Iterable[Write]) -> None:
         known: dict[tuple[str, tuple[HistorySpec, ...]], tuple[HistorySpec, ...]] = {}
@@ -185,42 +238,68 @@ class UnreadEvents(Part):
             if share < 1:
                 continue
             pattern = (spec.match, spec.topic)
-            if not self._is_making_room(realm, pattern) and self._is_full(realm, pattern):
-                raise self._refusal("The event was not published", spec)
-            if share > _OVERSHOOT:
+            if not self._is_making_room(realm, pattern) and (cause := self._why_full(realm, spec)):
+                raise self._refusal("The event was not published", spec, cause)
+            if share > _OVERSHOOT and self.history(realm, pattern).segments is None:
                 self._ports.clock.call_later(0, self._trim_now, realm, pattern)
 
     def check_testament_room(self, realm: str, specs: tuple[HistorySpec, ...]) -> None:
         """Raise Unavailable if earlier testaments have taken one of these histories far beyond its limit."""
         for spec in specs:
-            if self._share(realm, spec) >= TESTAMENTS_SHARE_MAX and self._is_full(realm, (spec.match, spec.topic)):
-                raise self._refusal("The testament was not added", spec)
+            if self._share(realm, spec) >= TESTAMENTS_SHARE_MAX and (cause := self._why_full(realm, spec)):
+                raise self._refusal("The testament was not added", spec, cause)
 
     def _share(self, realm: str, spec: HistorySpec) -> float:
-        """Return the filled part of a history that may refuse, and 0 for any other."""
+        """Return the filled part of the memory of a history that may refuse, and 0 for any other."""
         pattern = (spec.match, spec.topic)
-        readers = self.readers_of(realm).get(pattern)
-        if readers is None or not readers.may_refuse:
+        history = self._ports.ledger.tables.kept.history_named((realm, *pattern))
+        if history is None or history.bytes < spec.bytes_max:
             return 0.0
-        history = self.history(realm, pattern)
+        use = self.disk_use(realm, pattern)
+        if use.governs(history):
+            return history.bytes / spec.bytes_max
+        if use.held_after == math.inf:
+            return 0.0
         return filled_bytes(self._ports.stores, spec, history.bytes, history.large_bytes) / spec.bytes_max
 
     def _is_making_room(self, realm: str, pattern: Pattern) -> bool:
         """Return True if the oldest event is known to be surplus. That spares most publications a search."""
-        return self._realms[realm].overdue.get(pattern) == self.history(realm, pattern).events[0].order
+        known = self._realms.get(realm)
+        oldest = None if known is None else known.overdue.get(pattern)
+        return oldest is not None and oldest == self.history(realm, pattern).events[0].order
 
-    def _is_full(self, realm: str, pattern: Pattern) -> bool:
-        if not self._surplus(realm, pattern).is_full:
-            return False
+    def _why_full(self, realm: str, spec: HistorySpec) -> str | None:
+        """Return why a history at its `bytes_max` can take no further event, or None if it can."""
+        if self._obstacle(realm, spec) is None:
+            return None
         self.readers_of(realm, is_fresh=True)  # a receipt may have arrived since the last look
+        return self._obstacle(realm, spec)
+
+    def _obstacle(self, realm: str, spec: HistorySpec) -> str | None:
+        pattern = (spec.match, spec.topic)
+        history = self.history(realm, pattern)
+        use = self.disk_use(realm, pattern)
+        if not (use.governs(history) or self.is_filled_by_backlog(realm, pattern)):
+            return None
+        if use.may_take_more(history, spec, self._ports.ledger):
+            return None
+        if use.is_full(history):
+            return _BACKLOG_FULL.format(setting="disk_bytes_max" if use.capacity_bytes else "bytes_max")
+        if not use.governs(history):
+            is_disk_full = use.capacity_bytes and self._ports.ledger.journal is not None
+            return _BACKLOG_WITHOUT_DISK if is_disk_full else _BACKLOG_FULL.format(setting="bytes_max")
+        return _NO_DISK if use.capacity_bytes else None  # without a capacity, this event drops the segments
+
+    def is_filled_by_backlog(self, realm: str, pattern: Pattern) -> bool:
+        """Return True if a history without segments needs room, and an export holds the events that would go."""
         return self._surplus(realm, pattern).is_full
 
-    def _refusal(self, outcome: str, spec: HistorySpec) -> Unavailable:
+    def _refusal(self, outcome: str, spec: HistorySpec, cause: str) -> Unavailable:
         self._ports.counters.add("events_not_kept")
-        return Unavailable(
-            f"{outcome}, because the history {spec.topic} is full of events that wait for the uplink. Try again "
-            "later, or raise its bytes_max."
-        )
+        if cause == _NO_DISK:
+            message = f"refuses the events of a history, which {cause}"
+            self._ports.counters.problems.report("store_full", message, "segments", for_s=_REFUSAL_S)
+        return Unavailable(f"{outcome}, because the history {spec.topic} {cause}.")
 
     # ---- deleting the surplus
 
@@ -255,9 +334,11 @@ class UnreadEvents(Part):
         if readers is None or spec is None:
             return Surplus(None, 0, is_full=False)
         history = self.history(realm, pattern)
-        surplus = find_surplus(history, spec, readers, stores, lacks_memory=self._room.is_short)
         overdue = self._realms[realm].overdue
         overdue.pop(pattern, None)
+        if self.disk_use(realm, pattern).governs(history):
+            return Surplus(None, 0, is_full=False)
+        surplus = find_surplus(history, spec, readers, stores, lacks_memory=self._room.is_short)
         if surplus.oldest is not None and not surplus.is_full:
             overdue[pattern] = history.events[0].order
         return surplus
@@ -306,15 +387,8 @@ def _covers(spec: HistorySpec, reader: Reader) -> bool:
     return covers(spec.match, spec.topic, reader.match, reader.uri)
 
 
-def _lifted(spec: HistorySpec, readers: Readers | None, rules: RealmRules) -> HistorySpec:
-    if readers is None:
-        return spec
-    spec = replace(ExtendedHistorySpec.of(spec), events_max=_NO_LIMIT)
-    if readers.may_refuse:
-        spec = replace(spec, bytes_max=_NO_LIMIT)
-    if (spec.match, spec.topic) not in rules.with_topic_limit:  # that limit only protects the reserve (rule 621)
-        spec = replace(spec, topic_events_max=0)
-    return spec
+def _has_readers(rules: RealmRules | None, stores: RealmStores) -> bool:
+    return bool(stores.exports) or (rules is not None and bool(rules.relay_roles))
 
 
 def _take_dropped(archive: Archive, pattern: Pattern, further: list[tuple[str, int]] | None) -> list[tuple[str, int]]:

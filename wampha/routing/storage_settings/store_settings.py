@@ -38,6 +38,14 @@ class EventLimit(msgspec.Struct, frozen=True, array_like=True):
     bytes_max: int
 
 
+class DiskLimit(msgspec.Struct, frozen=True, array_like=True):
+    """A history's `disk_bytes_max`. The leader enforces it with commands of its own."""
+
+    match: str
+    topic: str
+    bytes_max: int
+
+
 class Section(msgspec.Struct, frozen=True, array_like=True, cache_hash=True):
     """The part of a realm or template that decides what is stored."""
 
@@ -46,6 +54,9 @@ class Section(msgspec.Struct, frozen=True, array_like=True, cache_hash=True):
     histories: tuple[ExtendedHistorySpec, ...]
     queues: tuple[QueueRule, ...]
     event_limits: tuple[EventLimit, ...] = ()
+    disk_limits: tuple[DiskLimit, ...] = ()
+    exports: tuple[tuple[str, Pattern], ...] = ()  # the `stored` patterns of own uplinks, with their receipts' topics
+    with_topic_limit: tuple[Pattern, ...] = ()  # the histories that state a `topic_limit` below their `limit`
 
 
 class _Content(msgspec.Struct, frozen=True, array_like=True):

@@ -27,11 +27,14 @@ class Socket(Served):
         super().__init__()
         self.serving = True
         self.readers: list[Read] = []
-        self.ledger: Any = SimpleNamespace(serving=lambda: self.serving, tables=Tables(), applied=5, status=dict)
+        self.ledger: Any = SimpleNamespace(
+            serving=lambda: self.serving, tables=Tables(), applied=5, status=dict, journal=None
+        )
         read_index: Any = SimpleNamespace(read=self.readers.append)
         backups = Backups(
             ledger=self.ledger,
             read_index=read_index,
+            reads=None,
             membership=lambda: Membership("a", "test", ()),
             clock=ReactorClock(self.clock),
         )

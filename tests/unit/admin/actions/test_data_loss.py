@@ -12,7 +12,7 @@ from wampha.admin.http.server import HttpRequest
 
 def answer(ledger: Mock | None, **query: str) -> tuple[int, str]:
     responses = []
-    DataLoss(lambda: ledger).routes()["/accept-loss"]["POST"](HttpRequest(query, ""), responses.append)
+    DataLoss(lambda: ledger, Mock()).routes()["/accept-loss"]["POST"](HttpRequest(query, ""), responses.append)
     (response,) = responses
     return response.status, response.body.decode()
 

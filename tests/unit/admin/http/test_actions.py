@@ -15,6 +15,7 @@ from wampha.admin.http.server import HttpRequest
 # path -> all its documented parameters, which the command line and the dashboard send too
 PARAMETERS = {
     "/accept-loss": "voters",
+    "/accept-loss/segments": "",
     "/drain-clients": "node",
     "/forget": "node",
     "/jobs/delete": "realm queue jobs publisher session",
@@ -31,7 +32,7 @@ PARAMETERS = {
 
 @pytest.fixture
 def routes() -> dict[str, Any]:
-    return {**monitor_of(Node(), dict).socket_routes(), **DataLoss(lambda: None).routes()}
+    return {**monitor_of(Node(), dict).socket_routes(), **DataLoss(lambda: None, None).routes()}
 
 
 def test_the_table_has_each_route_that_does_more_than_read(routes: dict[str, Any]) -> None:

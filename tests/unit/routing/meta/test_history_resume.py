@@ -303,6 +303,25 @@ def test_rewind_returns_the_last_events_that_the_caller_may_see_up_to_a_position
     assert place.ask(RESUME, subscription, rewind=1).error == "wamp.error.invalid_argument"
 
 
+def test_rewind_skips_to_the_oldest_events_if_the_caller_wants_all(
+    place: Place, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(history_resume, "_OLDEST_PART", 3)
+    subscription = place.subscribed()
+    place.publish("other", "doc.2")
+    ids = [place.publish(number) for number in range(6)]
+    epoch = place.ask(POSITION)["epoch"]
+
+    def rewound(after: int, wanted: int) -> tuple[list[int], int]:
+        page = place.ask(RESUME, subscription, after, epoch, 2, rewind=True, wanted=wanted)
+        return [event["args"][0] for event in page["events"]], page["position"]
+
+    assert rewound(ids[5], 7) == ([1, 2], ids[2])
+    assert rewound(ids[5], 6) == ([4, 5], ids[5])
+    assert rewound(ids[2] - 1, 7) == ([0, 1], ids[2] - 1)
+    assert place.ask(RESUME, subscription, rewind=True, wanted="all").error == "wamp.error.invalid_argument"
+
+
 def test_each_bad_input_has_its_own_error(place: Place) -> None:
     own, start = place.subscribed(), place.ask(POSITION)
     position, epoch = start["position"], start["epoch"]

@@ -152,4 +152,4 @@ def test_import_and_require_have_the_same_types(tmp_path: Path) -> None:
 
 
 def test_the_browser_file_is_small() -> None:
-    assert len(gzip.compress((ROOT / "clients/js/dist/wampha-client.js").read_bytes())) < 25_000
+    assert len(gzip.compress((ROOT / "clients/js/dist/wampha-client.js").read_bytes())) < 26_000

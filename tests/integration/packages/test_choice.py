@@ -1,4 +1,4 @@
-"""The JavaScript package's choice of a node, pages and outages, with fake sockets.
+"""The JavaScript package's choice of a node, pages, outages and long catch-ups, with fake sockets.
 
 test_connections.py and frameworks/ have the cases with real ones.
 """
@@ -13,7 +13,7 @@ import pytest
 from tests.support.nodes import START_S
 
 
-@pytest.mark.parametrize("script", ["choice.mjs", "offline.mjs"])
+@pytest.mark.parametrize("script", ["choice.mjs", "offline.mjs", "rewinding.mjs"])
 def test_javascript(script: str) -> None:
     command = ["node", "--no-warnings", str(Path(__file__).with_name(script))]
     done = subprocess.run(command, capture_output=True, text=True, timeout=START_S, check=False)

@@ -39,7 +39,8 @@ def history_of(*events: KeptEvent) -> History:
 def deletions(settings: ExtendedHistorySpec, *events: KeptEvent, is_standalone: bool = True) -> int:
     archive = Archive()
     archive.histories["prefix", "a"] = history_of(*events)
-    in_effect = SimpleNamespace(history_index=SimpleNamespace(get=lambda *_: settings), replacing=lambda _: ())
+    index = SimpleNamespace(get=lambda *_: settings)
+    in_effect = SimpleNamespace(history_index=index, replacing=lambda _: (), disk_limits={})
     stores: Any = SimpleNamespace(of=lambda _: in_effect, is_standalone=is_standalone, event_bytes_max=10**6)
     return sum(count_deletions(archive, stores, "realm1", TIME))
 

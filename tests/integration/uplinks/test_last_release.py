@@ -146,6 +146,25 @@ def test_a_value_that_both_sites_change_in_an_outage_ends_the_same_at_both(mixed
     assert retained_values(sites.hub, "chat.value.")
 
 
+def test_a_change_beats_an_earlier_clear_through_a_hub_of_the_last_release(
+    last_release: Checkout, tmp_path: Path
+) -> None:
+    shared = {"shared.value.": "shared.value."}
+    with Sites(tmp_path) as sites:
+        configure(sites)
+        last_release.prepare(sites.hub.first)
+        sites.start()
+        set_values(sites, sites.hub, shared, hub="first", edge="first", cleared="first")
+        wait_for_values(sites, shared, hub="first", edge="first", cleared="first")
+        break_line(sites)
+        set_values(sites, sites.hub, shared, edge=None)
+        set_values(sites, sites.edge, shared, hub=None, cleared=None)
+        set_values(sites, sites.hub, shared, hub="later")
+        set_values(sites, sites.edge, shared, edge="later")
+        sites.wire.mend()
+        wait_for_values(sites, shared, hub="later", edge="later")
+
+
 # ---- a site of three nodes
 
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tests.chaos.proxy import Weather
-from tests.integration.uplinks.streams import let_users_watch, retained, stop, wipe
+from tests.integration.uplinks.streams import Stream, let_users_watch, retain, retained, retained_values, stop, wipe
 from tests.released.checkout import Checkout
 from tests.support import mqtt
 from tests.support.nodes import START_S, eventually
@@ -20,6 +20,7 @@ from tests.support.sites import Site, Sites, StateWatch
 from tests.support.wampclient import EVENT, Session
 
 COMPARED_S = 2.5  # a comparison that should send nothing shows no end
+APART_S = 2.0  # between two changes whose order counts; the time on the line blurs it
 
 
 @pytest.fixture
@@ -101,10 +102,7 @@ def test_a_value_that_excludes_the_other_sites_crosses_once(sites: Sites) -> Non
 def test_the_later_change_of_two_sites_wins(sites: Sites, kind: str, case: str) -> None:
     other = sites.add("other")
     wire = sites.link(other, sites.hub, "ship2")
-    for site in sites.all:
-        site.realm["history"] = [{"uri": "chat.*", "ordered": True}]
-        for uplink in site.uplinks:
-            uplink |= {"export": {kind: ["chat.*"]}, "import": {kind: ["chat.*"]}}
+    share(sites, kind)
     sites.start()
     put(other, "chat.a", "first")
     wait_for(sites.edge, "chat.a", "first")
@@ -221,17 +219,88 @@ def test_a_deleted_value_does_not_stay_because_a_stored_pattern_has_an_older_one
     wait_for(sites.hub, "log.ship1.a", "log.a")
 
 
-@pytest.mark.parametrize(("kind", "result"), [("topics", "later"), ("stored", None)])
-def test_a_deletion_and_a_change_in_one_outage_end_alike(sites: Sites, kind: str, result: str | None) -> None:
+def share(sites: Sites, kind: str) -> None:
     for site in sites.all:
         site.realm["history"] = [{"uri": "chat.*", "ordered": True}]
-    sites.uplink |= {"export": {kind: ["chat.*"]}, "import": {kind: ["chat.*"]}}
+        for uplink in site.uplinks:
+            uplink |= {"export": {kind: ["chat.*"]}, "import": {kind: ["chat.*"]}}
+
+
+def wait_for_all(sites: Sites, wanted: dict[str, str]) -> None:
+    """Wait until each site has just these values, and check that no comparison changes them."""
+
+    def read() -> list[dict[str, Any]]:
+        return [retained_values(site, "chat.") for site in sites.all]
+
+    expected = [wanted] * len(sites.all)
+    eventually(lambda: read() == expected, START_S, f"all have {wanted}", lambda: f"{read()}{sites.log()}", poll_s=0.2)
+    time.sleep(COMPARED_S)
+    assert read() == expected
+
+
+@pytest.mark.parametrize("kind", ["topics", "stored"])
+def test_a_deletion_and_a_change_in_one_outage_end_alike(sites: Sites, kind: str) -> None:
+    share(sites, kind)
     sites.start()
-    put(sites.hub, "chat.a", "first")
-    wait_for(sites.edge, "chat.a", "first")
+    for site in sites.all:
+        retain(site, f"chat.{site.name}", "first")
+    wait_for_all(sites, {"chat.hub": "first", "chat.edge": "first"})
     cut(sites)
-    put(sites.hub, "chat.a", None, _clear=True)
-    time.sleep(1.5)
-    put(sites.edge, "chat.a", "later")
-    mend(sites)
-    eventually(lambda: [value(site, "chat.a") for site in sites.all] == [result] * 2, START_S, "both agree", sites.log)
+    for site in sites.all:
+        retain(site, f"chat.{site.name}", None)
+    time.sleep(APART_S)
+    retain(sites.edge, "chat.hub", "later")
+    retain(sites.hub, "chat.edge", "later")
+    sites.wire.mend()
+    wait_for_all(sites, {"chat.hub": "later", "chat.edge": "later"})
+
+
+# A topic's name lists its three steps: `h` and `e` are changes at the hub and the edge, and `H` and `E` are clears.
+STEPS = ("-eH", "-hE", "-HE", "hHe", "eEh", "HeH", "EhE", "Heh", "Ehe", "eHh", "hEe", "eHe", "HeE", "EhH")
+
+
+def test_the_last_of_several_stored_changes_and_clears_wins_behind_a_long_backlog(sites: Sites) -> None:
+    """The histories drop the clears as soon as they have crossed, and the uplink's process has seen no step."""
+    share(sites, "stored")
+    for site in sites.all:
+        site.realm["history"][0]["limit"] = 10
+    sites.start()
+    for steps in STEPS:
+        retain(sites.hub, f"chat.{steps}", "first")
+    wait_for_all(sites, {f"chat.{steps}": "first" for steps in STEPS})
+    cut(sites)
+    for number in range(3):
+        for steps in STEPS:
+            step = steps[number]
+            if step != "-":
+                site = sites.hub if step in "hH" else sites.edge
+                retain(site, f"chat.{steps}", None if step.isupper() else f"round {number}")
+        for site in sites.all:
+            Stream(sites, site, site, "chat.n", "chat.n").publish(range(300))
+        time.sleep(APART_S)
+    sites.edge.first.kill()
+    sites.wire.mend()
+    sites.edge.start()
+    wait_for_all(sites, {f"chat.{steps}": "round 2" for steps in STEPS if steps[-1].islower()})
+
+
+@pytest.mark.parametrize("first", ["edge", "other"])
+def test_the_later_of_two_sites_clear_and_change_wins(sites: Sites, first: str) -> None:
+    other = sites.add("other")
+    wires = {"edge": sites.wire, "other": sites.link(other, sites.hub, "ship2")}
+    share(sites, "stored")
+    sites.start()
+    for topic in ("chat.changed", "chat.cleared"):
+        retain(sites.hub, topic, "first")
+    wait_for_all(sites, {"chat.changed": "first", "chat.cleared": "first"})
+    wires["other"].refuse()
+    cut(sites)
+    retain(sites.edge, "chat.changed", None)
+    retain(other, "chat.cleared", "earlier")
+    time.sleep(APART_S)
+    retain(other, "chat.changed", "later")
+    retain(sites.edge, "chat.cleared", None)
+    wires.pop(first).mend()
+    wait_for(sites.hub, "chat.cleared", None if first == "edge" else "earlier")
+    wires.popitem()[1].mend()
+    wait_for_all(sites, {"chat.changed": "later"})

@@ -44,6 +44,7 @@ class FakeRouter(FakeSession):
     def __init__(self, *, is_hub: bool = False) -> None:
         super().__init__()
         self.values: Final[dict[str, Kept]] = {}  # by topic
+        self.clears: Final[dict[str, Kept]] = {}  # topic -> the last event that has cleared it
         self.known_ms: int | None = 60_000
         self.now_ms = NOW_MS
         self.listed_max = 1000
@@ -135,6 +136,12 @@ class FakeRouter(FakeSession):
         digest = repr([(name, found[name].digest) for name in names]).encode()
         page = {"end": end, "digest": digest, "now_ms": self.now_ms, "known_ms": self.known_ms}
         page["oldest_ms"] = max((found[name].age_ms for name in names), default=0)
+        if "clears_after" in more:
+            page["clears"] = {
+                name: [clear.digest, clear.is_copy, clear.age_ms, clear.position]
+                for name in more["names"]
+                if (clear := self.clears.get(prefix + name)) and clear.position > more["clears_after"]
+            }
         return {**page, "values": None if digest == more.get("digest") else values}
 
     def _event(self, topic: str) -> dict[str, Any]:

@@ -19,9 +19,10 @@ from wampha.extensions.uplinks.child.route import Route
 from wampha.extensions.uplinks.child.status import Status
 from wampha.extensions.uplinks.child.stored import Stored
 from wampha.extensions.uplinks.child.way import race
-from wampha.names.uplinks import COUNT_BACKLOG, GAP, LIST_VALUES, UPLINKS
+from wampha.names.uplinks import COUNT_BACKLOG, GAP, LIST_VALUES, UPLINKS, WAITED_MS
 from wampha.names.uri import HISTORY_POSITION, HISTORY_RESUME
-from wampha_client.relay import unpack
+from wampha.state.session_updates import CLEAR
+from wampha_client.relay import Publication, unpack
 
 
 @pytest.fixture(autouse=True)
@@ -51,14 +52,18 @@ class Pair:
     def share(self) -> None:
         self.route.opposites = [Route("import" if self.route.is_export else "export", "log.*", None, SENDER)]
 
-    def run(self, steps: Callable[[], Awaitable[None]] = settle) -> list[Any]:
-        """Return the number of each event that has crossed, and each compared value."""
+    def drive(self, steps: Callable[[], Awaitable[None]] = settle) -> None:
+        """Run the route until it waits, and then during the steps."""
 
         async def when_ready() -> None:
             await settle()
             await steps()
 
         asyncio.run(race(self.way.run(), when_ready()))
+
+    def run(self, steps: Callable[[], Awaitable[None]] = settle) -> list[Any]:
+        """Return the number of each event that has crossed, and each compared value."""
+        self.drive(steps)
         sent = [each for batch in self.target.batches for each in batch if not each.topic.startswith(UPLINKS)]
         keys = [each.options.get("_key") for each in sent]
         return [
@@ -155,6 +160,111 @@ def test_an_expired_message_is_a_gap_and_puts_its_value_in_doubt() -> None:
     pair.source.details[FIRST + 4] = {**expiry, **brought_by(pair.route)}
     assert (pair.run(), pair.gap()) == ([5], ("request_expired", 1))
     assert [keywords["names"] for _, keywords in pair.target.calls_of(LIST_VALUES)] == [["a"]]
+
+
+# ---- a clear and a change that have crossed each other
+
+
+def crossed(direction: str = "export", *, clear: Kept | None) -> Pair:
+    """Return sites where event 4 is a change that is 5 s old, and event 5 a clear that the opposite route has brought.
+
+    The target already has the change's copy. `clear` is the last one that the source's history reports.
+    """
+    pair = Pair(direction, mark=3)
+    pair.share()
+    pair.source.details[FIRST + 4] = {"_retain": True}
+    pair.source.details[FIRST + 5] = {"_retain": True, CLEAR: True, **brought_by(pair.route)}
+    pair.target.values["log.a"] = Kept("change", 5000, is_copy=True)
+    if clear is not None:
+        pair.source.clears["log.a"] = clear
+    return pair
+
+
+def brought_clear(age_ms: int, position: int = FIRST + 5) -> Kept:
+    return Kept(None, age_ms, is_copy=True, position=position)
+
+
+def values_sent_to(site: FakeRouter) -> list[Publication]:
+    """Return the publications that are neither stored events nor the uplink's records."""
+    sent = [each for batch in site.batches for each in batch]
+    return [each for each in sent if "_key" not in each.options and not each.topic.startswith(UPLINKS)]
+
+
+@pytest.mark.parametrize("direction", ["export", "import"])
+@pytest.mark.parametrize(
+    ("clear", "returns"),
+    [
+        (brought_clear(60_000), True),
+        (None, True),
+        (brought_clear(1000), False),
+        (Kept(None, 60_000, position=FIRST + 6), False),
+    ],
+    ids=["earlier", "unknown", "later", "the source's own"],
+)
+def test_a_change_returns_unless_the_last_clear_beats_it(direction: str, clear: Kept | None, returns: bool) -> None:
+    pair = crossed(direction, clear=clear)
+    pair.drive()
+    returned = [(each.topic, unpack(each.payload)[0], each.options["retain"]) for each in values_sent_to(pair.source)]
+    assert returned == ([("log.a", ["change"], True)] if returns else [])
+
+
+def test_a_change_replaces_no_value_that_has_followed_the_clear() -> None:
+    pair = crossed(clear=brought_clear(60_000))
+    pair.source.values["log.a"] = Kept("latest", is_copy=True)
+    pair.drive()
+    assert values_sent_to(pair.source) == []
+
+
+def test_the_deletion_of_an_earlier_change_counts_as_just_as_old() -> None:
+    pair = crossed(clear=brought_clear(1000))
+    pair.drive()
+    options = values_sent_to(pair.target)[0].options
+    assert (options[CLEAR], options[WAITED_MS], options["exclude_me"]) == (True, 5000, False)
+
+
+def test_a_clear_is_decided_after_the_change_has_arrived_and_before_the_mark_passes() -> None:
+    pair = crossed(clear=brought_clear(60_000))
+    pair.target.holds = True
+    pair.source.errors[LIST_VALUES] = "wamp.error.unavailable"
+
+    async def confirm() -> None:
+        assert pair.target.calls_of(LIST_VALUES) == []
+        pair.target.holds = False
+        pair.target.answer()
+        await settle()
+        assert pair.target.calls_of(LIST_VALUES)
+        mark = await Marks(pair.route).read_mark(pair.target.typed, pair.route.key)
+        assert mark.place.position == FIRST + 4
+
+    pair.drive(confirm)
+
+
+def test_a_change_does_not_return_while_the_opposite_route_sends_a_batch() -> None:
+    pair = crossed(clear=brought_clear(60_000))
+    lock = pair.route.opposites[0].batch_lock
+    asyncio.run(lock.acquire())
+
+    async def release() -> None:
+        assert pair.source.calls_of(LIST_VALUES) == []
+        lock.release()
+        await settle()
+
+    pair.drive(release)
+    assert len(values_sent_to(pair.source)) == 1
+
+
+def test_no_batch_leaves_while_the_opposite_route_returns_a_change() -> None:
+    pair = Pair(mark=3)
+    asyncio.run(pair.route.batch_lock.acquire())
+    assert pair.run() == []
+
+
+@pytest.mark.parametrize(("position", "deletions"), [(FIRST + 5, 1), (FIRST + 6, 0)])
+def test_no_comparison_deletes_a_copy_before_the_route_has_read_its_clear(position: int, deletions: int) -> None:
+    pair = crossed(clear=brought_clear(60_000, position))
+    pair.source.details.clear()
+    pair.drive()
+    assert len(values_sent_to(pair.target)) == deletions
 
 
 # ---- a move from `topics`

@@ -54,6 +54,28 @@ def test_a_list_tells_copies_from_originals_and_is_omitted_if_equal(hub: Hub) ->
     assert list(ask(hub, site, LIST_VALUES, "app.a")["values"]) == [""]
 
 
+def test_a_list_describes_the_last_clear_after_a_position(hub: Hub, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(relay_values, "_STEP_EVENTS", 2)
+    site = hub.site()
+    user = hub["a"].join()
+    retain(hub, user, "app.log.a", "app.log.b", _clear=True)
+    retain(hub, user, "app.log.c")
+    retain(hub, user, "app.log.hidden", _clear=True, exclude_authrole=["site"])
+    retain(hub, site, "app.log.a", _clear=True, disclose_me=True)
+    for _ in range(3):
+        user.publish("app.log.a", Payload.of([]), _clear=True)  # without `retain`, it clears nothing
+    hub.run()
+
+    def clears(after: int) -> dict[str, list[Any]]:
+        listed = ask(hub, site, LIST_VALUES, "app.log.", PREFIX, names=["a", "b", "c", "hidden"], clears_after=after)
+        return listed["clears"]
+
+    found = clears(-1)
+    assert {name: entry[1] for name, entry in found.items()} == {"a": True, "b": False}
+    assert list(clears(found["b"][3])) == ["a"]
+    assert clears(1 << 60) == {}
+
+
 def test_a_wildcard_pattern_names_whole_topics(hub: Hub) -> None:
     retain(hub, hub["a"].join(), "app.a.on", "app.b.off", "app.c.on")
     assert list(ask(hub, hub.site(), LIST_VALUES, "app..on", {"match": "wildcard"})["values"]) == [

@@ -49,6 +49,7 @@ class ValueList(msgspec.Struct, frozen=True):
     now_ms: int = 0  # by its site's clock
     oldest_ms: int = 0  # the age of its oldest value
     known_ms: int | None = None  # the site has had its data for this long; None if that is unknown
+    clears: dict[str, Value] = {}  # name -> the last event that has cleared it; see `Names.clears_after`
 
 
 class Names(NamedTuple):
@@ -57,6 +58,7 @@ class Names(NamedTuple):
     listed: list[str] | None = None
     start: str = ""
     end: str | None = None
+    clears_after: int | None = None  # also describe the events after this position that have cleared a listed name
 
     def has(self, name: str) -> bool:
         """Return True if a name is in the range."""
@@ -75,6 +77,7 @@ class Values:
     async def list_of(self, names: Names, digest: bytes | None = None) -> ValueList:
         """Describe the values. `digest` is that of the other site's list."""
         keywords: dict[str, Any] = {"names": names.listed, "start": names.start, "end": names.end, "digest": digest}
+        keywords["clears_after"] = names.clears_after
         keywords["as_receiver"] = not self._is_source
         stated = {name: value for name, value in keywords.items() if value}
         answer = await self._session.ask(LIST_VALUES, self._uri, {"match": self._route.match}, **stated)

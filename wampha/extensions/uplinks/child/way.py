@@ -9,10 +9,11 @@ from contextlib import suppress
 from typing import Any, Final
 
 from wampha.extensions.uplinks.child.end import UNAVAILABLE, End, pauses
+from wampha.extensions.uplinks.child.json_bytes import for_target
 from wampha.extensions.uplinks.child.route import Route
 from wampha.extensions.uplinks.child.status import Status
 from wampha_client import WampError
-from wampha_client.relay import Lost, RelaySession
+from wampha_client.relay import Failure, Lost, Message, RelaySession
 
 # A repeat of an event would get these errors again.
 _FINAL_ERRORS: Final = ("wamp.error.payload_size_exceeded", "wamp.error.invalid_argument", "wamp.error.invalid_uri")
@@ -24,6 +25,18 @@ _RETRY_LONGEST_S: Final = 8.0
 def is_final(error: BaseException) -> bool:
     """Return True if no operator can make the receiving site take the event that it has refused with this error."""
     return isinstance(error, WampError) and error.uri in _FINAL_ERRORS
+
+
+async def send_values(route: Route, target: RelaySession, events: list[Message]) -> None:
+    """Publish retained values, and wait for the answers. Skip one that the site can never take. Raise other errors."""
+    answers = asyncio.Queue[Failure]()
+    publications = list(filter(None, map(route.value, events)))
+    for publication in publications:
+        target.publish(for_target(target, publication), answers.put_nowait)
+    for _ in publications:
+        error = await answers.get()
+        if error is not None and not is_final(error):
+            raise error
 
 
 async def race(*work: Coroutine[Any, Any, object]) -> None:

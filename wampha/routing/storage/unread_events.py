@@ -23,6 +23,7 @@ from wampha.routing.rules.realm_rules import RealmRules
 from wampha.routing.runtime.life_cycle import Part
 from wampha.routing.runtime.work import Task, in_steps
 from wampha.routing.storage.disk_use import DiskUse
+from wampha.routing.storage.earlier_histories import EarlierHistories
 from wampha.routing.storage.event_store_writer import EventStoreWriter
 from wampha.routing.storage.readers import Reader, Readers
 from wampha.routing.storage.receipts import Receipts
@@ -73,9 +74,9 @@ class _RealmReaders:
         self.overdue: Final[dict[Pattern, Order]] = {}  # history -> its oldest event, while that is known to be surplus
         self._covering: dict[Pattern, list[Pattern]] = {}  # a reader's pattern -> its histories
 
-    def update(self, stores: RealmStores, archive: Archive) -> None:
+    def update(self, stores: RealmStores, archive: Archive, since: Mapping[bytes, int]) -> None:
         """Read the receipts again, and count the unread events that the histories have lost meanwhile."""
-        found = self.find(stores, archive)
+        found = self.find(stores, archive, since)
         former = self.by_history
         self.by_history = {pattern: former.get(pattern) or Readers() for pattern in found}
         for pattern, readers in self.by_history.items():
@@ -86,9 +87,12 @@ class _RealmReaders:
         self.is_outdated = False
         self.stores = stores
 
-    def find(self, stores: RealmStores, archive: Archive) -> dict[Pattern, dict[str, Reader]]:
-        """Return each history's readers by their names."""
+    def find(
+        self, stores: RealmStores, archive: Archive, since: Mapping[bytes, int]
+    ) -> dict[Pattern, dict[str, Reader]]:
+        """Return each history's readers by their names. `since` is `Ordering.since`."""
         readers = self.receipts.readers(archive.retained, stores.exports)
+        earlier = EarlierHistories(archive, stores, since)
         known = self._covering if stores is self.stores else {}
         self._covering = {}
         found: dict[Pattern, dict[str, Reader]] = {}
@@ -98,7 +102,7 @@ class _RealmReaders:
             if histories is None:
                 histories = [(each.match, each.topic) for each in stores.ordered if _covers(each, reader)]
             self._covering[wanted] = histories
-            for pattern in histories:
+            for pattern in (*histories, *earlier.of(reader, histories)):
                 found.setdefault(pattern, {})[name] = reader
         return found
 
@@ -148,13 +152,14 @@ class UnreadEvents(Part):
         if known is None:
             known = self._realms[realm] = _RealmReaders(self._archive(realm))
         if is_fresh or known.is_outdated or known.stores is not stores:
-            known.update(stores, self._archive(realm))
+            known.update(stores, self._archive(realm), self._ports.ledger.tables.kept.ordering.since)
         return known.by_history
 
     def readers_under(self, realm: str, rules: RealmRules | None, stores: RealmStores) -> dict[Pattern, Readers]:
         """Return the readers that a realm would have with other settings. This changes nothing."""
         archive = self._archive(realm)
-        found = _RealmReaders(archive).find(stores, archive) if _has_readers(rules, stores) else {}
+        since = self._ports.ledger.tables.kept.ordering.since
+        found = _RealmReaders(archive).find(stores, archive, since) if _has_readers(rules, stores) else {}
         by_history = {pattern: Readers() for pattern in found}
         for pattern, readers in by_history.items():
             readers.replace(found[pattern])

@@ -3,14 +3,24 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import count
 from pathlib import Path
 
 import pytest
 
 from tests.endurance.cluster import faketime
-from tests.integration.uplinks.streams import Stream, gap_notice, let_users_watch, retained, stop, stream_of, wipe
+from tests.integration.uplinks.streams import (
+    Stream,
+    back_up,
+    gap_notice,
+    let_users_watch,
+    restore,
+    retained,
+    stop,
+    stream_of,
+    wipe,
+)
 from tests.support.nodes import START_S, eventually
 from tests.support.sites import Site, Sites
 from tests.support.wampclient import AnsweredError
@@ -188,6 +198,92 @@ def test_a_pattern_that_returns_to_stored_reports_no_loss_of_events_that_crossed
     last = next(numbers)
     assert cross(stream, last) == list(range(last + 1))
     assert stream.gap_causes() == NO_GAP
+
+
+def restart(site: Site) -> None:
+    stop(site)
+    site.start()
+
+
+def narrow_pattern(sites: Sites, direction: str) -> tuple[Stream, Callable[..., None]]:
+    """Give one direction a pattern and a history of one topic. Return its stream, and a function that widens both."""
+    stream = stream_of(sites, direction)
+    wide_patterns = sites.uplink[direction]["stored"]
+    sites.uplink[direction]["stored"] = [{"uri": stream.topic, "as": stream.far_topic}]
+    histories = stream.sender.realm["history"]
+    wide = histories.pop(0 if direction == "export" else 1)
+    histories.append({"uri": stream.topic, "ordered": True, "limit": 10})
+
+    def widen(*, keeps_history: bool = False) -> None:
+        if not keeps_history:
+            histories.pop()
+        histories.append(wide)
+        sites.uplink[direction]["stored"] = wide_patterns
+
+    return stream, widen
+
+
+@pytest.mark.parametrize("keeps_history", [False, True])
+@pytest.mark.parametrize(("direction", "had_contact"), [("export", False), ("export", True), ("import", True)])
+def test_the_events_that_wait_in_an_earlier_history_cross_first(
+    sites: Sites, direction: str, had_contact: bool, keeps_history: bool
+) -> None:
+    stream, widen = narrow_pattern(sites, direction)
+    other = stream._replace(topic=stream.topic + "2", far_topic=stream.far_topic + "2")
+    if had_contact:
+        sites.start()
+        cross(stream, 0)
+        cut(sites)
+    else:
+        sites.wire.refuse()
+        sites.start()
+        stream.publish([0])
+    stream.publish(range(1, 300))
+    widen(keeps_history=keeps_history)
+    for site in sites.all:
+        restart(site)
+    stream.publish(range(300, 400))
+    other.publish([0])
+    stream.sender.first.kill()
+    stream.sender.start()
+    time.sleep(1)  # `limit` would apply within this time
+    sites.wire.mend()
+    assert other.arrived_until(0) == [0]
+    assert stream.arrived() == list(range(400))
+    assert [each and each["count"] for each in map(gap_notice, sites.all)] == [None, None]
+
+
+def test_a_site_that_is_restored_with_an_earlier_history_repeats_none_of_its_events(sites: Sites) -> None:
+    stream, widen = narrow_pattern(sites, "export")
+    sites.wire.refuse()
+    sites.start()
+    stream.publish(range(50))
+    widen()
+    restart(sites.edge)
+    backup = back_up(sites.edge)
+    sites.wire.mend()
+    stream.arrived_until(49)
+    stop(sites.edge)
+    restore(sites.edge, backup)
+    sites.edge.start()
+    assert cross(stream, 50) == list(range(51))
+
+
+@pytest.mark.parametrize("keeps_history", [False, True])
+def test_a_removed_export_reports_its_events(sites: Sites, keeps_history: bool) -> None:
+    stream = stream_of(sites, "export")
+    sites.start()
+    cross(stream, 0)
+    cut(sites)
+    stream.publish(range(1, 21))
+    del sites.uplink["export"]["stored"]
+    if not keeps_history:
+        del sites.edge.realm["history"][0]
+    restart(sites.edge)
+    sites.wire.mend()
+    notice = eventually(lambda: gap_notice(sites.hub), START_S, "a gap", sites.log, poll_s=0.2)
+    assert notice["cause"] == "pattern_changed"
+    assert notice["count"] in (20, 21)  # the receipt may not know that the first event has arrived
 
 
 # ---- retained values

@@ -7,17 +7,17 @@ from functools import partial
 from typing import Final
 
 from wampha.errors import NotAuthorized
-from wampha.names.patterns import matcher
+from wampha.names.patterns import covers, matcher
 from wampha.names.uplinks import COUNT_BACKLOG, COUNT_LOSSES
 from wampha.routing.ports import Ports
 from wampha.routing.realms.realm import Realm
 from wampha.routing.rpc.meta_procedures import MetaCall
 from wampha.routing.runtime.work import Task
-from wampha.routing.sessions.relays import owns
-from wampha.routing.storage.readers import LostEvents, Readers, unread_by
+from wampha.routing.sessions.relays import is_own_bookkeeping, owns
+from wampha.routing.storage.readers import LostEvents, Reader, Readers, unread_by
 from wampha.routing.storage.unread_events import UnreadEvents
 from wampha.routing.storage_settings.store_settings import Pattern
-from wampha.state.stored_event import weights
+from wampha.state.stored_event import Order, weights
 
 
 class BacklogApi:
@@ -42,44 +42,54 @@ class BacklogApi:
     def _counting(
         self, realm: str, histories: dict[Pattern, Readers], call: MetaCall, *, name: str, after: int, without: set[str]
     ) -> Iterator[None]:
-        """Answer with the events that wait. If several histories have them, the most complete one counts.
+        """Answer with the events that wait. Each counts once, even if several histories have it.
 
         Omit the topics of the readers in `without`.
         """
         of_realm = self._unread.readers_of(realm).values()
         others = {each.by_name[other] for each in of_realm for other in without if other in each.by_name}
         matchers = [matcher(each.match, each.uri) for each in others]
-        most = {"events": 0, "bytes": 0, "age_ms": 0}
+        counted: set[Order] = set()
+        size = 0
+        age_ms = 0
         for pattern, readers in histories.items():
             if (reader := readers.by_name.get(name)) is None:
                 continue
-            found = {"events": 0, "bytes": 0, "age_ms": 0}
             reader = reader._replace(position=max(reader.position, after))
             for unread in unread_by(reader, self._unread.history(realm, pattern)):
                 events = [each for each in unread if not any(matches(each.event.topic) for matches in matchers)]
-                if events and not found["events"]:
-                    found["age_ms"] = max(self._ports.ledger.time.now_ms() - events[0].event.time_ms, 0)
-                found["events"] += len(events)
-                found["bytes"] += sum(weights(events))
+                if events := [each for each in events if each.order not in counted]:
+                    counted.update(each.order for each in events)
+                    size += sum(weights(events))
+                    age_ms = max(age_ms, self._ports.ledger.time.now_ms() - events[0].event.time_ms)
                 yield
-            most = max(most, found, key=lambda each: each["events"])
-        call.answer(most)
+        call.answer({"events": len(counted), "bytes": size, "age_ms": age_ms})
 
     def _count_losses(self, realm: str, call: MetaCall) -> None:
         """Answer with the least number of events that are in no history, and with the newest one's position."""
         name, after = _arguments(call)
-        histories = self._histories(realm, name, call, is_fresh=True).values()
+        found = self._histories(realm, name, call, is_fresh=True)
+        histories = [each for pattern, each in found.items() if self._gets_all(realm, pattern, each.by_name[name])]
         losses = [each.losses_of(each.by_name[name]) for each in histories]
         after = max([after, *(each.by_name[name].position for each in histories)])
         fewest = min(losses, key=lambda each: each.count_after(after), default=LostEvents())
         call.answer({"events": fewest.count_after(after), "newest": fewest.newest})
 
+    def _gets_all(self, realm: str, pattern: Pattern, reader: Reader) -> bool:
+        """Return True if a history gets all of a reader's new events. An earlier one cannot tell which are lost."""
+        is_in_effect = self._ports.stores.of(realm).history_index.get(*pattern) is not None
+        return is_in_effect and covers(*pattern, reader.match, reader.uri)
+
     def _histories(self, realm: str, name: str, call: MetaCall, *, is_fresh: bool) -> dict[Pattern, Readers]:
-        """Return the histories that have this reader. Raise NotAuthorized if the caller may no longer read them."""
+        """Return the histories that have this reader. Raise NotAuthorized if another site may no longer read them.
+
+        This site's own uplink has permissions only for its present patterns, but must count a former one's events.
+        """
         found = {}
         for pattern, readers in self._unread.readers_of(realm, is_fresh=is_fresh).items():
             if reader := readers.by_name.get(name):
-                call.caller.permissions.require_pattern("subscribe", reader.match, reader.uri)
+                if not is_own_bookkeeping(call.caller, name):
+                    call.caller.permissions.require_pattern("subscribe", reader.match, reader.uri)
                 found[pattern] = readers
         return found
 

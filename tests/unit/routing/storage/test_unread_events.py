@@ -49,13 +49,15 @@ class Site:
             self.reload()
         self._direction = "exported" if exports else "imported"
 
-    def reload(self, **history: Any) -> None:
+    def reload(self, *further: dict[str, Any], **history: Any) -> None:
+        """Change the first history, and list `further` ones behind it."""
         self._history |= history
         roles = [
             {"name": "user", "permissions": [{"uri": "*", "allow": ALLOW}]},
             {"name": "site", "relay": True, "permissions": [{"uri": self.permitted, "allow": ALLOW}]},
         ]
-        rules = realm_rules(Realm.model_validate({"name": "realm1", "roles": roles, "history": [self._history]}))
+        histories = [self._history, *further]
+        rules = realm_rules(Realm.model_validate({"name": "realm1", "roles": roles, "history": histories}))
         for node in self.cluster.nodes.values():
             node.router.reconfigure([replace(rules, exports=self._exports)])
         self.run()
@@ -279,6 +281,57 @@ def test_a_widened_pattern_leaves_no_backlog_in_a_narrower_history() -> None:
     site.confirm(uri="log.")
     site.publish(2)
     assert site.ask(COUNT_BACKLOG, narrow, without=[site.receipt_topic(site.relay)])["events"] == 0
+
+
+@pytest.mark.parametrize("keeps_history", [False, True])
+def test_a_widened_reader_gets_and_counts_the_events_of_the_earlier_history(keeps_history: bool) -> None:
+    site = Site(uri="log.a.*")
+    site.confirm()
+    positions = site.publish(30)
+    narrow = {"uri": "log.a.*", "ordered": True, "limit": LIMIT}
+    site.reload(*[narrow][:keeps_history], uri="log.*")
+    site.confirm(uri="log.")
+    positions += site.publish(2, "log.b") + site.publish(3)
+    site.run(2)
+    assert site.beginning(site.relay, "log.") == positions
+    assert site.ask(COUNT_BACKLOG, site.receipt_topic(site.relay))["events"] == 35
+    assert site.beginning(site.cluster["c"].join(role="site"), "log.") == positions[30:]
+
+
+def test_an_earlier_history_gets_its_limit_back_once_the_reader_has_reached_its_own() -> None:
+    site = Site()
+    site.permitted = "*"
+    site.confirm()
+    site.publish(30)
+    site.reload({"uri": "*", "ordered": True})
+    site.confirm(uri="")
+    (position,) = site.publish(1)
+    assert len(site.kept()) == 31
+    site.confirm(position, uri="")
+    site.publish(30)
+    assert len(site.kept()) <= KEPT
+
+
+def test_a_narrower_history_that_is_no_older_keeps_its_limit() -> None:
+    site = Site(uri="other.*")
+    site.permitted = "*"
+    site.reload({"uri": "*", "ordered": True}, uri="log.*")
+    site.confirm(uri="")
+    site.publish(30)
+    assert len(site.kept()) <= KEPT
+
+
+def test_an_earlier_history_does_not_hide_the_losses_of_the_present_one() -> None:
+    site = Site(uri="log.a.*")
+    site.confirm()
+    site.publish(1)
+    site.reload(uri="log.*")
+    site.run(1)
+    site.publish(1)
+    site.run(1)
+    positions = site.publish(30, size=10_000)
+    lost = 1 + len(set(positions) - set(site.kept()))
+    assert site.ask(COUNT_LOSSES, site.receipt_topic(site.relay))["events"] == lost > 5
 
 
 def test_a_deadline_still_drops_a_waiting_event() -> None:

@@ -42,12 +42,12 @@ RECEIVER_RESET: Final = Gap(
 
 def dropped(count: int = 0) -> Gap:
     """Return the gap of events that have left the sending site's history. `count` is 0 if their number is unknown."""
-    events = f"at least {_events(count)}" if count else "events"
-    message = (
-        f"the sending site's history has dropped {events} that had yet to cross. If no deletion or change of its `uri` "
-        "is the cause, raise its `bytes_max`, `age_s` or `topic_limit`"
-    )
-    return Gap(DROPPED, message, count or None)
+    remedy = "raise its `bytes_max`, `age_s` or `topic_limit`"
+    if count:
+        loss = f"the sending site's history has dropped at least {_events(count)} that had yet to cross"
+        return Gap(DROPPED, f"{loss}. If no deletion is the cause, {remedy}", count)
+    loss = "the sending site's history has dropped events that had yet to cross, or is new and cannot rule that out"
+    return Gap(DROPPED, f"{loss}. If no deletion or change of its `uri` is the cause, {remedy}")
 
 
 def refused(topic: str, reason: str) -> Gap:

@@ -33,6 +33,7 @@ from tests.integration.uplinks.streams import (
     gap_notice,
     let_users_watch,
     restore,
+    segment_files,
     stop,
     stream_of,
     wipe,
@@ -269,35 +270,35 @@ class FaultRun:
 
     # ---- full histories
 
-    def _overflow(self, ledger: Ledger) -> range:
-        """Publish more than the sender's history holds, in an outage. Return the numbers of the large events."""
+    def _overflow(self, ledger: Ledger, events: int) -> range:
+        """Publish more than the sender's memory holds, in an outage. Return the numbers of the large events."""
         publisher = ledger.publisher
         self._begin_outage()
         self._change(is_outage=True)
         publisher.filler = _LARGE_FILLER
         first = publisher.last + 1
-        numbers = range(first, first + _OVERFLOW)
-        publisher.burst = _OVERFLOW
+        numbers = range(first, first + events)
+        publisher.burst = events
         eventually(lambda: publisher.answered >= numbers[-1], _RECOVERY_S, "the publisher gets its answers", self._log)
         publisher.filler = FILLER
         return numbers
 
     def _fill_edge(self) -> None:
-        """The site refuses its publisher, and loses nothing."""
+        """The site moves its oldest events to its disks, and loses nothing."""
         ledger = self._busy["export"]
-        numbers = self._overflow(ledger)
-        refused = {number: error for number, error in ledger.publisher.refused.copy().items() if number in numbers}
+        numbers = self._overflow(ledger, 2 * _OVERFLOW)
+        eventually(lambda: segment_files(self._sites.edge), _RECOVERY_S, "a file of events", self._log)
+        refused = ledger.publisher.refused.keys() & numbers
         self._sites.wire.mend()
         self._recover()
         assert not ledger.missing(), f"a full site has lost {len(ledger.missing())} events"
-        assert set(refused.values()) == {"wamp.error.unavailable"}
-        assert refused.keys().isdisjoint(ledger.numbers), "a refused event has crossed"
+        assert not refused, "the site has refused its publisher"
 
     def _fill_hub(self) -> None:
         """The hub drops its oldest events, and refuses none."""
         ledger = self._busy["import"]
         refusals = len(ledger.publisher.refused)
-        numbers = self._overflow(ledger)
+        numbers = self._overflow(ledger, _OVERFLOW)
         ledger.excuse_until(numbers[-_SURELY_KEPT])
         with self._allowing_gaps() as watch:
             lost = ledger.missing()

@@ -15,6 +15,7 @@ from tests.support import warm
 from tests.support.nodes import START_S, eventually
 from tests.support.sites import Site, Sites, StateWatch
 from tests.support.wampclient import EVENT, PUBLISH, AnsweredError, Session
+from wampha.ledger.disk.segment_directory import SEGMENTS
 
 GAP_TOPIC: Final = "wampha.uplink.ship1.gap"
 _AT_ONCE: Final = 500  # publications
@@ -134,6 +135,10 @@ def wipe(site: Site) -> None:
     """Give a stopped site empty disks."""
     for node in site:
         shutil.rmtree(node.settings["node"]["data_dir"])
+
+
+def segment_files(site: Site) -> list[Path]:
+    return [path for node in site for path in Path(node.settings["node"]["data_dir"]).glob(f"{SEGMENTS}/*")]
 
 
 def command(site: Site, name: str, *arguments: Path) -> str:

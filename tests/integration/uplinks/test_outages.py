@@ -79,7 +79,7 @@ def test_an_outage_and_a_restart_lose_no_event_beyond_the_limit(sites: Sites, di
 
 def test_a_full_site_refuses_events_until_the_line_returns(sites: Sites) -> None:
     stream = stream_of(sites, "export")
-    set_limits(sites.edge, bytes_max=1 << 20)
+    set_limits(sites.edge, bytes_max=1 << 20, topic_limit=500)  # such a history has no files
     sites.wire.refuse()
     sites.start()
     taken = []

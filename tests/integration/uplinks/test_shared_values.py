@@ -11,7 +11,16 @@ from typing import Any
 import pytest
 
 from tests.chaos.proxy import Weather
-from tests.integration.uplinks.streams import Stream, let_users_watch, retain, retained, retained_values, stop, wipe
+from tests.integration.uplinks.streams import (
+    Stream,
+    let_users_watch,
+    retain,
+    retained,
+    retained_values,
+    segment_files,
+    stop,
+    wipe,
+)
 from tests.released.checkout import Checkout
 from tests.support import mqtt
 from tests.support.nodes import START_S, eventually
@@ -282,6 +291,25 @@ def test_the_last_of_several_stored_changes_and_clears_wins_behind_a_long_backlo
     sites.wire.mend()
     sites.edge.start()
     wait_for_all(sites, {f"chat.{steps}": "round 2" for steps in STEPS if steps[-1].islower()})
+
+
+def test_a_clear_that_waits_in_a_file_wins_only_if_it_is_later(sites: Sites) -> None:
+    share(sites, "stored")
+    sites.edge.realm["history"][0]["bytes_max"] = 1 << 20
+    sites.start()
+    for topic in ("chat.changed", "chat.cleared"):
+        retain(sites.hub, topic, "first")
+    wait_for_all(sites, {"chat.changed": "first", "chat.cleared": "first"})
+    cut(sites)
+    retain(sites.edge, "chat.changed", None)
+    retain(sites.hub, "chat.cleared", "earlier")
+    time.sleep(APART_S)
+    retain(sites.hub, "chat.changed", "later")
+    retain(sites.edge, "chat.cleared", None)
+    Stream(sites, sites.edge, sites.hub, "chat.n", "chat.n").publish(range(120), "x" * 50_000)
+    eventually(lambda: segment_files(sites.edge), START_S, "a file of events", sites.log)
+    sites.wire.mend()
+    wait_for_all(sites, {"chat.changed": "later"})
 
 
 @pytest.mark.parametrize("first", ["edge", "other"])

@@ -14,7 +14,7 @@ from wampha.routing.realms.realm import Realm
 from wampha.routing.rpc.meta_procedures import MetaCall
 from wampha.routing.runtime.work import Task
 from wampha.routing.sessions.relays import is_own_bookkeeping, owns
-from wampha.routing.storage.readers import LostEvents, Reader, Readers, unread_by
+from wampha.routing.storage.readers import DiskBacklog, LostEvents, Reader, Readers, unread_by, unread_on_disk
 from wampha.routing.storage.unread_events import UnreadEvents
 from wampha.routing.storage_settings.store_settings import Pattern
 from wampha.state.stored_event import Order, weights
@@ -44,7 +44,7 @@ class BacklogApi:
     ) -> Iterator[None]:
         """Answer with the events that wait. Each counts once, even if several histories have it.
 
-        Omit the topics of the readers in `without`.
+        Omit the topics of the readers in `without`. Segments add an estimate, because only their files know the topics.
         """
         of_realm = self._unread.readers_of(realm).values()
         others = {each.by_name[other] for each in of_realm for other in without if other in each.by_name}
@@ -52,18 +52,29 @@ class BacklogApi:
         counted: set[Order] = set()
         size = 0
         age_ms = 0
+        on_disk: list[DiskBacklog] = []
         for pattern, readers in histories.items():
             if (reader := readers.by_name.get(name)) is None:
                 continue
             reader = reader._replace(position=max(reader.position, after))
-            for unread in unread_by(reader, self._unread.history(realm, pattern)):
+            history = self._unread.history(realm, pattern)
+            is_omitted = any(covers(each.match, each.uri, reader.match, reader.uri) for each in others)
+            if history.segments and not is_omitted and (backlog := unread_on_disk(reader, history.segments)):
+                on_disk.append(backlog)
+            for unread in unread_by(reader, history):
                 events = [each for each in unread if not any(matches(each.event.topic) for matches in matchers)]
                 if events := [each for each in events if each.order not in counted]:
                     counted.update(each.order for each in events)
                     size += sum(weights(events))
                     age_ms = max(age_ms, self._ports.ledger.time.now_ms() - events[0].event.time_ms)
                 yield
-        call.answer({"events": len(counted), "bytes": size, "age_ms": age_ms})
+        count = len(counted)
+        if on_disk:
+            most = max(on_disk)  # overlapping histories have the same events
+            count += most.events
+            size += most.bytes
+            age_ms = max(age_ms, self._ports.ledger.time.now_ms() - most.first_ms)
+        call.answer({"events": count, "bytes": size, "age_ms": age_ms})
 
     def _count_losses(self, realm: str, call: MetaCall) -> None:
         """Answer with the least number of events that are in no history, and with the newest one's position."""

@@ -54,8 +54,7 @@ def test_a_list_tells_copies_from_originals_and_is_omitted_if_equal(hub: Hub) ->
     assert list(ask(hub, site, LIST_VALUES, "app.a")["values"]) == [""]
 
 
-def test_a_list_describes_the_last_clear_after_a_position(hub: Hub, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(relay_values, "_STEP_EVENTS", 2)
+def test_a_list_describes_the_last_clear_after_a_position(hub: Hub) -> None:
     site = hub.site()
     user = hub["a"].join()
     retain(hub, user, "app.log.a", "app.log.b", _clear=True)

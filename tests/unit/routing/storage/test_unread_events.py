@@ -16,10 +16,11 @@ from wampha.names.uplinks import COUNT_BACKLOG, COUNT_LOSSES, own_prefix
 from wampha.routing.storage import readers, receipts
 from wampha.routing.storage.excess_data import ExcessData
 from wampha.routing.storage.history_limits import count_deletions
-from wampha.routing.storage.readers import LostEvents, Readers
+from wampha.routing.storage.readers import DiskBacklog, LostEvents, Reader, Readers, unread_on_disk
 from wampha.routing.storage.surplus import Oldest, _deletion, find_surplus
 from wampha.state.history import DROPS_MAX
-from wampha.state.stored_event import LARGE_BYTES, POSITION_MIN
+from wampha.state.segments import Segment, Segments
+from wampha.state.stored_event import LARGE_BYTES, POSITION_MIN, position_at
 
 ALLOW = dict.fromkeys(("call", "register", "publish", "subscribe"), True)
 LIMIT = 10
@@ -609,3 +610,20 @@ def test_the_search_for_a_surplus_ends_after_one_deletions_worth(monkeypatch: py
     monkeypatch.setattr("wampha.routing.storage.surplus.DROPS_MAX", 3)
     surplus = find_surplus(history, spec, Readers(), node.router.stores, lacks_memory=False)
     assert surplus.oldest == Oldest(list(history.events)[3].event.time_ms, 3)
+
+
+@pytest.mark.parametrize(
+    ("read_index", "backlog"),
+    [
+        (0, DiskBacklog(200, 20_000, 1000)),
+        (50, DiskBacklog(151, 15_051, 1494)),
+        (100, DiskBacklog(100, 10_000, 2000)),
+        (200, None),
+    ],
+)
+def test_the_backlog_in_segments_is_estimated_from_their_rows(read_index: int, backlog: DiskBacklog | None) -> None:
+    segments = Segments()
+    segments.append(Segment(b"a", (1, 0), (100, 0), 100, 10_000, 1000, 2000, is_numbered=True))
+    segments.append(Segment(b"b", (101, 0), (200, 0), 100, 10_000, 2000, 3000, is_numbered=True))
+    reader = Reader("shop", "prefix", "log.", position_at(read_index, 0), may_refuse=True)
+    assert unread_on_disk(reader, segments) == backlog

@@ -9,7 +9,7 @@ import pytest
 from tests.simulation.liveness.clients import LOBBY, Resident, WampVisitor
 from tests.simulation.liveness.cluster import Cluster
 from tests.simulation.marks import slow
-from wampha.ledger.consensus import snapshots
+from wampha.ledger.consensus import transfer
 from wampha.ledger.consensus.pysyncobj_adapter import Options
 from wampha.routing.order.link_order import Passed
 from wampha.state import snapshot
@@ -24,8 +24,8 @@ COPY_S = 13.0  # the copy takes longer than this, and so outlasts the wait of a 
 def world(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
     """Return a cluster whose tables take long to copy. Of its two observers, `w1` must dial `w0`."""
     monkeypatch.setattr(snapshot, "_ROWS_MAX", 8)
-    monkeypatch.setattr(snapshots, "UNDER_WAY_MAX", 2)
-    monkeypatch.setattr(snapshots, "WINDOW_BYTES", 0)
+    monkeypatch.setattr(transfer, "UNDER_WAY_MAX", 2)
+    monkeypatch.setattr(transfer, "WINDOW_BYTES", 0)
     with Cluster(1, voters=3, observers=2, doubled=0, election_timeout_s=0.5, stores=False) as world:
         world.options = COPIES[request.param]
         world.start_all(certified=True)

@@ -8,7 +8,7 @@ from tests.simulation.chaos import Chaos
 from tests.simulation.runs import LINKS, NODES
 from tests.simulation.scenes import a_cluster, acknowledge
 from tests.simulation.world import Host, World
-from wampha.ledger.consensus import snapshots
+from wampha.ledger.consensus import transfer
 from wampha.ledger.consensus.snapshots import LOG_TIMES_MAX
 from wampha.ledger.frames import Piece, Raft, decode
 from wampha.state import snapshot
@@ -19,8 +19,8 @@ LOG = 50
 @pytest.fixture(autouse=True)
 def small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshot, "_ROWS_MAX", 4)
-    monkeypatch.setattr(snapshots, "UNDER_WAY_MAX", 2)
-    monkeypatch.setattr(snapshots, "WINDOW_BYTES", 0)
+    monkeypatch.setattr(transfer, "UNDER_WAY_MAX", 2)
+    monkeypatch.setattr(transfer, "WINDOW_BYTES", 0)
 
 
 def a_full_cluster(seed: int = 1, rows: int = 200, voters: int = 3, observers: int = 0) -> World:
@@ -176,7 +176,8 @@ def test_a_lagging_follower_gets_no_lease_until_its_snapshot_is_complete() -> No
     healthy(world)
 
 
-def test_a_piece_that_gets_lost_is_sent_again() -> None:
+def test_a_piece_that_gets_lost_is_sent_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(transfer, "STALL_MAX_S", 1.0)
     world = a_full_cluster()
     lost: list[int] = []
 

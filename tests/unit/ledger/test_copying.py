@@ -17,9 +17,9 @@ from tests.unit.ledger.backups import origin
 from tests.unit.ledger.harness import Bench, Pieces
 from wampha.base.gc_pause import uncollected
 from wampha.base.metrics import Counters
-from wampha.ledger.consensus import snapshots
+from wampha.ledger.consensus import transfer
 from wampha.ledger.consensus.replication import BATCHES_MAX
-from wampha.ledger.consensus.snapshots import WINDOW_BYTES, Snapshot, SnapshotSender
+from wampha.ledger.consensus.transfer import WINDOW_BYTES, Snapshot, SnapshotSender
 from wampha.ledger.disk import journal_file
 from wampha.ledger.disk.backup_file import backup_parts, snapshot_frames
 from wampha.ledger.disk.data_directory import DataDirectory
@@ -145,6 +145,8 @@ def test_a_start_a_restore_and_a_transfer_show_their_progress(tmp_path: Path, mo
 
 def test_a_far_receiver_gets_a_window_of_bytes() -> None:
     sender = SnapshotSender(bench := Bench(), lambda: Snapshot(Encoder(filled()), ENDS, 9))
+    sender.send_pieces("b", first=0, term=1, commit=0, now=0.0)
+    sender.on_taken("b", 9, 1, 0.0)
     for _ in range(50):
         sender.send_pieces("b", first=0, term=1, commit=0, now=0.0)
     assert WINDOW_BYTES <= sum(len(piece.data) for piece in bench.taken(Piece)) < 1.1 * WINDOW_BYTES
@@ -156,20 +158,13 @@ def test_the_largest_events_travel_one_at_a_time(piece_bytes: int, count: int) -
     source = Pieces([])
     source._left = [bytes(piece_bytes)] * 9
     sender = SnapshotSender(bench := Bench(), lambda: Snapshot(source, ENDS, 9))
-    for first in (0, count):
+    sender.send_pieces("b", first=0, term=1, commit=0, now=0.0)
+    sender.on_taken("b", 9, len(bench.taken(Piece)), 0.0)
+    for first in (1, 1 + count):
         for _ in range(3):
             sender.send_pieces("b", first=0, term=1, commit=0, now=0.0)
         assert [piece.number for piece in bench.taken(Piece)] == list(range(first, first + count))
         sender.on_taken("b", 9, first + count, 0.0)
-
-
-def test_a_large_piece_is_not_repeated_while_a_slow_link_carries_it() -> None:
-    source = Pieces([])
-    source._left = [bytes(1_600_000)]
-    sender = SnapshotSender(bench := Bench(), lambda: Snapshot(source, ENDS, 9))
-    for now, numbers in ((0, [0, 1]), (3, []), (10, [0, 1])):
-        sender.send_pieces("b", first=0, term=1, commit=0, now=now)
-        assert [piece.number for piece in bench.taken(Piece)] == numbers
 
 
 def test_a_receiver_drops_its_pieces_in_a_new_term() -> None:
@@ -216,15 +211,15 @@ def test_only_a_node_that_advances_throttles_and_only_for_five_minutes() -> None
     assert [throttles(330, 1, incarnation=2), throttles(331, 2, incarnation=2)] == [False, True]
 
 
-def test_one_stall_of_a_founding_voter_repeats_only_one_window(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(snapshots, "WINDOW_BYTES", DATA_BYTES // 20)
+def test_a_founder_sends_each_piece_once_despite_a_stall(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(transfer, "WINDOW_BYTES", DATA_BYTES // 20)
     sender = InitialDataSender(bench := Bench(), data := StoredData(tables=filled()))
-    receiver, count_max = InitialDataReceiver(1, data.lineage, StoredData()), len(encode(data.tables)) + 20
+    receiver = InitialDataReceiver(1, data.lineage, StoredData())
     sender.send("b", 0.0)
     for count, (_, piece) in enumerate(bench.sent):  # grows with each acknowledgement
         assert isinstance(piece, Piece)
-        assert count < count_max
-        sender.send("b", now := 0.0 if count < 20 else 2.0)
+        assert piece.number == count
+        sender.send("b", now := 0.0 if count < 20 else 60.0)
         receiver.add(piece, 0)
         sender.on_taken("b", receiver.acknowledgement(piece), now)
     assert receiver.percent == 100

@@ -14,6 +14,9 @@ class BootstrapHost(Protocol):
 
     def send(self, peer: str, frame: AnyFrame) -> bool: ...
 
+    def hears(self, peer: str) -> bool:
+        """Return True if the peer has sent anything on its control link within about the last second."""
+
     def arriving_frame_bytes(self, peer: str) -> int:
         """Return the full size of the control frame that the peer is sending, or 0 if none is arriving."""
 

@@ -8,13 +8,14 @@ from typing import Any
 
 import pysyncobj.syncobj
 import pytest
+from twisted.logger import capturedLogs
 
 from tests.unit.ledger.harness import Bench
 from wampha.errors import StartError
 from wampha.ledger.consensus import engine as engine_module
 from wampha.ledger.consensus import pysyncobj_adapter as library_module
 from wampha.ledger.consensus import replica as replica_module
-from wampha.ledger.consensus import snapshots
+from wampha.ledger.consensus import transfer
 from wampha.ledger.consensus.engine import COMMAND, NO_OP, SUCCESS
 from wampha.ledger.consensus.pysyncobj_adapter import REPAIRS, check_library
 from wampha.ledger.consensus.snapshots import LOG_TIMES_MAX, UNKNOWN_OUTCOME
@@ -289,6 +290,7 @@ class TestReceivedSnapshots:
                 bench.engine.received(
                     "b", Piece(1, 40, 31, 0, b"", ((COMMAND, 3, 1), (COMMAND, 31, 1))), False
                 )  # the two entries are not consecutive
+            assert ("b", Taken(1, 30 if pieces else 31, 0)) == bench.sent[-2 - len(pieces)]
             assert bench.taken(Answer)[-1] == Answer(1, bench.engine.applied + 1, True, True)
             assert bench.counters["snapshots_refused"] == 1
 
@@ -297,7 +299,7 @@ class TestReceivedSnapshots:
         begin, end = (Piece(1, 40, 30, number, data, None) for number, data in enumerate((b"a ", b"table")))
         for piece in (end, begin, begin, end, begin):
             bench.engine.received("b", piece, False)
-        assert [taken.pieces for taken in bench.taken(Taken)] == [0, 1, 1, 2, 2]
+        assert [taken.pieces for taken in bench.taken(Taken)] == [0, 1, 1, 2, 1]
         bench.engine.received("b", Piece(1, 40, 30, 2, b"", ((COMMAND, 29, 1), (COMMAND, 30, 1))), False)
         assert bench.restored == [b"a table"]
 
@@ -310,14 +312,29 @@ class TestReceivedSnapshots:
         bench.snapshot(2, 35, b"of a new leader")
         assert bench.restored == [b"of a new leader"]
 
-    def test_d18_pieces_from_before_a_reconnect_are_forgotten(self) -> None:
+    @pytest.mark.parametrize(("ran_s", "away_s", "kept"), [(0, 2, 1), (0, 4, 0), (20, 19, 1), (20, 21, 0), (99, 31, 0)])
+    def test_pieces_outlast_a_lost_link_for_a_limited_time(self, ran_s: float, away_s: float, kept: int) -> None:
         bench = Bench()
         bench.engine.received("b", Piece(1, 40, 30, 0, b"begin", None), False)
+        bench.time += ran_s
         bench.engine.peer_down("b")
+        assert bench.engine.receiving and "a lost link has interrupted" in bench.engine.receiving.waiting_reason()
+        bench.time += away_s
+        bench.engine.tick()
         bench.engine.peer_up("b")
+        bench.engine.received("b", Piece(1, 40, 30, transfer.QUERY, b"", None), False)
+        assert bench.taken(Taken)[-1] == Taken(1, 30, kept)
+        bench.time += 60
+        bench.engine.tick()
         bench.engine.received("b", Piece(1, 40, 30, 1, b"", ((COMMAND, 29, 1), (COMMAND, 30, 1))), False)
-        assert bench.taken(Taken)[-1] == Taken(1, 30, 0)
-        assert (bench.restored, bench.counters["snapshots_refused"]) == ([], 0)
+        assert (bench.restored, bench.counters["snapshots_refused"]) == ([b"begin"] * kept, 0)
+
+    @pytest.mark.parametrize(("restarted", "is_kept"), [("b", False), ("c", True)])
+    def test_pieces_end_with_their_leader_s_state(self, restarted: str, is_kept: bool) -> None:
+        bench = Bench()
+        bench.engine.received("b", Piece(1, 40, 30, 0, b"begin", None), False)
+        bench.engine.reset_match_index(restarted)
+        assert bool(bench.engine.receiving) is is_kept
 
     def test_a_lost_link_to_another_peer_does_not_restart_the_transfer(self) -> None:
         bench = Bench()
@@ -378,10 +395,24 @@ class TestSentSnapshots:
         bench.sent.clear()
         return sent
 
+    def all_pieces(self, bench: Bench) -> list[Piece]:
+        """Acknowledge the first piece, and return it with the others."""
+        bench.engine.tick()
+        [first] = self.pieces(bench)
+        bench.engine.received("b", Taken(1, first.snapshot, 1), False)
+        bench.engine.tick()
+        return [first, *self.pieces(bench)]
+
+    def numbers_after(self, bench: Bench, seconds: float, *answers: Taken) -> list[int]:
+        bench.time += seconds
+        for answer in answers:
+            bench.engine.received("b", answer, False)
+        bench.engine.tick()
+        return [piece.number for piece in self.pieces(bench)]
+
     def test_a_lagging_peer_gets_a_snapshot_and_then_the_log(self) -> None:
         bench = self.a_leader()
-        bench.engine.tick()
-        pieces = self.pieces(bench)
+        pieces = self.all_pieces(bench)
         assert b"".join(piece.data for piece in pieces) == b"table"
         assert [piece.number for piece in pieces] == [0, 1, 2]
         ends = pieces[-1].ends
@@ -403,8 +434,8 @@ class TestSentSnapshots:
 
     @pytest.mark.limit("UNDER_WAY_MAX")
     def test_receivers_share_one_snapshot_at_their_own_pace(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        monkeypatch.setattr(snapshots, "UNDER_WAY_MAX", 1)
-        monkeypatch.setattr(snapshots, "WINDOW_BYTES", 0)
+        monkeypatch.setattr(transfer, "UNDER_WAY_MAX", 1)
+        monkeypatch.setattr(transfer, "WINDOW_BYTES", 0)
         bench = self.a_leader()
         bench.engine.peer_up("w")
         bench.engine.received("w", Answer(1, 2, True, False), False)
@@ -419,30 +450,56 @@ class TestSentSnapshots:
         sent = [(to, body.data) for to, body in bench.sent if isinstance(body, Piece) and body.snapshot]
         assert sent == [("b", b""), ("w", b"ble")]
 
-    def test_unacknowledged_and_lost_pieces_are_resent(self) -> None:
+    def test_only_the_first_piece_is_repeated(self) -> None:
         bench = self.a_leader()
         bench.engine.tick()
         index = self.pieces(bench)[0].snapshot
-        bench.engine.tick()
-        assert self.pieces(bench) == []
-        bench.engine.received("b", Taken(1, index, 2), False)
-        bench.time += snapshots.RESEND_S + 0.1
-        bench.engine.tick()
-        assert [piece.number for piece in self.pieces(bench)] == [2]
-        bench.engine.received("b", Taken(1, index, 0), False)
-        bench.engine.tick()
-        assert [piece.number for piece in self.pieces(bench)] == [0, 1, 2]
-        for false in (Taken(1, index, 9), Taken(1, index + 1, 1), Taken(0, index, 1)):
-            bench.engine.received("b", false, False)
-        bench.engine.tick()
-        assert self.pieces(bench) == []
+        assert self.numbers_after(bench, 0.5) == []
+        assert self.numbers_after(bench, 0.6) == [0]
+        assert self.numbers_after(bench, 0, Taken(1, index + 1, 1), Taken(0, index, 1), Taken(1, index, 0)) == []
+        assert self.numbers_after(bench, 0, Taken(1, index, 1)) == [1, 2]
+        assert self.numbers_after(bench, 100, Taken(1, index, 2), Taken(1, index, 1)) == []
+        assert self.numbers_after(bench, 100) == []
 
-    @pytest.mark.parametrize("lost", ["link", "leadership"])
-    def test_transfers_end_with_the_link_or_the_leadership(self, lost: str) -> None:
+    def test_a_receiver_that_has_lost_its_pieces_gets_all_again(self) -> None:
+        bench = self.a_leader()
+        index = self.all_pieces(bench)[0].snapshot
+        assert self.numbers_after(bench, transfer.RESEND_S, Taken(1, index, 0), Taken(1, index, 0)) == [0]
+        assert self.numbers_after(bench, 0, Taken(1, index, 1)) == [1, 2]
+
+    def test_a_count_above_the_encoded_pieces_does_not_stop_the_transfer(self) -> None:
         bench = self.a_leader()
         bench.engine.tick()
+        assert self.numbers_after(bench, 0, Taken(1, self.pieces(bench)[0].snapshot, 9)) == [1, 2]
+
+    @pytest.mark.limit("STALL_MAX_S")
+    def test_a_silent_receiver_is_reported_and_asked_where_to_continue(self) -> None:
+        bench = self.a_leader()
+        index = self.all_pieces(bench)[0].snapshot
+        with capturedLogs() as logs:
+            assert self.numbers_after(bench, transfer.STALL_MAX_S) == [transfer.QUERY]
+            assert self.numbers_after(bench, transfer.RESEND_S) == [transfer.QUERY]
+        assert [each["peer"] for each in logs] == ["b"]
+        assert self.numbers_after(bench, 0, Taken(1, index, 1), Taken(1, index, 1)) == [1, 2]
+
+    def test_a_transfer_continues_on_a_new_link_although_the_log_has_grown(self) -> None:
+        bench = self.a_leader()
+        index = self.all_pieces(bench)[0].snapshot
+        bench.engine.peer_down("b")
+        self.commit(bench, 20)
+        assert self.numbers_after(bench, 2) == []
+        bench.engine.peer_up("b")
+        assert self.numbers_after(bench, 0) == [transfer.QUERY]
+        assert self.numbers_after(bench, 0, Taken(1, index, 2)) == [2]
+        assert bench.log()[0][0] <= index
+
+    @pytest.mark.parametrize("lost", ["link", "leadership"])
+    def test_transfers_end_with_a_long_absence_or_the_leadership(self, lost: str) -> None:
+        bench = self.a_leader()
+        self.all_pieces(bench)
+        bench.engine.peer_down("b")
         if lost == "link":
-            bench.engine.peer_down("b")
+            bench.time += 4
         else:
             bench.engine.step_down()
         bench.engine.tick()
@@ -458,7 +515,7 @@ class TestSentSnapshots:
             bench.engine.tick()
             bench.engine.received("b", Answer(1, 2, True, False), False)
             bench.engine.tick()
-        assert len(self.pieces(bench)) == 3
+        assert len(self.pieces(bench)) == 1
 
     @pytest.mark.limit("LOG_TIMES_MAX")
     def test_the_log_keeps_entries_for_a_running_transfer_up_to_a_limit(self) -> None:
@@ -478,7 +535,7 @@ class TestSentSnapshots:
         assert bench.counters["log_cuts_forced"]
         assert max(lengths) <= 10 * LOG_TIMES_MAX + 3
         bench.sent.clear()
-        bench.time += snapshots.RESEND_S
+        bench.time += transfer.RESEND_S
         bench.engine.tick()
         assert self.pieces(bench)[0].snapshot > index
 

@@ -47,6 +47,9 @@ class Bench:
     def on_founded(self, cluster: int, grants_from: float, data: object) -> None:
         self.founded.append((cluster, grants_from))
 
+    def hears(self, voter: str) -> bool:
+        return True
+
     def arriving_frame_bytes(self, voter: str) -> int:
         return self.arriving.get(voter, 0)
 
@@ -330,7 +333,21 @@ def test_rule_65_a_pledge_lasts_while_a_large_piece_arrives(arriving: dict[str, 
     bench.tick(110.0)
     assert (bench.dropped == 0) is lasts
     bench.arriving = {}
-    bench.tick(110.1 + TIMING.pledge_s)
+    bench.tick(119.1)
+    assert bench.dropped
+
+
+@pytest.mark.limit("_PATIENCE_MAX_S")
+@pytest.mark.parametrize(("advanced_s", "stall_s"), [(1.0, TIMING.pledge_s), (10.0, 10.0), (100.0, 30.0)])
+def test_rule_52_a_founding_may_stall_for_as_long_as_it_has_advanced(advanced_s: float, stall_s: float) -> None:
+    bench = Bench("b")
+    bench.bootstrap.on_found("a", Found(CLUSTER, 1, (0, 0), Lineage()), None, 101.0)
+    bench.arriving = {"a": 15 << 20}
+    bench.tick(101.0 + advanced_s)
+    bench.arriving = {}
+    bench.tick(100.9 + advanced_s + stall_s)
+    assert not bench.dropped
+    bench.tick(101.1 + advanced_s + stall_s)
     assert bench.dropped
 
 
@@ -341,6 +358,10 @@ def test_rule_65_a_pledge_lasts_while_the_founder_repeats_the_pieces() -> None:
         bench.bootstrap.on_initial_data("a", Piece(0, 0, 8, 0, header, None), now)
         bench.tick(now)
     assert not bench.dropped
+    bench.bootstrap.on_state("c", FREE, 109.5)
+    bench.tick(110 + TIMING.pledge_s)
+    assert not bench.dropped
+    bench.bootstrap.on_state("a", FREE, 110 + TIMING.pledge_s)  # it has restarted
     bench.tick(110 + TIMING.pledge_s)
     assert bench.dropped
 

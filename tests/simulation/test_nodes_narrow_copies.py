@@ -111,5 +111,21 @@ def test_an_interrupted_copy_continues(site: NarrowSite, sender: str, cut_s: flo
     assert [site.sent[receiver, number] for number in arrived] == [1, 1]
 
 
+@pytest.mark.slow
+def test_a_copy_continues_although_its_leader_loses_its_majority_with_each_piece(site: NarrowSite) -> None:
+    """The only other voter is the receiver, so the leader's heartbeats wait behind the pieces."""
+    source, (receiver, other) = site.leader.name, site.followers
+    site.network.cut("test", links_of(site, receiver))
+    site.run(6.0)
+    for _ in range(2):
+        site.join(source).publish("large.0", ["y" * EVENT_BYTES], retain=True)
+    site.kill(other)
+    site.network.limit_bandwidth(links_of(site, receiver), BYTES_PER_S)
+    site.network.heal("test")
+    site.until_serving([source, receiver], seconds=2 * COPY_S)
+    assert site.leader.node.ledger.status()["term"] > 2
+    assert max(site.sent.values()) <= 2  # a fence resets the links once
+
+
 def links_of(site: NarrowSite, name: str) -> list[tuple[str, str]]:
     return [(one, other) for one, other in permutations(site.voters, 2) if name in (one, other)]

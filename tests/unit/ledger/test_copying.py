@@ -167,12 +167,13 @@ def test_the_largest_events_travel_one_at_a_time(piece_bytes: int, count: int) -
         sender.on_taken("b", 9, first + count, 0.0)
 
 
-def test_a_receiver_drops_its_pieces_in_a_new_term() -> None:
+@pytest.mark.parametrize(("leader", "commit", "is_kept"), [("b", 2, True), ("c", 2, False), ("b", 3, False)])
+def test_a_receiver_drops_its_pieces_for_another_leader_or_for_entries(leader: str, commit: int, is_kept: bool) -> None:
     bench = Bench()
-    bench.engine.received("b", Piece(1, 40, 30, 0, b"ta", None), False)
-    assert bench.engine.receiving
-    bench.append(2, (1, 0))
-    assert not bench.engine.receiving
+    bench.engine.received("b", Piece(1, 40, 3, 0, b"ta", None), False)
+    bench.engine.received(leader, Append(2, commit, 1, 0, ((b"\x01", 2, 2), (b"\x01", 3, 2))), False)
+    bench.engine.tick()
+    assert bool(bench.engine.receiving) is is_kept
 
 
 @pytest.mark.limit("BATCHES_MAX")

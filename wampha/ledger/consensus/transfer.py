@@ -3,7 +3,7 @@
 * Only a few pieces may be unacknowledged, because a slow link's queue would otherwise overflow.
 * An open link loses nothing, so each piece is sent once. Repetitions would queue behind the originals on a slow link,
   and cause further repetitions.
-* After a lost link, the sender asks how many pieces have arrived, and continues from there.
+* After a lost link or a new term, the sender asks how many pieces have arrived, and continues from there.
 """
 
 from __future__ import annotations
@@ -82,12 +82,18 @@ def describe_share(percent: int, received_bytes: int) -> str:
 class _Progress:
     snapshot: Snapshot
     began_at: float
-    is_flowing: bool = False  # the receiver has answered on its current link
+    is_flowing: bool = False  # the receiver has answered since the last interruption
     asks_at: float = -math.inf  # unless an acknowledgement arrives before
-    kept_until: float = -math.inf  # even if the receiver is not listed, because its link was lost
+    kept_until: float = -math.inf  # after an interruption, even if the receiver is not listed
     sent: int = 0
     taken: int = 0
     offsets: list[int] = field(default_factory=lambda: [0])  # piece number -> the bytes before that piece
+
+    def interrupt(self, now: float) -> None:
+        if self.is_flowing:
+            self.kept_until = now + patience_s(now - self.began_at)
+        self.is_flowing = False
+        self.asks_at = -math.inf
 
 
 class SnapshotSender:
@@ -100,13 +106,18 @@ class SnapshotSender:
         self._began: Final[dict[str, float]] = {}  # receiver -> start of its transfer; at most one starts per RESEND_S
         self._send: Final = sender.send_raft
         self._begin: Final = begin
+        self._term = 0
         self.snapshot: Snapshot | None = None
 
     def send_pieces(self, receivers: Iterable[str], *, first: int, term: int, commit: int, now: float) -> None:
-        """Start or continue the transfers to `receivers`. Cancel all others, unless they await a new link.
+        """Start or continue the transfers to `receivers`. Cancel all others, unless they are interrupted.
 
         `first` is the log's first index.
         """
+        if term != self._term:  # the receivers may have ignored the pieces of the former term
+            self._term = term
+            for progress in self._to.values():
+                progress.interrupt(now)
         wanted = list(receivers)
         for name in [name for name, each in self._to.items() if name not in wanted and now > each.kept_until]:
             del self._to[name]
@@ -116,11 +127,8 @@ class SnapshotSender:
             if name not in self._to and now - self._began.get(name, now - RESEND_S) >= RESEND_S:
                 self._began[name] = now
                 self._to[name] = _Progress(self._current_snapshot(first), now)
-            progress = self._to.get(name)
-            if progress and now >= progress.asks_at:
-                self._ask(name, progress, term, commit, now)
-            elif progress and progress.is_flowing:
-                self._fill_window(name, progress, term, commit)
+            if name in self._to:
+                self._continue(name, self._to[name], commit, now)
 
     def on_taken(self, name: str, index: int, count: int, now: float) -> int:
         """Record that a receiver has `count` pieces of the snapshot at `index`, and return their size, or else 0."""
@@ -157,13 +165,8 @@ class SnapshotSender:
     def on_link_lost(self, name: str, now: float) -> None:
         """Interrupt the transfer to a disconnected receiver. It continues if that reconnects within `patience_s`."""
         self._began.pop(name, None)
-        progress = self._to.get(name)
-        if progress is None:
-            return
-        if progress.is_flowing:
-            progress.kept_until = now + patience_s(now - progress.began_at)
-        progress.is_flowing = False
-        progress.asks_at = -math.inf
+        if progress := self._to.get(name):
+            progress.interrupt(now)
 
     def stop(self) -> None:
         self._to.clear()
@@ -175,7 +178,13 @@ class SnapshotSender:
             self.snapshot = self._begin()
         return self.snapshot
 
-    def _ask(self, name: str, progress: _Progress, term: int, commit: int, now: float) -> None:
+    def _continue(self, name: str, progress: _Progress, commit: int, now: float) -> None:
+        if now >= progress.asks_at:
+            self._ask(name, progress, commit, now)
+        elif progress.is_flowing:
+            self._fill_window(name, progress, commit)
+
+    def _ask(self, name: str, progress: _Progress, commit: int, now: float) -> None:
         """Send a small piece, whose acknowledgement shows that the receiver listens, and where to continue."""
         if progress.is_flowing:
             self._log.warn(
@@ -186,11 +195,11 @@ class SnapshotSender:
         progress.is_flowing = False
         progress.asks_at = now + RESEND_S
         if progress.taken:
-            self._send(name, Piece(term, commit, progress.snapshot.index, QUERY, b"", None))
+            self._send(name, Piece(self._term, commit, progress.snapshot.index, QUERY, b"", None))
         else:
-            self._send_piece(name, progress, 0, term, commit)
+            self._send_piece(name, progress, 0, commit)
 
-    def _fill_window(self, name: str, progress: _Progress, term: int, commit: int) -> None:
+    def _fill_window(self, name: str, progress: _Progress, commit: int) -> None:
         offsets = progress.offsets
         taken = progress.taken
         for number in range(progress.sent, progress.sent + UNDER_WAY_MAX):
@@ -198,15 +207,15 @@ class SnapshotSender:
             is_full = offsets[number] - offsets[taken] >= window_bytes
             if is_full or offsets[number] == offsets[number - 1]:  # only the final piece is empty
                 break
-            self._send_piece(name, progress, number, term, commit)
+            self._send_piece(name, progress, number, commit)
 
-    def _send_piece(self, name: str, progress: _Progress, number: int, term: int, commit: int) -> None:
+    def _send_piece(self, name: str, progress: _Progress, number: int, commit: int) -> None:
         snapshot = progress.snapshot
         offsets = progress.offsets
         data = snapshot.piece(number) or b""
         if number + 1 == len(offsets):
             offsets.append(offsets[-1] + len(data))
-        self._send(name, Piece(term, commit, snapshot.index, number, data, None if data else snapshot.ends))
+        self._send(name, Piece(self._term, commit, snapshot.index, number, data, None if data else snapshot.ends))
         progress.sent = number + 1
 
 
@@ -215,8 +224,7 @@ class SnapshotReceiver:
 
     def __init__(self, leader: str, piece: Piece, sink: Sink, now: float) -> None:
         self.leader = leader
-        self.term = piece.term
-        self._index = piece.snapshot
+        self.index: Final = piece.snapshot
         self.sink: Final = sink
         self.taken = self.percent = 0
         self._received_bytes = 0
@@ -228,7 +236,8 @@ class SnapshotReceiver:
         return self.kept_until < math.inf
 
     def matches(self, leader: str, piece: Piece) -> bool:
-        return (self.leader, self.term, self._index) == (leader, piece.term, piece.snapshot)
+        """Return True if the piece belongs to this snapshot. Its term may differ, because all its data is committed."""
+        return (self.leader, self.index) == (leader, piece.snapshot)
 
     def add(self, piece: Piece) -> None:
         """Add a piece if it is the next in order, and ignore it otherwise. Raises ValueError if it is unreadable."""

@@ -255,7 +255,7 @@ class TestReceivedSnapshots:
         assert (bench.engine.applied, bench.restored, bench.engine.installed) == (2, [], 0)
         bench.append(2, (3, 1), (4, 2), commit=4)  # from a new leader
         assert bench.engine.applied == 4
-        bench.snapshot(2, 30, b"table")
+        bench.snapshot(2, 31, b"table")
         assert bench.restored == [b"table"]
 
     def test_acknowledged_entries_after_the_snapshot_are_kept(self) -> None:
@@ -308,7 +308,7 @@ class TestReceivedSnapshots:
         bench.engine.received("b", Piece(1, 40, 30, 0, b"of 30", None), False)
         bench.engine.received("b", Piece(1, 40, 35, 1, b"in its middle", None), False)
         assert [taken.pieces for taken in bench.taken(Taken)] == [1, 0]
-        bench.engine.received("b", Piece(1, 40, 35, 0, b"of 35", None), False)
+        bench.engine.received("c", Piece(1, 40, 35, 0, b"of 35", None), False)
         bench.snapshot(2, 35, b"of a new leader")
         assert bench.restored == [b"of a new leader"]
 
@@ -494,14 +494,14 @@ class TestSentSnapshots:
         assert bench.log()[0][0] <= index
 
     @pytest.mark.parametrize("lost", ["link", "leadership"])
-    def test_transfers_end_with_a_long_absence_or_the_leadership(self, lost: str) -> None:
+    def test_transfers_end_with_a_long_absence_or_another_leader(self, lost: str) -> None:
         bench = self.a_leader()
         self.all_pieces(bench)
         bench.engine.peer_down("b")
         if lost == "link":
             bench.time += 4
         else:
-            bench.engine.step_down()
+            bench.engine.received("c", Append(2, 1, 1, 0, ()), False)
         bench.engine.tick()
         assert bench.engine._snapshots._sending.needed() is None
         assert bench.engine._snapshots._sending.snapshot is None

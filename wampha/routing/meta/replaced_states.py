@@ -91,6 +91,8 @@ class ReplacedStates(Part):
 
         `former` are the tables before the snapshot. `skipped` are this node's requests that only the snapshot has.
         """
+        if not self._sessions:  # the task would keep `former` in memory until this node has a lease
+            return
         published = {
             _Topic(each.realm, each.event.topic): each.event
             for each in skipped

@@ -41,8 +41,9 @@ class Bench:
         self.storage = Storage(None)
         self.bootstrap = Bootstrap(context, self, self.storage, life=1, now=100.0, leader_at=100.0)
 
-    def send(self, voter: str, frame: AnyFrame) -> None:
+    def send(self, voter: str, frame: AnyFrame) -> bool:
         self.sent.append((voter, frame))
+        return True
 
     def on_founded(self, cluster: int, grants_from: float, data: object) -> None:
         self.founded.append((cluster, grants_from))
@@ -75,6 +76,18 @@ def test_rule_50_a_voter_reports_its_state_to_the_others() -> None:
     bench = Bench("b")
     bench.tick(100.5)
     assert bench.sent == [(voter, State(1, True, None, 0.5, None)) for voter in ("a", "c")]
+
+
+def test_rule_50_a_report_that_was_sent_before_a_link_came_up_is_repeated() -> None:
+    bench = Bench()
+    bench.bootstrap.on_vote_restored(CLUSTER, (1, 1.0), 101.0)
+    bench.bootstrap._votes.latest.clear()  # as in a cluster whose voters have never restarted
+    bench.tick(101.0, CLUSTER, 0.0)
+    bench.bootstrap.on_link_up("b", 101.1)
+    for voter in ("b", "c"):
+        bench.bootstrap.on_state(voter, State(2, False, CLUSTER, 9.0, None), 101.1)
+    bench.tick(101.2, CLUSTER, 0.0)
+    assert [voter for voter, _ in bench.taken(State)] == ["b"]
 
 
 def test_rule_51_the_smallest_name_proposes_when_all_voters_are_recovering() -> None:

@@ -139,7 +139,7 @@ def _start(checkout: Path, store: _Store, data: Path | None) -> _Start:
     times = node.directory / "iterations"
     node.prefix[:] = [sys.executable, "-P", str(REPOSITORY / "tests" / "chaos" / "timed_twistd.py"), str(times)]
     with running([node]):
-        _wait_until_idle(node)
+        wait_until_idle(node)
         longest_s = max(map(float, times.read_text().split()), default=0.002)
         measured = _Start(stored.whole_cpu_s(node), node.rss_kib() * 1024 / 10**6, 1000 * longest_s)
     if data and (node.directory / "data" / FILE).stat().st_size < (data / FILE).stat().st_size / 3:
@@ -148,7 +148,7 @@ def _start(checkout: Path, store: _Store, data: Path | None) -> _Start:
     return measured
 
 
-def _wait_until_idle(node: Server) -> None:
+def wait_until_idle(node: Server) -> None:
     while True:
         before = node.cpu_s()
         time.sleep(1)

@@ -17,8 +17,8 @@ from tests.support.wampclient import CALL, PUBLISH, AnsweredError, Session
 LIMIT_S: Final = 0.1
 PATIENCE_S: Final = 600.0
 _WINDOW: Final = 1000  # publications per acknowledgement
-_ROLE: Final = {**ALL_RIGHTS, "permissions": [*ALL_RIGHTS["permissions"]]}
-_ROLE["permissions"].append({"uri": "wampha.", "match": "prefix", "allow": {"call": True, "subscribe": True}})
+ROLE: Final = {**ALL_RIGHTS, "permissions": [*ALL_RIGHTS["permissions"]]}
+ROLE["permissions"].append({"uri": "wampha.", "match": "prefix", "allow": {"call": True, "subscribe": True}})
 
 
 def megabytes(node: NodeProcess, field: str) -> float:
@@ -42,7 +42,7 @@ class Run:
             node.environment["PYTHONPATH"] = str(Path(__file__).parents[2])
             node.settings["node"] |= {"data_dir": f"data-{node.name}", "run_dir": str(folder / node.name)}
             node.settings["monitoring"] = {"endpoint": f"tcp:{monitoring}:interface=127.0.0.1"}
-            node.settings["realms"] = [{"name": "realm1", "roles": [_ROLE]}]
+            node.settings["realms"] = [{"name": "realm1", "roles": [ROLE]}]
             node.settings["limits"] = {"retained_topics_max": 2 * topics, "retained_bytes_max": 2**31}
             if voters:  # a busy machine must not end leases
                 node.settings["cluster"]["election_timeout_s"] = 2

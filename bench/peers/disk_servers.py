@@ -171,7 +171,7 @@ class Nodes(Product):
 
         def is_erased() -> bool:
             status = fetch_status(node.directory / "run" / "admin.sock")
-            return all(each["storage"]["erased"] for each in status["nodes"])
+            return all(each["storage"] and each["storage"]["erased"] for each in status["nodes"])
 
         eventually(is_erased, PATIENCE_S, "the erasure", node.log_tail, poll_s=1)
 
@@ -197,9 +197,9 @@ class JetStream(Product):
         """Start the servers, and create the empty stream."""
         servers = brokers.Nats().jetstream(size)
         super().__init__(stack, servers, store)
-        self._monitors: Final = dict(zip(servers, free_ports(size), strict=True))
-        for server, port in self._monitors.items():
-            server.command += ["-a", "127.0.0.1", "-m", str(port)]
+        self._monitors: Final = dict[Server, int](zip(servers, free_ports(size), strict=True))
+        for server in servers:
+            server.command += ["-a", "127.0.0.1", "-m", str(self._monitors[server])]
         self.start()
         stream = {"name": "S", "subjects": [f"{PREFIX}>"], "storage": "file", "num_replicas": size}
         self._ask("STREAM.CREATE.S", stream)

@@ -1,25 +1,31 @@
 """Fuzz the reading of backups and journals.
 
 The input's first byte chooses its form. Form 0 is the file itself. The others are records that get correct checksums,
-which a mutation would never find: form 1 for a backup, 2 and 3 for a journal of format 1 and 2.
+which a mutation would never find: form 1 for a backup, 2 and 3 for a journal of format 1 and 2. Form 4 is a backup with
+segments, whose parts are compressed for the same reason.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from compression import zstd
 from io import BytesIO
 from typing import Final
 
 from tests.fuzz.records import _founded, _some, recorded, records
+from tests.unit.ledger.backups import SAMPLES
 from wampha.cli.escapes import escape_controls
 from wampha.cli.operate.stored_file import describe, facts_of
 from wampha.cli.values import to_json
 from wampha.ledger.disk import backup_file
 from wampha.ledger.disk.backup_file import Origin, backup_parts, sealed, snapshot_frames
-from wampha.ledger.disk.journal_file import COMMAND, HEADS, Frame, FrameReader, pack
+from wampha.ledger.disk.journal_file import COMMAND, EVENTS, HEADS, Frame, FrameReader, IntactFrames, pack
+from wampha.ledger.disk.restored_segments import IntoMemory
 from wampha.ledger.disk.stored_file import UnusableFileError, read_stored_file
 from wampha.state.commands import EndPeriod, Identity, Incarnation, RememberCookie, StoreBatch, encode
 
-_FORMS: Final = 4
+_FORMS: Final = 5
+_BACKUP_FORMATS: Final = {1: 1, 4: 2}  # by form
 _ORIGIN: Final = Origin(cluster="c", node="a", voters=("a:1",), release="1", time_ms=5, generation=1, log_index=9)
 
 
@@ -28,19 +34,28 @@ def _file_of(data: bytes) -> bytes:
     if form == 0:
         return rest
     parts = records(rest)
-    line = next(parts, b"") if form == 1 else b""
-    frames = (pack(Frame(part[0], 5, part[1:])) for part in parts if part)
-    return b"".join(sealed(backup_file.HEADS[1] + line + b"\n", frames) if form == 1 else (HEADS[form - 1], *frames))
+    if form not in _BACKUP_FORMATS:
+        return b"".join((HEADS[form - 1], *_frames(parts)))
+    lines = backup_file.HEADS[_BACKUP_FORMATS[form]] + next(parts, b"") + b"\n"
+    return b"".join(sealed(lines, _frames(parts)))
+
+
+def _frames(parts: Iterator[bytes]) -> Iterator[bytes]:
+    for part in filter(None, parts):
+        kind = part[0]
+        yield pack(Frame(kind, 5, zstd.compress(part[1:], 1) if kind == EVENTS else part[1:]))
 
 
 def stored_file(data: bytes) -> bool:
     """Fuzz a backup or journal. It must be refused, or be printable and give a whole journal with the same counts."""
+    sink = IntoMemory()
     try:
-        stored = read_stored_file(BytesIO(_file_of(data)))
+        stored = read_stored_file(BytesIO(_file_of(data)), sink=sink)
     except UnusableFileError as error:
         assert str(error)
         return False
     assert all(escape_controls(line) == line and "\n" not in line for line in describe(stored))
+    sink.install(stored.data.tables.kept)
     to_json(facts := facts_of(stored))
     frames = snapshot_frames(stored.data.tables, stored.data.last_index, stored.data.time_ms)
     restored = read_stored_file(BytesIO(b"".join((HEADS[1], *frames))))
@@ -62,4 +77,17 @@ def stored_file_seeds() -> list[bytes]:
         b"\3" + recorded([*pieces, end + bytes(8), *(bytes([COMMAND]) + (10).to_bytes(8) + each for each in commands)]),
     ]
     assert _file_of(seeds[0]) == b"".join((lines, *frames, trailer))
+    seeds.append(_seed_with_segments())
     return [*seeds, *(b"\0" + _file_of(seed) for seed in seeds)]
+
+
+def _seed_with_segments() -> bytes:
+    file = BytesIO((SAMPLES / "format-2.backup").read_bytes()[: -backup_file.TRAILER_BYTES])
+    file.readline()
+    parts = [file.readline().rstrip()]
+    frames = IntactFrames(file)
+    parts += [bytes([frame.kind]) + frame.content for frame in frames]
+    parts += [bytes([frame.kind]) + zstd.decompress(frame.content) for frame in frames]
+    seed = b"\4" + recorded(parts)
+    assert stored_file(seed)
+    return seed

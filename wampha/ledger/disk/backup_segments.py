@@ -118,7 +118,10 @@ def _parts_of(listed: _Listed, source: SegmentSource) -> Iterator[bytes]:
 
 
 def read_parts(kept: EventTable, parts: Iterable[bytes], sink: SegmentSink) -> int:
-    """Pass the segments of a backup to `sink`, up to the first unreadable part. Return how many are lacking."""
+    """Pass the segments of a backup to `sink`, up to the first unreadable part. Return how many are lacking.
+
+    Afterwards, `kept` lists only the segments that `sink` has.
+    """
     expected = _listed(kept)[::-1]
     events: list[StoredEvent] = []
     for data in parts:
@@ -133,22 +136,38 @@ def read_parts(kept: EventTable, parts: Iterable[bytes], sink: SegmentSink) -> i
             sink.add(expected.pop().history, events)
             events = []
         elif part.progress is _Progress.DROPPED:
-            sink.discard(expected.pop().history)
+            dropped = expected.pop()
+            sink.discard(dropped.history)
+            _forget(kept, dropped, with_earlier=True)
             events = []
+    for lacking in expected:
+        _forget(kept, lacking)
     return len(expected)
 
 
 def read_files(kept: EventTable, directory: SegmentDirectory | None, sink: SegmentSink) -> int:
-    """Pass the segments of a journal to `sink`, from the directory beside it. Return how many are lacking."""
+    """Pass the segments of a journal to `sink`, from the directory beside it. Return how many are lacking.
+
+    Afterwards, `kept` lists only the segments that `sink` has.
+    """
     unwritten = {name: body for each in kept.all_segments().values() for name, body in each.unwritten.items()}
     lacking = 0
-    for history, row, hidden in _listed(kept):
-        events = _events_of(row.name, unwritten.get(row.name), directory)
+    for listed in _listed(kept):
+        events = _events_of(listed.row.name, unwritten.get(listed.row.name), directory)
         if events is None:
             lacking += 1
+            _forget(kept, listed)
         else:
-            sink.add(history, hidden.visible(events))
+            sink.add(listed.history, listed.hidden.visible(events))
     return lacking
+
+
+def _forget(kept: EventTable, listed: _Listed, *, with_earlier: bool = False) -> None:
+    history = kept.history_named(listed.history)
+    assert history is not None and history.segments is not None
+    number = history.segments.rows.index(listed.row)
+    history.drop_segments(0 if with_earlier else number, number + 1)
+    kept.drop_empty(listed.history[0])
 
 
 def _events_of(name: bytes, unwritten: bytes | None, directory: SegmentDirectory | None) -> list[StoredEvent] | None:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.unit.ledger.backups import SAMPLES, backup_of, filled, origin, read
+from tests.unit.ledger.backups import SAMPLES, Disk, backup_of, filled, origin, publications_in, read, spilled
 from tests.unit.ledger.storing import NOW_MS, Process, retained
 from wampha.errors import StartError
 from wampha.ledger.disk import backup_file
@@ -53,8 +54,9 @@ def test_changes_during_a_backup_are_left_out(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_every_cut_changed_byte_and_addition_is_noticed(tmp_path: Path) -> None:
-    content = backup_of(filled(tmp_path))
+@pytest.mark.parametrize("fill", [filled, spilled])
+def test_every_cut_changed_byte_and_addition_is_noticed(tmp_path: Path, fill: Callable[[Path], Process]) -> None:
+    content = backup_of(fill(tmp_path), disk=Disk(tmp_path))
     for at in range(len(content)):
         assert is_refused(content[:at]), at
         assert is_refused(content[:at] + content[at + 1 :]), at
@@ -87,16 +89,24 @@ def test_an_unusable_file_gets_its_cause(content: bytes, message: str) -> None:
         read(content)
 
 
-def test_a_stored_sample_of_each_format_is_read() -> None:
-    for number in (1,):
-        stored = read((SAMPLES / f"format-{number}.backup").read_bytes())
-        assert (stored.fault, stored.file_format, stored.origin and stored.origin.cluster) == (None, number, "test")
-        archive = stored.data.tables.kept.archives["realm1"]
-        assert {topic: each[-1].event.data for topic, each in archive.retained.items()} == {
-            "history.a": b'["one"]',
-            "history.b": b'["two"]',
-        }
-        assert [len(history.events) for history in archive.histories.values()] == [2]
+@pytest.mark.parametrize("number", backup_file.HEADS)
+def test_each_format_has_a_whole_sample(number: int) -> None:
+    stored = read((SAMPLES / f"format-{number}.backup").read_bytes())
+    assert (stored.fault, stored.file_format, stored.origin and stored.origin.cluster) == (None, number, "test")
+
+
+def test_the_sample_of_format_1_has_its_events() -> None:
+    archive = read((SAMPLES / "format-1.backup").read_bytes()).data.tables.kept.archives["realm1"]
+    assert {topic: each[-1].event.data for topic, each in archive.retained.items()} == {
+        "history.a": b'["one"]',
+        "history.b": b'["two"]',
+    }
+    assert [len(history.events) for history in archive.histories.values()] == [2]
+
+
+def test_the_sample_of_format_2_has_the_events_of_its_segments() -> None:
+    """Its first segment was dropped during the backup."""
+    assert publications_in((SAMPLES / "format-2.backup").read_bytes()) == [3, 5, 6, 7]
 
 
 def test_a_journal_is_read_with_its_cookies_and_faults(tmp_path: Path) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
@@ -31,10 +32,13 @@ def renew_inboxes(tables: Tables, *, keep_queued: bool) -> None:
                 table.apply(Trim(realm, name, 0, 0), InboxChanges())
 
 
-def restore(directory: DataDirectory, data: StoredData, now_ms: int) -> str | None:
+def restore(
+    directory: DataDirectory, data: StoredData, now_ms: int, on_replacing: Callable[[], object] = lambda: None
+) -> str | None:
     """Make `data`, without its cookies, the journal of the locked `directory`, and mark it as restored. Raises OSError.
 
-    Return the name under which the previous journal is kept, or None if there was none.
+    Return the name under which the previous journal is kept, or None if there was none. Call `on_replacing` just
+    before the new journal takes its place. After an earlier failure, no journal needs the files of `data`.
 
     All that needs disk space comes first. The mark comes last, so that a crash never leaves it beside the previous
     journal, whose data would then replace that of all voters. Without the mark, the new journal has generation 0, so it
@@ -49,6 +53,7 @@ def restore(directory: DataDirectory, data: StoredData, now_ms: int) -> str | No
             file.write(msgspec.json.encode({"time_ms": now_ms}) + b"\n")
             directory.sync(file)
         kept = keep_unused(directory, _generation(directory)) if directory.exists(FILE) else None
+        on_replacing()
         for name, final_name in ((_NEW, FILE), (_NEW_MARK, RESTORED)):
             directory.rename(name, final_name)
             directory.sync_names()

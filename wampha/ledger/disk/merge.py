@@ -17,7 +17,7 @@ from wampha.ledger.disk.data_directory import DataDirectory
 from wampha.ledger.disk.journal_file import FILE, HEADS
 from wampha.ledger.disk.journal_load import JournalLoad, LoadedJournal, opening
 from wampha.ledger.disk.kept_journals import FORMER, free_name, kept_journals
-from wampha.ledger.disk.segment_directory import SEGMENTS, SegmentDirectory
+from wampha.ledger.disk.segment_directory import SEGMENTS, SegmentDirectory, path_of
 from wampha.ledger.disk.stored_data import NO_DATA, StoredData, persistent_part
 from wampha.ledger.disk.voter_files import INCOMPLETE, LINEAGE_FILE, VOTER_FILE, VoterRecord
 from wampha.state.machine import Machine
@@ -106,10 +106,24 @@ def _rank(data: StoredData) -> tuple[int, int, bool]:
 
 def _move_kept_journals(source: DataDirectory, target: DataDirectory) -> None:
     """Move the journals that only the operator may delete, so that the status still reports them."""
-    for name in kept_journals(source):
-        if name != FORMER:
-            (source.path / name).rename(target.path / free_name(target, f"{name}-{source.path.name}"))
+    names = [name for name in kept_journals(source) if name != FORMER]
+    if names:
+        _move_segments(source, target)
+    for name in names:
+        (source.path / name).rename(target.path / free_name(target, f"{name}-{source.path.name}"))
     target.sync_names()
+
+
+def _move_segments(source: DataDirectory, target: DataDirectory) -> None:
+    """Move the files that `target` lacks, because a kept journal may list them (protocol rule 663)."""
+    lacking = SegmentDirectory(source).names() - SegmentDirectory(target).names()
+    if not lacking:
+        return
+    if not target.exists(SEGMENTS):
+        target.make_subdirectory(SEGMENTS)
+    for path in map(path_of, lacking):
+        (source.path / path).rename(target.path / path)
+    target.sync_names_in(SEGMENTS)
 
 
 def _delete(directory: DataDirectory) -> None:

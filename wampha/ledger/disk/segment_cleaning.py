@@ -26,6 +26,7 @@ class Cleaning:
         self.erased: Final = erased
         self.has_ended = False
         self.has_failed = False
+        self.examined: Final[list[bytes]] = []  # the files that this pass may have written again
         self._directory: Final = directory
         self._histories: Final = [(each.rows.copy(), each.hidden) for each in histories]
         self._on_unreadable: Final = on_unreadable
@@ -52,6 +53,7 @@ class Cleaning:
     def _clean_history(self, rows: list[Segment], hidden: Hidden) -> Iterator[None]:
         for segment in rows:
             if concerning := hidden.within(segment):
+                self.examined.append(segment.name)
                 if not self._directory.clean(segment.name, concerning):
                     self._on_unreadable(segment.name)
                 yield

@@ -71,6 +71,11 @@ class DiskUse(NamedTuple):
             return "uplinks"
         return None
 
+    def awaits_event(self, history: History) -> bool:
+        """Return True if the history's next event lets a changed setting drop segments."""
+        segments = history.segments
+        return segments is not None and bool(self.lowered_setting(segments)) and any(self.leaving(segments))
+
     def is_full(self, history: History) -> bool:
         """Return True if an export needs the oldest segment, and no further one fits."""
         segments = history.segments

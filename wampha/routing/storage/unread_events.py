@@ -288,6 +288,8 @@ class UnreadEvents(Part):
             return None
         if use.may_take_more(history, spec, self._ports.ledger):
             return None
+        if use.awaits_event(history) and not self._ports.stores.unknown:  # it frees the disks
+            return None
         if use.is_full(history):
             return _BACKLOG_FULL.format(setting="disk_bytes_max" if use.capacity_bytes else "bytes_max")
         if not use.governs(history):

@@ -15,6 +15,10 @@ from wampha.ledger.disk.kept_journals import DAMAGED, UNUSED, kept_journals
 from wampha.limits import MIB
 
 _RESERVE_BYTES: Final = 32 * MIB  # for the commands between two rewrites; at most a tenth of the disk
+# Segments leave the journal its greatest size, and room for a rewrite; at most half of the disk. A history that they
+# then stop grows by 16 MiB, which counts three times, and 16 MiB of segments may be unwritten.
+_JOURNAL_SNAPSHOTS: Final = 4
+_JOURNAL_BYTES: Final = 96 * MIB
 _UNUSED: Final = (
     "{path} may have stored data that the cluster lacks ({size}, last written {time}). `wampha stored --file` shows "
     "it. To use it instead, stop all voters, run `wampha restore` with this file on one of them, and start all "
@@ -27,6 +31,10 @@ _DAMAGED: Final = (
 _NEARLY_FULL: Final = (
     "node.data_dir: the disk of {path} is nearly full: {free} are free, but the journal needs {needed} to grow and be "
     "rewritten; free some space or enlarge the disk, or the node will stop storing data"
+)
+NO_ROOM_FOR_SEGMENTS: Final = (
+    "node.data_dir: the disk is nearly full, so it may soon take no further events of histories; free some space, "
+    "enlarge the disk, or lower disk_bytes_max"
 )
 
 
@@ -43,6 +51,7 @@ class DiskSurvey(NamedTuple):
     journal_bytes: int = 0
     free_bytes: int | None = None  # None if the file system does not report its size
     needed_bytes: int = 0
+    has_room_for_segments: bool = True
 
     def is_nearly_full(self) -> bool:
         return self.free_bytes is not None and self.free_bytes < self.needed_bytes
@@ -65,7 +74,7 @@ class DiskSurvey(NamedTuple):
                 yield Problem("journal_damaged", _DAMAGED.format(**facts), name)
 
 
-def survey(directory: DataDirectory) -> DiskSurvey:
+def survey(directory: DataDirectory, snapshot_bytes: int = 0) -> DiskSurvey:
     """Look at the directory. This blocks on the disk, and raises OSError."""
     kept = []
     for name in kept_journals(directory):
@@ -74,7 +83,9 @@ def survey(directory: DataDirectory) -> DiskSurvey:
     journal_bytes = directory.size_and_time(FILE)[0] if directory.exists(FILE) else 0
     free_bytes, total_bytes = directory.space()
     needed_bytes = journal_bytes + min(_RESERVE_BYTES, total_bytes // 10)
-    return DiskSurvey(tuple(kept), journal_bytes, free_bytes if total_bytes else None, needed_bytes)
+    journal_room = min(_JOURNAL_SNAPSHOTS * snapshot_bytes + _JOURNAL_BYTES, total_bytes // 2)
+    has_room = not total_bytes or free_bytes >= max(needed_bytes, journal_room - journal_bytes)
+    return DiskSurvey(tuple(kept), journal_bytes, free_bytes if total_bytes else None, needed_bytes, has_room)
 
 
 def _size(size_bytes: int) -> str:

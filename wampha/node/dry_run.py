@@ -96,11 +96,16 @@ class DryRun:
     _router: Router
 
     def prepare(self, settings: Settings) -> Preview:
-        """Build the rules of the whole node's `settings`. Runs in a thread, and can raise CertificateError."""
+        """Build the rules of the whole node's `settings`. Runs in a thread, and can raise ConfigError.
+
+        It raises CertificateError for an unusable TLS file.
+        """
         realms, templates = rules_of(settings, settings.components)
+        sections = sections_of(realms, templates)
+        self._router.segment_problems.check_reload(sections)
         catalog = RealmCatalog(realms, templates, settings.limits)
         access = self._access_points.preview(settings)
-        return Preview(catalog, sections_of(realms, templates), access, file_digests(settings))
+        return Preview(catalog, sections, access, file_digests(settings))
 
     def count(self, preview: Preview, done: Callable[[Losses], None]) -> None:
         """Count in slices, and pass the result to `done`."""

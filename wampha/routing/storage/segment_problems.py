@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import groupby
 from typing import Final, NamedTuple
 
 from wampha.base.problems import Problem
+from wampha.errors import ConfigError
 from wampha.names.timestamps import iso
 from wampha.names.workers import nodes_in
 from wampha.routing.ports import Ports
 from wampha.routing.runtime.life_cycle import Part
+from wampha.routing.storage_settings.store_settings import Section
 from wampha.state.commands import SEGMENTS_SINCE, DropSegments, Outcome, oldest_release
 from wampha.state.segments import HistoryName, Segment
 from wampha.state.tables import Tables
@@ -38,14 +40,20 @@ class SegmentProblems(Part):
     def __init__(self, ports: Ports) -> None:
         self._ports: Final = ports
         self._ledger: Final = ports.ledger
-        self.obstacle: str | None = None  # why no history can use the disks now; a reload's thread reads it
+        self._obstacle: str | None = None  # why no history can use the disks now
 
     def ticked(self) -> None:
         tables = self._ledger.tables
-        self.obstacle = _obstacle_in(tables) if tables.nodes and tables.readable() < SEGMENTS_SINCE else None
+        self._obstacle = _obstacle_in(tables) if tables.nodes and tables.readable() < SEGMENTS_SINCE else None
+
+    def check_reload(self, sections: Iterable[Section]) -> None:
+        """Raise ConfigError if these settings add `disk_bytes_max` too early. Any thread may call this."""
+        obstacle = self._obstacle
+        if obstacle and not self._ports.stores.has_disk_limits and any(each.disk_limits for each in sections):
+            raise ConfigError([f"cannot use disk_bytes_max, because {obstacle}"])
 
     def problems(self) -> Iterator[Problem]:
-        if self._ports.stores.has_disk_limits and (obstacle := self.obstacle):
+        if self._ports.stores.has_disk_limits and (obstacle := self._obstacle):
             message = f"ignores disk_bytes_max, so histories drop events at limit and bytes_max, because {obstacle}"
             yield Problem("history_settings_unused", message, "disk_bytes_max")
         for (realm, match, topic), ranges in groupby(self.lost_ranges(), lambda each: each.history):

@@ -94,6 +94,11 @@ class DiskUse(NamedTuple):
 _UNUSED: Final = DiskUse()
 
 
+def disk_limit(stores: RealmStores, pattern: Pattern, history: History) -> int:
+    """Return the size that operators see as the limit of a history's segments, or 0 if it uses no disk."""
+    return stores.disk_limits.get(pattern, 0 if history.segments is None else BACKLOG_BYTES)
+
+
 def has_room(ledger: Ledger) -> bool:
     """Return True if this node's disk would store a new segment."""
     journal = ledger.journal

@@ -217,6 +217,7 @@ def test_a_backup_of_1_gb_restores_on_another_cluster(standalone: NodeProcess, v
         node.launch()
     for node in voters:
         until(node, lambda each=node: len(files(data_dir(each))) >= restored, "all files are copied", 500)
+    for node in voters:
         node.wait_until_serving()
     print(f"copies: {time.monotonic() - began:.0f} s, and {[resident_mib(each.pid, 'VmHWM') for each in voters]} MiB")
     voters["a"].stop()

@@ -117,6 +117,8 @@ def test_the_setting_holds_while_any_node_has_it(voters: Cluster, operator: Oper
     assert operator.predict(third)[0] > 3 * PER_SEGMENT
     operator.run(third, "reload")
     operator.wait_for(leader, "store_over_limit")
+    time.sleep(LOOKS_S)
+    assert len(files(data_dir(leader))) == 3
     publish(leader, [COUNT + 1])
     voters.wait_for_log(f"deleted_by_setting.*setting='disk_bytes_max' count={3 * PER_SEGMENT}")
     for node in voters:

@@ -192,6 +192,10 @@ class Operator:
         found = json.loads(self.run(node, "reload", "--dry-run").err)
         return found["events_deleted_now"], found["events_deleted_finally"]
 
+    def rewrite_journals(self, node: NodeProcess, pattern: str = "sales.none") -> None:
+        """Erase a topic or history without events. Until such a rewrite, the journals have the segments' events too."""
+        self.run(node, "stored", "--delete", "--realm", REALM, "--history", pattern, "--yes")
+
     def reports(self, node: NodeProcess) -> dict[str, str]:
         """Return the message of each problem and note in the status, by its kind."""
         status = fetch_status(Path(node.settings["node"]["run_dir"]) / "admin.sock")

@@ -29,7 +29,6 @@ from tests.integration.disk_histories.rig import (
 )
 from tests.integration.uplinks.streams import gap_notice
 from tests.support.cgroups import memory_group
-from tests.support.nodes import REALM
 from tests.support.sites import Sites
 
 LOOKS_S = 1.5  # the leader looks at a history twice a second
@@ -70,7 +69,7 @@ def test_an_uplink_reports_the_events_of_a_lost_file_as_a_gap(tmp_path: Path, op
         begin_outage(sites)
         publish(shop, ALL[1:], SALES)
         wait_for_files(shop, 3)
-        operator.run(shop, "stored", "--delete", "--realm", REALM, "--history", "orders.", "--yes")  # a rewrite
+        operator.rewrite_journals(shop, "orders.")
         shop.stop()
         files_by_age(data_dir(shop))[1].unlink()
         if remedy == "restore":

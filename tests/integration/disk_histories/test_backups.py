@@ -120,6 +120,7 @@ def test_a_kept_journal_restores_with_its_segments(
     start(standalone)
     operator.run(standalone, "backup", tmp_path / "empty.backup")
     fill(standalone)
+    operator.rewrite_journals(standalone)
     standalone.stop()
     if workers > 1:  # so only the other workers' journals have the events
         for file in (directory / "journal", *files(directory)):
@@ -144,7 +145,7 @@ def test_a_journal_without_one_of_its_files_is_refused(standalone: NodeProcess, 
     journal = data_dir(standalone) / "journal"
     start(standalone)
     fill(standalone)
-    operator.run(standalone, "stored", "--delete", "--realm", REALM, "--history", "sales.x", "--yes")  # a rewrite
+    operator.rewrite_journals(standalone)
     standalone.stop()
     files_by_age(data_dir(standalone))[1].unlink()
     assert "1 further file(s) from the directory `segments`" in operator.attempt(standalone, "restore", journal).err

@@ -36,11 +36,6 @@ from tests.support.nodes import REALM, START_S, Cluster, NodeProcess
 from tests.support.wampclient import CALL, EVENT, PUBLISH, AnsweredError
 
 
-def rewrite_journals(operator: Operator, node: NodeProcess) -> None:
-    """Until then, a node can make its files again from its journal."""
-    operator.run(node, "stored", "--delete", "--realm", REALM, "--history", "sales.none", "--yes")
-
-
 def spoil(missing: Path, cut: Path, damaged: Path) -> None:
     missing.unlink()
     cut.write_bytes(cut.read_bytes()[:-10])
@@ -53,7 +48,7 @@ def test_a_voter_copies_its_missing_cut_and_damaged_files(voters: Cluster, opera
     a, b, c = voters
     voters.start()
     fill(a, b, c)
-    rewrite_journals(operator, a)
+    operator.rewrite_journals(a)
     whole = {file: file.read_bytes() for file in files(data_dir(c))}
     spoil(*whole)
     assert numbers(c) == ALL
@@ -78,7 +73,7 @@ def test_a_standalone_node_names_its_lost_events_and_continues(
     start(standalone)
     first = resume(standalone)
     fill(standalone)
-    rewrite_journals(operator, standalone)
+    operator.rewrite_journals(standalone)
     standalone.stop()
     missing, cut, damaged = files_by_age(data_dir(standalone))
     saved = missing.read_bytes()
@@ -183,7 +178,7 @@ def test_segments_leave_room_for_the_journal_and_a_lower_limit_frees_the_disk(
     operator.wait_for(standalone, "disk_nearly_full")
     with connect(standalone) as session:
         session.publish("lamp", ["on"], retain=True)
-    rewrite_journals(operator, standalone)
+    operator.rewrite_journals(standalone)
     count, _ = publish_until_refused(standalone, count)
     kill(standalone)
     start(standalone)

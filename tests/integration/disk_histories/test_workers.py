@@ -37,6 +37,7 @@ def test_workers_share_the_files_and_their_number_may_change(standalone: NodePro
     start(standalone)
     publish(standalone, [0], "sales.ann", lambda _: "her secret")
     fill(standalone)
+    operator.rewrite_journals(standalone)
     restart(standalone, 4)
     publish(standalone, range(COUNT, count))
     restart(standalone, 4)  # before the workers have shared the new files
@@ -62,6 +63,7 @@ def test_a_reload_grows_the_node_into_a_cluster(voters: Cluster, operator: Opera
     section = a.settings.pop("cluster")
     start(a)
     fill(a)
+    operator.rewrite_journals(a)
     a.settings["cluster"] = section
     operator.run(a, "reload")
     start(b, c)

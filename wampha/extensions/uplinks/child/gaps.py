@@ -45,9 +45,9 @@ def dropped(count: int = 0) -> Gap:
     remedy = "raise its `bytes_max`, `age_s` or `topic_limit`"
     if count:
         loss = f"the sending site's history has dropped at least {_events(count)} that had yet to cross"
-        return Gap(DROPPED, f"{loss}. If no deletion is the cause, {remedy}", count)
+        return Gap(DROPPED, f"{loss}. If no deletion or lost file is the cause, {remedy}", count)
     loss = "the sending site's history has dropped events that had yet to cross, or is new and cannot rule that out"
-    return Gap(DROPPED, f"{loss}. If no deletion or change of its `uri` is the cause, {remedy}")
+    return Gap(DROPPED, f"{loss}. If no deletion, lost file or change of its `uri` is the cause, {remedy}")
 
 
 def refused(topic: str, reason: str) -> Gap:

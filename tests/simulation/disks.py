@@ -96,7 +96,7 @@ class SimulatedDirectory(DataDirectory):
         super().__init__(Path("/data"))
         self._disk, self._clock, self._chance = disk, clock, chance
         self._writer: Writer | None = None
-        self._reads = deque[Callable[[], None]]()
+        self._queued_reads = deque[Callable[[], None]]()
 
     def kill(self) -> None:
         """Drop the queued writes, as the end of the process does."""
@@ -172,18 +172,21 @@ class SimulatedDirectory(DataDirectory):
         self._disk.files[second_name] = self._disk.files[name]
 
     def read_later(self, read: Callable[[], None]) -> None:
-        self._reads.append(read)
-        if len(self._reads) == 1:
-            self._clock.call_later(READ_S, self._read)
+        self._queued_reads.append(read)
+        if len(self._queued_reads) == 1:
+            self._read_after(READ_S)
 
     def _read(self) -> None:
         if self._writer is None:
             return
         if not self._disk.hanging:
-            self._reads[0]()
-            self._reads.popleft()
-        if self._reads:
-            self._clock.call_later(STEP_S if self._disk.hanging else READ_S, self._read)
+            self._queued_reads[0]()
+            self._queued_reads.popleft()
+        if self._queued_reads:
+            self._read_after(STEP_S if self._disk.hanging else READ_S)
+
+    def _read_after(self, delay_s: float) -> None:
+        self._clock.call_later(delay_s, self._read)
 
     def run(self, task: Task, wait_s: float) -> None:
         if self._disk.load_s:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from tests.simulation.durability.cluster import TWIN
@@ -23,7 +23,7 @@ def run_lost_disks(seed: int) -> FragileCluster:
     draw = random.Random(f"lost disks {seed}")
     with FragileCluster(seed, draw.choice((3, 3, 3, 5))) as cluster:
         try:
-            Schedule(cluster, draw).run()
+            Schedule(cluster, draw, Clients(cluster)).run()
         except AssertionError as error:
             if not cluster.violations:
                 cluster.violated("liveness", str(error))
@@ -33,10 +33,12 @@ def run_lost_disks(seed: int) -> FragileCluster:
 class Schedule:
     """Rounds of faults, which may pile up. One round has an absence of minutes."""
 
-    def __init__(self, cluster: FragileCluster, draw: random.Random) -> None:
+    has_long_absence = True
+
+    def __init__(self, cluster: FragileCluster, draw: random.Random, clients: Clients) -> None:
         self._cluster: Final = cluster
         self._draw: Final = draw
-        self._clients: Final = Clients(cluster)
+        self._clients: Final = clients
         self._lost: set[str] = set()  # the machines whose disk was lost, and that have not been ready since
         self._is_changing = False  # the voters
 
@@ -48,7 +50,7 @@ class Schedule:
         is_healthy = True
         for number in range(rounds):
             absence_s = draw.choice(_SHORT_S)
-            if number == long_round:
+            if number == long_round and self.has_long_absence:
                 (absence_s,) = draw.choices(list(_LONG_S), list(_LONG_S.values()))
             self._cluster.note(f"round {number + 1}")
             if is_healthy and draw.random() < 0.15:
@@ -172,11 +174,7 @@ class Schedule:
         """Lose as many of these disks as leaves a majority intact. During a change, that holds for each list."""
         cluster = self._cluster
         lost_max = 1 if self._is_changing else len(cluster.voters) // 2
-        ways = {
-            "empty disks": cluster.wipe,
-            "flipped bits": cluster.flip_bit,
-            "old directories": cluster.return_to_former_run,
-        }
+        ways = self._ways_to_damage()
         for name in self._draw.sample(suspects, len(suspects)):
             if len(self._lost | {name}) <= lost_max and self._draw.random() < 0.7:
                 way = self._draw.choice(list(ways))
@@ -184,6 +182,13 @@ class Schedule:
                 ways[way](name)
                 cluster.counts[way] += 1
                 self._lost.add(name)
+
+    def _ways_to_damage(self) -> dict[str, Callable[[str], None]]:
+        return {
+            "empty disks": self._cluster.wipe,
+            "flipped bits": self._cluster.flip_bit,
+            "old directories": self._cluster.return_to_former_run,
+        }
 
     def _keep_away(self, absent: Sequence[str]) -> None:
         """Run all other members. The absent ones are partitioned, or else off or paused."""
@@ -222,11 +227,14 @@ class Schedule:
     def _note_progress(self) -> None:
         """Count a ready voter's disk as intact again. After a change, stop the former voters, as an operator would."""
         cluster = self._cluster
-        self._lost = {name for name in self._lost if not cluster.is_ready(name)}
+        self._lost = {name for name in self._lost if not self._is_repaired(name)}
         if self._is_changing and cluster.has_wanted_voters():
             cluster.remove_former_voters()
             self._lost &= set(cluster.voters)
             self._is_changing = False
+
+    def _is_repaired(self, name: str) -> bool:
+        return self._cluster.is_ready(name)
 
     def _minority(self, names: Sequence[str]) -> list[str]:
         return self._draw.sample(names, min(len(names), len(self._cluster.voters) // 2))

@@ -42,6 +42,8 @@ def main() -> int:
     parser.add_argument("--moves", type=int, choices=(0, 1), default=0)
     parser.add_argument("--rebalance", type=int, choices=(0, 1), default=0)
     parser.add_argument("--online", type=int, choices=(0, 1), default=0)
+    parser.add_argument("--segments", type=int, choices=(0, 1), default=0)
+    parser.add_argument("--queries", type=int, choices=(0, 1), default=0)
     parser.add_argument("--small", type=int, choices=(0, 1), default=None)
     parser.add_argument("--trace", type=Path, help="write the trace of the last seed there, its history beside it")
     declined.add_option(parser)
@@ -67,6 +69,8 @@ def main() -> int:
                 "moves",
                 "rebalance",
                 "online",
+                "segments",
+                "queries",
             )
         },
     )

@@ -31,6 +31,9 @@ class FastDirectory(SimulatedDirectory):
         self._writer = writer
         self._tick()
 
+    def _read_after(self, delay_s: float) -> None:
+        self._timeline.after(delay_s, self._read)
+
     def _tick(self) -> None:
         if self._writer:
             self._wake()

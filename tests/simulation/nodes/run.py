@@ -24,6 +24,8 @@ from tests.simulation.nodes.operators import Operators
 from tests.simulation.nodes.world import World
 from tests.simulation.online.run import run_online
 from tests.simulation.outdated.run import run_outdated
+from tests.simulation.segments.queries import run_queries
+from tests.simulation.segments.run import run_segments
 from tests.simulation.sick_links.run import run_sick_links
 from tests.support.seed_search import search
 from wampha.routing.runtime.work import SLICE_S
@@ -59,6 +61,8 @@ class Setting:
     moves: bool = False  # a fault at one step of a session's planned move (`simulation/moves/`)
     rebalance: bool = False  # a fault during `wampha rebalance` (`simulation/rebalance/`)
     online: bool = False  # devices whose retained states must end up true (`simulation/online/`)
+    segments: bool = False  # `lost_disks` with histories on disk (`simulation/segments/`)
+    queries: bool = False  # queries of histories on disk, beside a plain list (`simulation/segments/`)
     small: bool | None = None  # use small limits for snapshots and queues; None lets the seed decide
 
     def command(self, seed: int) -> str:
@@ -131,6 +135,8 @@ def _run_special(seed: int, setting: Setting) -> World | None:
         "online": lambda: run_online(seed),
         "sick_links": lambda: run_sick_links(seed),
         "lost_disks": lambda: run_lost_disks(seed),
+        "segments": lambda: run_segments(seed),
+        "queries": lambda: run_queries(seed),
         "minority": lambda: run_minority(seed),
         "durability": lambda: run_durability(seed),
         "jobs": lambda: run_jobs(seed, setting),

@@ -1,0 +1,245 @@
+"""Histories on disk lose no event and return none twice, whatever happens to disks and links (protocol rules 660-666)."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from itertools import permutations
+from random import Random
+from typing import Any
+
+import pytest
+
+from tests.simulation.marks import slow
+from tests.simulation.nodes.run import Setting, first_found, run
+from tests.simulation.segments.cluster import (
+    GET_EVENTS,
+    OBSERVER,
+    RESUME,
+    ROOMY,
+    UNAVAILABLE,
+    RefusedError,
+    SegmentCluster,
+    Session,
+)
+from tests.support.wampclient import CALL
+from wampha.ledger import segment_copies
+from wampha.ledger.disk.segment_directory import SegmentDirectory, path_of
+from wampha.ledger.disk.segment_files import SegmentFiles
+from wampha.ledger.segment_copies import SegmentCopies
+from wampha.limits import KIB
+from wampha.state.segments import Hidden
+
+HISTORY = {"uri": "h.*", "limit": 1, "ordered": True, "disk_bytes_max": ROOMY}
+RING = HISTORY | {"disk_bytes_max": 800}  # two segments of `fill`
+SEGMENTS = Setting(segments=True)
+QUERIES = Setting(queries=True)
+
+
+def fill(cluster: SegmentCluster, values: range, node: str = "v0") -> list[int]:
+    """Publish events, wait for their segments, and return their publication ids."""
+    session = Session(cluster, node)
+    ids = session.publish("h.a", [f"value {number:03}" for number in values])
+    session.close()
+    cluster.run(1.5)
+    return ids
+
+
+def read(cluster: SegmentCluster, node: str = "v0") -> list[int]:
+    return [int(value.split()[1]) for value in Session(cluster, node).values("h.")]
+
+
+def segments_of(cluster: SegmentCluster, node: str) -> SegmentFiles:
+    return cluster.hosts[node].node.ledger.journal.segments
+
+
+# ---- seeds
+
+
+@pytest.mark.parametrize("seed", [4, slow(0), slow(1), slow(2), slow(3)])
+def test_all_queries_agree_with_a_plain_list(seed: int) -> None:
+    counts = run(seed, QUERIES).counts
+    assert counts["segments"] and counts["complete resumes"]
+
+
+@pytest.mark.parametrize("seed", [3, slow(1), slow(2), slow(4), slow(7)])
+def test_crashes_and_lost_disks_cost_no_acknowledged_event(seed: int) -> None:
+    counts = run(seed, SEGMENTS).counts
+    assert counts["segments"] and counts["erased"]
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("first", range(0, 1000, 10))
+def test_many_seeds_of_crashes_and_lost_disks(first: int) -> None:
+    for seed in range(first, first + 10):
+        run(seed, SEGMENTS)
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("first", range(0, 200, 10))
+def test_many_seeds_of_queries(first: int) -> None:
+    for seed in range(first, first + 10):
+        run(seed, QUERIES)
+
+
+@pytest.mark.release
+@pytest.mark.parametrize(
+    ("setting", "owner", "name", "replacement"),
+    [
+        (QUERIES, Hidden, "visible", lambda _, events: events),
+        (SEGMENTS, SegmentDirectory, "clean", lambda *_: True),
+        (SEGMENTS, SegmentDirectory, "remove", lambda *_: None),
+        (SEGMENTS, SegmentCopies, "on_want", lambda *_: None),
+    ],
+)
+def test_the_seeds_notice_a_broken_rule(
+    setting: Setting, owner: type, name: str, replacement: Callable[..., object], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(owner, name, replacement)
+    assert first_found(setting, 1, range(30)) is not None
+
+
+# ---- full and hanging disks
+
+
+@pytest.mark.parametrize("fault", ["full", slow("hanging")])
+def test_one_failed_disk_stops_no_publisher_and_fills_no_memory(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(segment_copies, "UNWRITTEN_BYTES_MAX", 1000)
+    with SegmentCluster([HISTORY]) as cluster:
+        sick = cluster.leader.name
+        setattr(cluster.disks[sick], fault, True)
+        fill(cluster, range(20), sick)
+        cluster.run(12)
+        fill(cluster, range(20, 100), sick)
+        assert segments_of(cluster, sick).unwritten_bytes() <= 1000
+        assert len(cluster.rows(sick)) >= 22
+        assert read(cluster, sick) == read(cluster, OBSERVER) == list(range(100))
+        cluster.mend_disk(sick)
+        assert cluster.run(30, lambda: cluster.has_exact_files(sick) and not cluster.problems(sick))
+
+
+@pytest.mark.parametrize(("voters", "fault"), [(1, "full"), slow(1, "hanging"), slow(3, "full"), slow(3, "hanging")])
+def test_without_any_disk_a_history_refuses_events_and_routing_continues(voters: int, fault: str) -> None:
+    history = HISTORY | {"bytes_max": 128 * KIB, "limit": 1000}
+    with SegmentCluster([history], voters=voters, segment_events=100, segment_bytes=20 * KIB) as cluster:
+        cluster.unsynced.update(cluster.names)
+        cluster.reload_nodes([*cluster.voters, *cluster.observers])
+        session = Session(cluster, [*cluster.voters, *cluster.observers][-1])
+        for disk in cluster.disks.values():
+            setattr(disk, fault, True)
+        accepted = []
+        with pytest.raises(RefusedError, match=UNAVAILABLE):
+            for number in range(100):
+                session.publish("h.a", [f"value {number} {'x' * 10_000}"])
+                accepted.append(number)
+                cluster.run(1)
+        kept = cluster.hosts["v0"].node.ledger.tables.kept
+        assert kept.history_named(("realm1", "prefix", "h.")).bytes < 128 * KIB + 5 * 20 * KIB
+        assert session.publish("other.topic", [1])
+        for name in cluster.voters:
+            cluster.mend_disk(name)
+        cluster.run(15)
+        fill(cluster, range(100, 101))
+        assert read(cluster) == [*accepted, 100]
+        assert cluster.rows("v0") and all(map(cluster.has_exact_files, cluster.voters))
+
+
+@pytest.mark.parametrize("voters", [1, slow(3)])
+def test_queries_fail_in_time_while_all_disks_hang(voters: int) -> None:
+    with SegmentCluster([HISTORY], voters=voters) as cluster:
+        fill(cluster, range(20))
+        sessions = [Session(cluster, "v0") for _ in range(20)]
+        subscription, *_ = [session.subscription("prefix", "h.") for session in sessions]
+        for disk in cluster.disks.values():
+            disk.hanging = True
+        began = cluster.time
+        requests = [session.send(CALL, {}, GET_EVENTS, [subscription]) for session in sessions]
+        for session, request in zip(sessions, requests, strict=True):
+            with pytest.raises(RefusedError, match="No disk can read"):
+                session.wait(request)
+        assert cluster.time - began < 25
+        for name in cluster.voters:
+            cluster.mend_disk(name)
+        cluster.run(1)
+        assert read(cluster) == list(range(20))
+
+
+def test_a_hundred_searches_for_a_topic_without_events_all_end() -> None:
+    with SegmentCluster([HISTORY], voters=1, segment_events=1) as cluster:
+        fill(cluster, range(70))  # more than one read takes
+        session = Session(cluster, "v0")
+        subscription = session.subscription("exact", "h.quiet")
+        requests = [session.send(CALL, {}, GET_EVENTS, [subscription]) for _ in range(100)]
+        assert not any(any(session.wait(request)[3:]) for request in requests)
+
+
+# ---- missing and damaged files
+
+
+@pytest.mark.slow
+def test_an_interrupted_copy_on_a_narrow_link_sends_each_part_about_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    sent = Counter[str]()
+    answer = SegmentCopies._answer
+
+    def count(copies: SegmentCopies, peer: str, want: Any, part: Any) -> None:
+        sent[peer] += len(part.data) if part else 0
+        answer(copies, peer, want, part)
+
+    monkeypatch.setattr(SegmentCopies, "_answer", count)
+    with SegmentCluster([HISTORY], segment_events=20, segment_bytes=1000 * KIB) as cluster:
+        chance = Random(1)
+        Session(cluster, "v0").publish("h.a", [f"value {n} {chance.randbytes(20_000).hex()}" for n in range(61)])
+        cluster.run(2)
+        copying = cluster.followers[0]
+        file_bytes = sum(len(cluster.disks[copying].files[path_of(row.name)].data) for row in cluster.rows(copying))
+        term = cluster.watch.term(cluster.leader)
+        cluster.switch_off(copying)
+        cluster.wipe(copying)
+        links = [pair for pair in permutations(cluster.voters, 2) if copying in pair]
+        cluster.network.limit_bandwidth(links, 100_000)
+        cluster.switch_on(copying)
+        assert cluster.run(30, lambda: sent[copying] > 0)
+        assert "segments_missing" in cluster.problems(copying)
+        interruptions = 0
+        while not cluster.run(2.5, lambda: not segments_of(cluster, copying).missing):  # a file needs over 4 s
+            interruptions += 1
+            assert interruptions < 30, "the copy makes no progress"
+            for link in links:
+                cluster.network.reset_between(*link)
+        assert interruptions >= 3
+        assert file_bytes <= sent[copying] < 1.15 * file_bytes
+        assert cluster.has_exact_files(copying) and cluster.watch.term(cluster.leader) == term
+
+
+def test_a_standalone_node_skips_a_lost_file_only_after_the_operator_gives_it_up() -> None:
+    with SegmentCluster([HISTORY], voters=1) as cluster:
+        first, *_ = fill(cluster, range(13))
+        cluster.damage_segment("v0", cluster.rows("v0")[1].name)
+        with pytest.raises(RefusedError, match="No disk can read"):
+            read(cluster)
+        cluster.run(1)
+        assert "cannot read 4 events" in cluster.problems("v0")["segments_lost"]
+        host = cluster.hosts["v0"]
+        problems = host.node.router.segment_problems
+        host.process.enter(problems.give_up, list(problems.lost_ranges()), lambda _: None)
+        assert read(cluster) == [*range(4), *range(8, 13)]
+        session = Session(cluster, "v0")
+        ((now,), _) = session.call("wampha.history.position")
+        ((page,), _) = session.call(RESUME, session.subscription("prefix", "h."), first, now["epoch"])
+        assert page["missed"]
+
+
+def test_a_history_keeps_its_events_when_it_gets_the_setting() -> None:
+    with SegmentCluster([{"uri": "h.*", "limit": 10}], voters=1) as cluster:
+        session = Session(cluster, "v0")
+        for number in range(10):
+            session.subscription("exact", f"other.{number}")  # the journal of a plain history omits these log indexes
+            session.publish("h.a", [f"value {number}"])
+        cluster.histories[0]["disk_bytes_max"] = ROOMY
+        cluster.reload_nodes(["v0"])
+        cluster.run(1)
+        fill(cluster, range(10, 30))
+        cluster.restart("v0")
+        cluster.run(1)
+        assert read(cluster) == list(range(30))
+        assert cluster.has_exact_files("v0")

@@ -243,3 +243,10 @@ def test_a_history_keeps_its_events_when_it_gets_the_setting() -> None:
         cluster.run(1)
         assert read(cluster) == list(range(30))
         assert cluster.has_exact_files("v0")
+
+
+def test_a_standalone_node_with_segments_stores_large_events() -> None:
+    with SegmentCluster([HISTORY], voters=1) as cluster:
+        fill(cluster, range(5))
+        Session(cluster, "v0").publish("h.a", [f"value {number} {'x' * 200_000}" for number in (5, 6)])
+        assert read(cluster) == list(range(7))

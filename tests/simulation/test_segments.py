@@ -250,3 +250,16 @@ def test_a_standalone_node_with_segments_stores_large_events() -> None:
         fill(cluster, range(5))
         Session(cluster, "v0").publish("h.a", [f"value {number} {'x' * 200_000}" for number in (5, 6)])
         assert read(cluster) == list(range(7))
+
+
+def test_a_segment_that_a_full_disk_refuses_displaces_no_file() -> None:
+    with SegmentCluster([RING], voters=1) as cluster:
+        fill(cluster, range(12))
+        Session(cluster, "v0").publish("h.a", ["value 012"])
+        cluster.disks["v0"].full = True
+        cluster.run(1)
+        assert segments_of(cluster, "v0").unwritten_bytes()
+        cluster.switch_off("v0")
+        cluster.histories[0]["limit"] = 100  # so that the start does not repeat the two changes
+        cluster.switch_on("v0")
+        assert read(cluster) == list(range(13))

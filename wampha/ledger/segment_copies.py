@@ -101,7 +101,7 @@ class SegmentCopies:
         if journal is not None and journal.tables is tables and not journal.failure:
             return
         all_segments = tables.kept.all_segments().values()
-        size = sum(len(body) for segments in all_segments for body in segments.unwritten.values())
+        size = sum(segments.unwritten_bytes for segments in all_segments)
         if journal is not None and (size <= UNWRITTEN_BYTES_MAX or not self._host.other_voters()):
             return
         for segments in all_segments:

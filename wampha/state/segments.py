@@ -197,6 +197,10 @@ class Segments:
         return self.rows[-1].last
 
     @property
+    def unwritten_bytes(self) -> int:
+        return sum(map(len, self.unwritten.values()))
+
+    @property
     def expired_before_ms(self) -> int:
         """The time before which the oldest segment has no visible event."""
         oldest = self.rows[0]

@@ -54,9 +54,9 @@ class DiskUse(NamedTuple):
     def holds(self, segment: Segment) -> bool:
         return position_at(*segment.last) > self.held_after
 
-    def leaving(self, segments: Segments) -> Iterator[Segment]:
+    def leaving(self, segments: Segments, uncounted_bytes: int = 0) -> Iterator[Segment]:
         """Yield the oldest segments, as long as they exceed the setting and no export needs them."""
-        excess = segments.bytes - self.kept_bytes
+        excess = segments.bytes - uncounted_bytes - self.kept_bytes
         for segment in segments.rows:
             if excess <= 0 or self.holds(segment):
                 return

@@ -106,7 +106,7 @@ class Spilling(Part):
     def _drop(
         self, name: HistoryName, history: History, segments: Segments, use: DiskUse
     ) -> Iterator[tuple[DropSegments, Callable[[], None] | None]]:
-        leaving = list(use.leaving(segments))
+        leaving = list(use.leaving(segments, segments.unwritten_bytes))  # the disk may yet refuse those
         if not leaving:
             self._cut_after.pop(name, None)
             return

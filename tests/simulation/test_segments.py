@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
+from functools import partial
 from itertools import permutations
 from random import Random
 from typing import Any
@@ -263,3 +264,22 @@ def test_a_segment_that_a_full_disk_refuses_displaces_no_file() -> None:
         cluster.histories[0]["limit"] = 100  # so that the start does not repeat the two changes
         cluster.switch_on("v0")
         assert read(cluster) == list(range(13))
+
+
+def test_a_search_omits_a_deleted_event_whose_segment_is_dropped_during_the_read(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    with SegmentCluster([RING | {"disk_bytes_max": 1200}], voters=1) as cluster:
+        first, *_ = fill(cluster, range(5))
+        session = Session(cluster, "v0")
+        session.call("wampha.history.delete", "h.a", {"publication": first, "erase": False})
+        fill(cluster, range(5, 13))
+        search = SegmentFiles.search
+
+        def search_slowly(files: SegmentFiles, query: Any, unwritten: Any, done: Any) -> None:
+            search(files, query, unwritten, partial(cluster.timeline.after, 4, done))
+
+        monkeypatch.setattr(SegmentFiles, "search", search_slowly)
+        subscription = session.subscription("prefix", "h.")
+        events, _ = session.call(GET_EVENTS, subscription, reverse=True, meanwhile=lambda: fill(cluster, range(13, 21)))
+        assert [event["args"][0] for event in events] == [f"value {number:03}" for number in range(12, 7, -1)]

@@ -27,14 +27,19 @@ class DiskRead:
         # The read precedes all events in the search's direction, so a merge of several histories yields it at once.
         self.index, self.place = LAST if query.backwards else FIRST
 
+    @property
+    def reached(self) -> list[Segment]:
+        """The segments that the disk has opened, or has failed to open."""
+        return self.rows[: 1 + (self.found.finished if self.found else 0)]
+
     def remaining(self, found: SegmentEvents) -> tuple[Order, Order]:
         """Return the two places between which the search continues after these events."""
         query = self.query
-        reached = [stored.order for stored in found.events[-1:]]
+        last = [stored.order for stored in found.events[-1:]]
         finished = self.rows[: found.finished][-1:]
         if query.backwards:
-            return query.after, min(reached + [row.first for row in finished])
-        return max(reached + [row.last for row in finished]), query.before
+            return query.after, min(last + [row.first for row in finished])
+        return max(last + [row.last for row in finished]), query.before
 
 
 Candidates = Iterator[StoredEvent | DiskRead]

@@ -283,3 +283,14 @@ def test_a_search_omits_a_deleted_event_whose_segment_is_dropped_during_the_read
         subscription = session.subscription("prefix", "h.")
         events, _ = session.call(GET_EVENTS, subscription, reverse=True, meanwhile=lambda: fill(cluster, range(13, 21)))
         assert [event["args"][0] for event in events] == [f"value {number:03}" for number in range(12, 7, -1)]
+
+
+def test_a_start_writes_a_damaged_file_again_while_the_journal_has_its_events() -> None:
+    with SegmentCluster([HISTORY], voters=1) as cluster:
+        fill(cluster, range(9))
+        damaged, whole = (cluster.disks["v0"].files[path_of(row.name)] for row in cluster.rows("v0"))
+        damaged.data[-1] ^= 1
+        cluster.restart("v0")
+        cluster.run(1)
+        assert read(cluster) == list(range(9))
+        assert cluster.has_exact_files("v0") and whole in cluster.disks["v0"].files.values()

@@ -136,6 +136,9 @@ class SegmentDirectory:
         if self.exists():
             self._directory.sync_names_in(SEGMENTS)
 
+    def sync_names(self) -> None:
+        self._directory.sync_names_in(SEGMENTS)
+
     def remove_if_empty(self) -> None:
         if self.exists() and not self.names():
             self._directory.remove(_CLEANED)

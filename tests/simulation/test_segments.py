@@ -294,3 +294,21 @@ def test_a_start_writes_a_damaged_file_again_while_the_journal_has_its_events() 
         cluster.run(1)
         assert read(cluster) == list(range(9))
         assert cluster.has_exact_files("v0") and whole in cluster.disks["v0"].files.values()
+
+
+def test_a_file_that_returns_during_a_stop_loses_its_erased_events() -> None:
+    with SegmentCluster([HISTORY], voters=1) as cluster:
+        first, *_ = fill(cluster, range(9))
+        disk = cluster.disks["v0"]
+        path = path_of(cluster.rows("v0")[0].name)
+        file = disk.files.pop(path)
+        Session(cluster, "v0").call("wampha.history.delete", "h.a", {"publication": first})
+        cluster.run(3)
+        assert cluster.hosts["v0"].node.ledger.journal.status()["erased"] == 0
+        cluster.crash("v0")
+        disk.files[path] = file
+        cluster.start("v0")
+        cluster.run(3)
+        assert read(cluster) == list(range(1, 9))
+        assert cluster.files_with("v0", "value 001") == [path]
+        assert cluster.files_with("v0", "value 000") == []

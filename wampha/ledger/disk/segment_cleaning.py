@@ -27,6 +27,7 @@ class Cleaning:
         self.has_ended = False
         self.has_failed = False
         self.examined: Final[list[bytes]] = []  # the files that this pass may have written again
+        self._has_skipped = False  # an unreadable file may return with its events, so the next pass tries again
         self._directory: Final = directory
         self._histories: Final = [(each.rows.copy(), each.hidden) for each in histories]
         self._on_unreadable: Final = on_unreadable
@@ -47,7 +48,7 @@ class Cleaning:
             remaining = Hidden((each for each in hidden.deleted.items() if each not in cleaned), hidden.expired)
             yield from self._clean_history(rows, remaining)
         deletions = {each for _, hidden in self._histories for each in hidden.deleted.items()}
-        if deletions != cleaned:
+        if deletions != cleaned and not self._has_skipped:
             self._directory.note_cleaned(deletions)
 
     def _clean_history(self, rows: list[Segment], hidden: Hidden) -> Iterator[None]:
@@ -55,5 +56,6 @@ class Cleaning:
             if concerning := hidden.within(segment):
                 self.examined.append(segment.name)
                 if not self._directory.clean(segment.name, concerning):
+                    self._has_skipped = True
                     self._on_unreadable(segment.name)
                 yield

@@ -312,3 +312,24 @@ def test_a_file_that_returns_during_a_stop_loses_its_erased_events() -> None:
         assert read(cluster) == list(range(1, 9))
         assert cluster.files_with("v0", "value 001") == [path]
         assert cluster.files_with("v0", "value 000") == []
+
+
+def test_a_segment_no_longer_counts_as_lost_once_a_further_voter_can_be_asked(monkeypatch: pytest.MonkeyPatch) -> None:
+    with SegmentCluster([HISTORY]) as cluster:
+        fill(cluster, range(5))
+        away, asking = cluster.followers
+        for name in (asking, cluster.leader.name):
+            cluster.damage_segment(name, cluster.rows(name)[0].name)
+        cluster.switch_off(away)
+        cluster.run(3)
+        with pytest.raises(RefusedError, match="No disk can read"):
+            read(cluster, asking)
+        cluster.run(1)
+        assert "segments_lost" in cluster.problems(asking)
+        with monkeypatch.context() as slow_copy:
+            on_want = SegmentCopies.on_want
+            slow_copy.setattr(SegmentCopies, "on_want", lambda *args: cluster.timeline.after(3, on_want, *args))
+            cluster.switch_on(away)
+            cluster.run(2)
+            assert "segments_lost" not in cluster.problems(asking)  # `wampha accept-loss` would drop it
+        assert cluster.run(30, lambda: all(map(cluster.has_exact_files, cluster.voters)))

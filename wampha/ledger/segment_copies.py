@@ -87,6 +87,8 @@ class SegmentCopies:
         if now >= self._retry_at or linked != self._linked:
             self._tried.clear()
             self._retry_at = now + RETRY_S
+        if not set(linked).issubset(self._linked):  # the further voter may have these files
+            journal.segments.unobtainable.clear()
         self._linked = linked
         copy = self._copy
         if copy and copy.voter and (copy.voter not in linked or now > copy.asked_at + SILENT_S):

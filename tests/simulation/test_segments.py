@@ -25,6 +25,7 @@ from tests.simulation.segments.cluster import (
 )
 from tests.support.wampclient import CALL
 from wampha.ledger import segment_copies
+from wampha.ledger.disk import segment_files
 from wampha.ledger.disk.segment_directory import SegmentDirectory, path_of
 from wampha.ledger.disk.segment_files import SegmentFiles
 from wampha.ledger.segment_copies import SegmentCopies
@@ -333,3 +334,20 @@ def test_a_segment_no_longer_counts_as_lost_once_a_further_voter_can_be_asked(mo
             cluster.run(2)
             assert "segments_lost" not in cluster.problems(asking)  # `wampha accept-loss` would drop it
         assert cluster.run(30, lambda: all(map(cluster.has_exact_files, cluster.voters)))
+
+
+@pytest.mark.slow
+def test_one_unreadable_file_makes_a_voter_look_at_all_others() -> None:
+    with SegmentCluster([HISTORY], segment_events=1) as cluster:
+        fill(cluster, range(6))
+        cluster.run(6 * segment_files.CHECK_S)  # today's check ends
+        files = cluster.disks["v0"].files
+        *deleted, damaged = (path_of(row.name) for row in cluster.rows("v0"))
+        files[damaged].data[-1] ^= 1
+        for path in deleted:
+            del files[path]
+        session = Session(cluster, "v0")
+        assert session.call(GET_EVENTS, session.subscription("prefix", "h."), 1)[0]
+        assert cluster.run(3, lambda: files.keys() >= set(deleted))
+        cluster.run(7 * segment_files.CHECK_S)
+        assert cluster.has_exact_files("v0")

@@ -8,6 +8,7 @@ from functools import partial
 from itertools import permutations
 from random import Random
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -318,6 +319,8 @@ def test_a_file_that_returns_during_a_stop_loses_its_erased_events() -> None:
 def test_a_segment_no_longer_counts_as_lost_once_a_further_voter_can_be_asked(monkeypatch: pytest.MonkeyPatch) -> None:
     with SegmentCluster([HISTORY]) as cluster:
         fill(cluster, range(5))
+        Session(cluster, "v0").call("wampha.history.clear", "h.b")  # the journals are rewritten without the events
+        cluster.run(3)
         away, asking = cluster.followers
         for name in (asking, cluster.leader.name):
             cluster.damage_segment(name, cluster.rows(name)[0].name)
@@ -351,3 +354,51 @@ def test_one_unreadable_file_makes_a_voter_look_at_all_others() -> None:
         assert cluster.run(3, lambda: files.keys() >= set(deleted))
         cluster.run(7 * segment_files.CHECK_S)
         assert cluster.has_exact_files("v0")
+
+
+def lose_the_only_file(cluster: SegmentCluster, meanwhile: Callable[[], None] = lambda: None) -> str:
+    """Lose the leader's disk while both followers still copy a segment. Return the one whose journal has its events."""
+    leader = cluster.leader.name
+    holder, other = cluster.followers
+    cluster.switch_off(other)
+    cluster.run(3)
+    Session(cluster, leader).publish("h.a", [f"value {number:03}" for number in range(5)])
+    cluster.disks[holder].hanging = True
+    meanwhile()
+    cluster.run(1)
+    assert cluster.rows(leader)
+    with patch.object(SegmentCopies, "on_want", lambda *_: None):
+        cluster.switch_on(other)
+        cluster.run(5)
+        cluster.switch_off(holder)
+        cluster.switch_on(holder)
+        cluster.run(5)
+        assert segments_of(cluster, holder).missing and segments_of(cluster, other).missing
+        cluster.switch_off(leader)
+    cluster.wipe(leader)
+    cluster.switch_on(leader)
+    cluster.until_ready(cluster.voters)
+    return holder
+
+
+def test_a_voter_makes_a_lost_segment_again_from_its_journal() -> None:
+    with SegmentCluster([HISTORY]) as cluster:
+        holder = lose_the_only_file(cluster)
+        assert read(cluster, holder) == list(range(5))
+        assert cluster.run(35, lambda: all(map(cluster.has_exact_files, cluster.voters)))
+        assert "journal_unused" not in cluster.problems(holder)
+
+
+@pytest.mark.slow
+def test_a_voter_keeps_a_journal_that_has_only_some_events_of_a_lost_segment() -> None:
+    with SegmentCluster([HISTORY], segment_events=6) as cluster:
+
+        def publish_without_acknowledgement() -> None:
+            session = Session(cluster, cluster.leader.name)
+            for number in (5, 6):
+                session.start_publishing("h.a", f"value {number:03}")
+
+        holder = lose_the_only_file(cluster, meanwhile=publish_without_acknowledgement)
+        cluster.run(2)
+        assert cluster.problems(holder).keys() >= {"segments_lost", "journal_unused"}
+        assert any(name.startswith("journal.unused") for name in cluster.files_with(holder, "value 004"))

@@ -106,6 +106,14 @@ class Hidden:
         self.deleted[deleted] = index
         self._lengths.add(deleted.length)
 
+    def with_deletion(self, deleted: Deleted, index: int) -> Hidden:
+        """Return a copy with a further deletion. It hashes no key again, since there may be 100,000."""
+        copy = Hidden((), self.expired)
+        copy.deleted.update(self.deleted)
+        copy._lengths.update(self._lengths)
+        copy.add(deleted, index)
+        return copy
+
     def visible(self, events: list[StoredEvent]) -> list[StoredEvent]:
         before_ms, until = self.expired
         if events and min(events[0].order, events[-1].order) <= until:
@@ -185,7 +193,7 @@ class Segments:
         return removed
 
     def hide(self, deleted: Deleted, index: int) -> None:
-        self.hidden = Hidden((*self.hidden.deleted.items(), (deleted, index)), self.hidden.expired)
+        self.hidden = self.hidden.with_deletion(deleted, index)
 
     def hide_expired(self, expired: Expired) -> None:
         self.hidden = Hidden(self.hidden.deleted.items(), expired)

@@ -18,9 +18,12 @@ from wampha.state.commands import (
     AddRoute,
     Command,
     DeclareOrdered,
+    Delete,
     Down,
+    DropSegments,
     EventToStore,
     Expire,
+    ExpireSegments,
     ExtendedEventToStore,
     ExtendedHistorySpec,
     ExtendedStoreBatch,
@@ -31,6 +34,7 @@ from wampha.state.commands import (
     Leave,
     MoveJobs,
     RemoveRoute,
+    Spill,
     StoreBatch,
     UnreadableError,
     Up,
@@ -124,7 +128,30 @@ def _some() -> list[Command]:
 
 def commands_seeds() -> list[bytes]:
     entries = [log_codec.encode(command) for command in _some()]
-    return [recorded(entries), *(recorded([entry]) for entry in entries)]
+    of_segments = [log_codec.encode(command) for command in _with_segments()]
+    return [recorded(entries), *(recorded([entry]) for entry in entries), recorded(of_segments)]
+
+
+def _with_segments() -> list[Command]:
+    """Return commands that leave a history with a partly expired segment and a deletion."""
+    history = ("realm1", "prefix", "a.")
+    specs = (HistorySpec("prefix", "a.", 10, 10_000),)
+    events = (KeptEvent(number, "a.topic", number, 5, False, b"", b"", 1, 1, b"[1]") for number in range(1, 6))
+    commands: list[Command] = [
+        StoreBatch(_A, 1, 1, 1, tuple(EventToStore("realm1", event, False, specs) for event in events)),
+        Spill(_A, *history, 1, 1, 1000, 1 << 24, 0),
+        Spill(_A, *history, 2, 3, 10_000, 1 << 24, 0),
+    ]
+    name = _after(commands).tables.kept.all_segments()[history].rows[0].name
+    changes = (DropSegments(_A, *history, name, name), ExpireSegments(_A, *history, 3, 1000))
+    return [*commands, *changes, Delete(_A, "realm1", "exact", "a.topic", 1, 4)]
+
+
+def _after(commands: Sequence[Command]) -> Machine:
+    machine = _founded()
+    for index, command in enumerate(commands, len(_FOUNDED) + 1):
+        machine.execute(index, command)
+    return machine
 
 
 def pieces(data: bytes) -> bool:
@@ -154,4 +181,4 @@ def pieces_seeds() -> list[bytes]:
     for index, command in enumerate(_some()[:5], len(_FOUNDED) + 1):
         machine.execute(index, command)
         seeds.append(recorded(machine.snapshot()))
-    return seeds
+    return [*seeds, recorded(_after(_with_segments()).snapshot())]

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
 
-from tests.fuzz import clients, compressed, encrypted_links, framing, links, mqtt, proxies, requests
+from tests.fuzz import clients, compressed, encrypted_links, framing, links, mqtt, proxies, requests, segments
 from tests.fuzz.links import acceptor, data_frames, data_seeds, dialer, handshake_seeds
 from tests.fuzz.records import commands, commands_seeds, control, control_seeds, pieces, pieces_seeds
 from tests.fuzz.steering import Layout, RawFrames, Records, Steering, WebSocketFrames
@@ -199,6 +199,17 @@ TARGETS: Final[dict[str, Target]] = {
         about="a backup or a journal, as `wampha restore` reads it",
         check=stored_file,
         seeds=stored_file_seeds,
+    ),
+    "segment-file": Target(
+        about="the file of a history's segment",
+        check=segments.file,
+        seeds=segments.file_seeds,
+    ),
+    "segment-copy": Target(
+        about="the frames of a voter that asks for segments, or sends them",
+        check=segments.copy,
+        seeds=segments.copy_seeds,
+        bytes_max=1024,
     ),
 }
 

@@ -24,4 +24,6 @@ EACH = [
     frames.State(8, True, None, 0.3, None),
     frames.Found(7, 8),
     frames.Go(7, 8, 1.5),
+    frames.WantSegment(bytes(16), 8, 512),
+    frames.SegmentPart(bytes(16), 8, b"data", 12),
 ]

@@ -24,13 +24,14 @@ from tests.simulation.segments.cluster import (
     SegmentCluster,
     Session,
 )
-from tests.support.wampclient import CALL
+from tests.support.wampclient import CALL, PUBLISH
 from wampha.ledger import segment_copies
-from wampha.ledger.disk import segment_files
+from wampha.ledger.disk import journal, segment_files
 from wampha.ledger.disk.segment_directory import SegmentDirectory, path_of
 from wampha.ledger.disk.segment_files import SegmentFiles
 from wampha.ledger.segment_copies import SegmentCopies
 from wampha.limits import KIB
+from wampha.routing.storage import erasures
 from wampha.state.segments import Hidden
 
 HISTORY = {"uri": "h.*", "limit": 1, "ordered": True, "disk_bytes_max": ROOMY}
@@ -105,6 +106,7 @@ def test_the_seeds_notice_a_broken_rule(
 # ---- full and hanging disks
 
 
+@pytest.mark.limit("UNWRITTEN_BYTES_MAX")
 @pytest.mark.parametrize("fault", ["full", slow("hanging")])
 def test_one_failed_disk_stops_no_publisher_and_fills_no_memory(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(segment_copies, "UNWRITTEN_BYTES_MAX", 1000)
@@ -167,6 +169,7 @@ def test_queries_fail_in_time_while_all_disks_hang(voters: int) -> None:
         assert read(cluster) == list(range(20))
 
 
+@pytest.mark.limit("_SEGMENTS_MAX")
 def test_a_hundred_searches_for_a_topic_without_events_all_end() -> None:
     with SegmentCluster([HISTORY], voters=1, segment_events=1) as cluster:
         fill(cluster, range(70))  # more than one read takes
@@ -176,7 +179,53 @@ def test_a_hundred_searches_for_a_topic_without_events_all_end() -> None:
         assert not any(any(session.wait(request)[3:]) for request in requests)
 
 
+@pytest.mark.limit("_UNWRITTEN_BYTES_MAX")
+def test_a_node_adds_no_segment_while_its_last_ones_wait_for_the_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(journal, "_UNWRITTEN_BYTES_MAX", 500)
+    with SegmentCluster([HISTORY], voters=1) as cluster:
+        cluster.disks["v0"].hanging = True
+        session = Session(cluster, "v0")
+        for number in range(30):
+            session.send(PUBLISH, {}, "h.a", [f"value {number:03}"])
+        cluster.run(1)
+        assert len(cluster.rows("v0")) == 2
+        cluster.mend_disk("v0")
+        cluster.run(3)
+        assert len(cluster.rows("v0")) == 7
+
+
+@pytest.mark.limit("_DELETIONS_ON_DISK_MAX")
+def test_after_too_many_deletions_only_the_whole_history_can_go(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(erasures, "_DELETIONS_ON_DISK_MAX", 1)
+    with SegmentCluster([HISTORY], voters=1) as cluster:
+        first, second, *_ = fill(cluster, range(5))
+        session = Session(cluster, "v0")
+        session.call("wampha.history.delete", "h.a", {"publication": first})
+        with pytest.raises(RefusedError, match="Nothing was deleted"):
+            session.call("wampha.history.delete", "h.a", {"publication": second})
+        assert read(cluster) == [1, 2, 3, 4]
+        session.call("wampha.history.clear", "h.", {"match": "prefix"})
+        cluster.run(3)
+        assert not [name for name in cluster.disks["v0"].files if name.startswith("segments")]
+
+
 # ---- missing and damaged files
+
+
+@pytest.mark.limit("_RECHECKS_MAX")
+def test_a_standalone_node_finds_a_file_that_was_put_back_behind_lost_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(segment_files, "_RECHECKS_MAX", 1)
+    with SegmentCluster([HISTORY], voters=1) as cluster:
+        fill(cluster, range(13))
+        files = cluster.disks["v0"].files
+        *_, (path, file) = [(path_of(row.name), files.pop(path_of(row.name))) for row in cluster.rows("v0")]
+        with pytest.raises(RefusedError, match="No disk can read"):
+            read(cluster)
+        cluster.run(1)
+        assert "cannot read 12 events" in cluster.problems("v0")["segments_lost"]
+        files[path] = file
+        cluster.run(4 * segment_files.CHECK_S)
+        assert "cannot read 8 events" in cluster.problems("v0")["segments_lost"]
 
 
 @pytest.mark.slow

@@ -16,9 +16,11 @@ from wampha.state.commands import (
     Command,
     DeclareOrdered,
     Delete,
+    DropSegments,
     Erase,
     EventToStore,
     Expire,
+    ExpireSegments,
     ExtendedEventToStore,
     ExtendedHistorySpec,
     ExtendInboxes,
@@ -27,6 +29,7 @@ from wampha.state.commands import (
     KeptEvent,
     MoveJobs,
     Posted,
+    Spill,
     Up,
 )
 from wampha.state.history import History
@@ -45,7 +48,8 @@ _PAYLOAD_SIZES = ([50], [5, 100, 900], [100] * 10 + [1500, 5000], [100] * 200 + 
 class RandomCommands:
     """A seeded source of commands. Plain events have topics below `p.`, ordered ones below `c.`."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, *, with_segments: bool = False) -> None:
+        self._with_segments = with_segments
         self._chance = chance = random.Random(seed)
         self._topics = chance.choice((1, 5, 60))
         self._sizes = _PAYLOAD_SIZES[seed % len(_PAYLOAD_SIZES)]
@@ -60,7 +64,8 @@ class RandomCommands:
             self._choose_limits()
         adding = (self._plain, self._ordered, self._ordered, self._jobs, self._posted, self._for_inbox)
         removing = (self._move_jobs, self._expire, self._erase)
-        return self._chance.choice(2 * adding + removing)() or self._plain()
+        of_segments = (self._spill, self._spill, self._spill, self._remove_segments) if self._with_segments else ()
+        return self._chance.choice(2 * adding + removing + of_segments)() or self._plain()
 
     def _choose_limits(self) -> None:
         chance = self._chance
@@ -159,6 +164,21 @@ class RandomCommands:
         pattern, history = self._chance.choice(filled)
         before_ms = self._chance.choice(list(history.events)).event.time_ms
         return self._batch(Expire(REALM, *pattern, before_ms, self._count()))
+
+    def _spill(self) -> Command | None:
+        if not (filled := [(pattern, history) for pattern, history in self._filled() if pattern[0] == "prefix"]):
+            return None
+        pattern, history = self._chance.choice(filled)
+        first = history.events[0].event.publication
+        return Spill(A, REALM, *pattern, first, self._count(), self._chance.choice((1000, 1 << 22)), 1 << 24, 0)
+
+    def _remove_segments(self) -> Command | None:
+        if not (all_segments := self._tables.kept.all_segments()):
+            return None
+        name, segments = self._chance.choice(list(all_segments.items()))
+        first, last = self._chance.choices(segments.rows[:3], k=2)
+        drop = DropSegments(A, *name, first.name, last.name)
+        return self._chance.choice((drop, ExpireSegments(A, *name, last.last_ms, 5000)))
 
     def _erase(self) -> Command | None:
         if not (filled := self._filled()):

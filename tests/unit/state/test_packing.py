@@ -95,7 +95,7 @@ def readings(tables: Tables, chance: random.Random) -> Iterator[Any]:
 def observe(seed: int) -> tuple[list[Any], int]:
     """Apply random commands and snapshots. Return all that they show, and the most bytes that were packed."""
     chance = random.Random(seed)
-    source = RandomCommands(seed)
+    source = RandomCommands(seed, with_segments=seed % 5 == 4)
     log = Log()
     for command in FIRST_COMMANDS:
         log(command)

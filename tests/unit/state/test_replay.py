@@ -52,7 +52,7 @@ def test_a_replay_gives_the_tables_that_its_commands_gave_one_by_one(seed: int) 
     log = Log()
     for command in FIRST_COMMANDS:
         log(command)
-    source = RandomCommands(seed)
+    source = RandomCommands(seed, with_segments=seed >= 4)
     commands = []
     for _ in range(200):
         command = source.next(log.machine.tables)

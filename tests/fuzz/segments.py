@@ -29,7 +29,7 @@ _QUERIES: Final = [
 
 
 def _file_of(data: bytes) -> bytes:
-    """After an even byte, an input is the file. Otherwise its records are marks, index and blocks, without checksums."""
+    """After an even byte, an input is the file. Otherwise its records are the plain marks, index and blocks."""
     if not data or data[0] % 2 == 0:
         return data[1:]
     parts = records(data[1:])
@@ -73,7 +73,7 @@ def file_seeds() -> list[bytes]:
 
 
 def copy(data: bytes) -> bool:
-    """Fuzz a peer's frames for a voter that lacks a file. It may store only a whole one, and send only its own bytes."""
+    """Fuzz a peer's frames for a voter that lacks a file. It may store only whole files, and send only those."""
     voter = CopyingVoter()
     for record in records(data):
         try:

@@ -1,4 +1,4 @@
-"""Histories on disk lose no event and return none twice, whatever happens to disks and links (protocol rules 660-666)."""
+"""Histories on disk lose no event and return none twice, whatever happens to disks and links (rules 660-666)."""
 
 from __future__ import annotations
 

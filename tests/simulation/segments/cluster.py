@@ -52,7 +52,8 @@ class SegmentCluster(FragileCluster):
         self.segment_events: Final = segment_events
         self.observers: Final = [OBSERVER] if voters > 1 else []
         super().__init__(seed, voters)
-        self._systems.enter_context(patch.multiple(disk_use, SEGMENT_EVENTS=segment_events, SEGMENT_BYTES=segment_bytes))
+        sizes = patch.multiple(disk_use, SEGMENT_EVENTS=segment_events, SEGMENT_BYTES=segment_bytes)
+        self._systems.enter_context(sizes)
         self.names = [*self.names, OBSERVER] if self.observers else list(self.voters)
         if self.observers:
             self.serve(OBSERVER)

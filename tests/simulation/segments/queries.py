@@ -1,4 +1,4 @@
-"""Compare `get_events`, `resume` and `rewind` with a plain list, while limits, deletions and restarts change the events.
+"""Compare `get_events`, `resume` and `rewind` with a plain list, while limits, deletions and restarts change it.
 
 An ordered history has the topics below `h.a.`, and a plain one all below `h.`. Each round changes them, and then reads
 everything before and after some random queries. Those two readings must follow from the publications and the limits.

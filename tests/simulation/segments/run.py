@@ -89,7 +89,7 @@ class SegmentSchedule(Schedule):
 
     def _is_repaired(self, name: str) -> bool:
         """A voter notices a damaged file only when it reads that."""
-        return super()._is_repaired(name) and self._cluster.has_whole_files(name)
+        return name in self._cluster.voters and super()._is_repaired(name) and self._cluster.has_whole_files(name)
 
 
 class Clients:
@@ -115,7 +115,8 @@ class Clients:
         if draw.random() < 0.3:
             self._start_erasing(session)
         prefixes = draw.choices((_KEPT, _RING), (2, 1), k=draw.randint(3, 24))
-        values = [f"{prefix}t{number % 3}.v{number:04}" for prefix, number in zip(prefixes, self._numbers, strict=False)]
+        numbered = zip(prefixes, self._numbers, strict=False)
+        values = [f"{prefix}t{number % 3}.v{number:04}" for prefix, number in numbered]
         self._bursts.append(values)
         requests = {session.start_publishing(_topic_of(value), value): value for value in values}
         self._pending[session] = requests

@@ -75,7 +75,7 @@ def test_a_drop_needs_both_names_in_order_and_counts_as_a_loss_on_all_topics(log
 
 
 @pytest.mark.parametrize(("before_ms", "rows"), [(2, 3), (3, 2), (4, 2), (6, 1)])
-def test_expiry_drops_whole_segments_and_hides_the_start_of_the_next(log: SpillingLog, before_ms: int, rows: int) -> None:
+def test_expiry_drops_segments_and_hides_the_start_of_the_next(log: SpillingLog, before_ms: int, rows: int) -> None:
     expire = ExpireSegments(A, *NAME, before_ms, 1000)
     newest_lost = position_at(*log.events_on_disk()[before_ms - 2].order)
     assert (log(expire), log(expire)) == (Outcome.OK, Outcome.REFUSED)

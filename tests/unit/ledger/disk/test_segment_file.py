@@ -25,7 +25,8 @@ ALL = SegmentQuery(("r", "prefix", ""), (NAME, OTHER), FIRST, LAST, False, "pref
 
 
 def stored(number: int, topic: str = "a.b", size: int = 1) -> StoredEvent:
-    return StoredEvent(1 + number // 3, number % 3, KeptEvent(number + 1, topic, 0, 1, False, b"", b"", 0, 1, bytes(size)))
+    event = KeptEvent(number + 1, topic, 0, 1, False, b"", b"", 0, 1, bytes(size))
+    return StoredEvent(1 + number // 3, number % 3, event)
 
 
 @pytest.fixture
@@ -38,7 +39,9 @@ def directory(tmp_path: Path) -> SegmentDirectory:
 
 
 @pytest.mark.limit("_BLOCK_EVENTS_MAX")
-@pytest.mark.parametrize(("count", "size", "has_equal_marks"), [(0, 1, False), (300, 1, False), (300, 1, True), (9, 40_000, False)])
+@pytest.mark.parametrize(
+    ("count", "size", "has_equal_marks"), [(0, 1, False), (300, 1, False), (300, 1, True), (9, 40_000, False)]
+)
 def test_a_search_finds_the_events_of_a_plain_list(
     count: int, size: int, has_equal_marks: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -90,7 +93,9 @@ def test_a_search_ends_before_an_unreadable_file(directory: SegmentDirectory, tm
     assert unreadable == [OTHER, OTHER]
 
 
-@pytest.mark.parametrize(("count_max", "answer_bytes", "count", "finished"), [(3, 99, 3, 0), (9, 4, 4, 1), (9, 99, 6, 2)])
+@pytest.mark.parametrize(
+    ("count_max", "answer_bytes", "count", "finished"), [(3, 99, 3, 0), (9, 4, 4, 1), (9, 99, 6, 2)]
+)
 def test_a_search_ends_with_the_event_that_reaches_a_limit(
     directory: SegmentDirectory,
     monkeypatch: pytest.MonkeyPatch,

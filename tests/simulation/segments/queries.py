@@ -129,7 +129,6 @@ class Comparison:
                 check(before, middle)
             self._answer_s = draw.choice((0.05, 0.4))
             check = self._query(self._change_during_search)
-            self._answer_s = 0
             check(middle, self._read())
             self._cluster.counts["segments"] += len(self._cluster.rows(self._cluster.voters[0]))
         self._check_disks()
@@ -181,6 +180,7 @@ class Comparison:
         self._cluster.run(self._draw.uniform(0.002, 0.1))
         self._publish(self._draw.choice((1, 10, 40)))
         self._change()
+        self._answer_s = 0  # a search may need a hundred further reads
 
     def _restart(self) -> None:
         cluster = self._cluster

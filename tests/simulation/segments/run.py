@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from itertools import count
 from typing import Any, Final
@@ -15,6 +15,7 @@ from tests.support.wampclient import CALL, PUBLISHED
 from wampha.ledger import segment_copies
 from wampha.ledger.disk import rewrite_schedule
 from wampha.ledger.disk.segment_directory import path_of
+from wampha.ledger.disk.segment_files import CHECK_S
 
 _KEPT: Final = "kept."  # this history drops nothing
 _RING: Final = "ring."  # this one drops its oldest segments
@@ -165,19 +166,24 @@ class Clients:
         gone = {*self._doomed, *kept}.difference(remaining)
         for name in cluster.voters:
             cluster.delete_kept_journals(name)
-        for _ in range(int(_SETTLE_S)):
-            cluster.run(1)
-            if all(map(self._has_erased, cluster.voters)):
-                break
+        self._settle(self._has_erased, _SETTLE_S)
         for name in cluster.voters:
             assert self._has_erased(name), f"{name} has not finished the erasure: {cluster.describe(name)}"
             files = {value: found for value in sorted(gone) if (found := cluster.files_with(name, value))}
             assert not files, f"{name} reports the erasure, but has {files}"
         assert self._read_everywhere() == remaining, "the erasure has deleted other events"
-        cluster.run(_SETTLE_S, lambda: all(map(cluster.has_exact_files, cluster.voters)))
+        check_s = CHECK_S * len(cluster.rows(node))  # only the daily check may notice a damaged file
+        self._settle(cluster.has_exact_files, _SETTLE_S + check_s)
         for name in cluster.voters:
             assert cluster.has_exact_files(name), f"the files of {name} differ from its segments"
         cluster.counts.update(events=len(self._acknowledged), segments=len(cluster.rows(node)), erased=len(gone))
+
+    def _settle(self, holds: Callable[[str], bool], within_s: float) -> None:
+        """Run until a condition holds for each voter, or the time is over."""
+        for _ in range(int(within_s)):
+            self._cluster.run(1)
+            if all(map(holds, self._cluster.voters)):
+                return
 
     def _read_everywhere(self) -> list[str]:
         """Return the values of the history that drops nothing. All nodes must agree on both histories."""

@@ -138,7 +138,7 @@ class Clients:
         try:
             self._check_kept(session.values(_KEPT), "a reader during the faults")
         except RefusedError as error:
-            assert error.args[0] == UNAVAILABLE, error
+            assert error.args[0] in (UNAVAILABLE, "wamp.error.canceled"), error  # the latter if the session ends
             self._cluster.counts["failed readings"] += 1
 
     def collect(self) -> None:

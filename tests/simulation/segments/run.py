@@ -130,8 +130,18 @@ class Clients:
             value = self._draw.choice(values)
             self._doomed.add(value)
             self._cluster.note(f"erasing {value}")
-            options = {"publication": self._acknowledged[value]}
-            session.send(CALL, {}, "wampha.history.delete", [_topic_of(value), options])
+            self._send_erasure(session, value)
+
+    def _send_erasure(self, session: Session, value: str) -> int:
+        options = {"publication": self._acknowledged[value]}
+        return session.send(CALL, {}, "wampha.history.delete", [_topic_of(value), options])
+
+    def _repeat_erasures(self, node: str) -> None:
+        """A crash may have undone an erasure on only some voters (rule 662)."""
+        session = Session(self._cluster, node)
+        for value in sorted(self._doomed):
+            session.wait(self._send_erasure(session, value))
+        session.close()
 
     def _read_despite_faults(self, session: Session) -> None:
         """A query may fail now, but it may not skip an event."""
@@ -158,9 +168,11 @@ class Clients:
         cluster = self._cluster
         self.collect()
         cluster.until_serving([*cluster.voters, *cluster.observers], 60)
+        self._repeat_erasures(node)
         cluster.run(1)
         kept = self._read_everywhere()
         self._check_kept(kept, "each node")
+        assert self._doomed.isdisjoint(kept), f"erased events have returned: {sorted(self._doomed.intersection(kept))}"
         self._erase_topic(node, f"{_KEPT}t0")
         remaining = [value for value in kept if _topic_of(value) != f"{_KEPT}t0"]
         gone = {*self._doomed, *kept}.difference(remaining)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
-from itertools import permutations
+from itertools import permutations, repeat
 from random import Random
 from typing import Any
 from unittest.mock import patch
@@ -26,9 +26,13 @@ from tests.simulation.segments.cluster import (
 )
 from tests.support.wampclient import CALL, PUBLISH
 from wampha.ledger import segment_copies
+from wampha.ledger.context import LedgerContext
 from wampha.ledger.disk import journal, segment_files
+from wampha.ledger.disk.segment_cleaning import Cleaning
 from wampha.ledger.disk.segment_directory import SegmentDirectory, path_of
 from wampha.ledger.disk.segment_files import SegmentFiles
+from wampha.ledger.founding import cluster_identity
+from wampha.ledger.founding.bootstrap import Bootstrap
 from wampha.ledger.segment_copies import SegmentCopies
 from wampha.limits import KIB
 from wampha.routing.storage import erasures
@@ -451,3 +455,76 @@ def test_a_voter_keeps_a_journal_that_has_only_some_events_of_a_lost_segment() -
         cluster.run(2)
         assert cluster.problems(holder).keys() >= {"segments_lost", "journal_unused"}
         assert any(name.startswith("journal.unused") for name in cluster.files_with(holder, "value 004"))
+
+
+# ---- a lagging voter that frees its data (rule 250)
+
+
+def unload_follower(cluster: SegmentCluster, missed: range) -> str:
+    """Let a follower miss these events, and free its data for a snapshot. Return its name. It is partitioned again."""
+
+    def lacks_room(context: LedgerContext, *_: object) -> bool:
+        if context.name == lagging:
+            cluster.split([lagging])
+        return context.name == lagging
+
+    lagging = cluster.followers[0]
+    leader = cluster.leader.name
+    own_journal = cluster.hosts[lagging].node.ledger.journal
+    cluster.split([lagging])
+    cluster.run(6)
+    for number in missed:
+        fill(cluster, range(number, number + 1), leader)
+    with (
+        patch.object(cluster_identity, "lacks_room", lacks_room),
+        patch.object(Bootstrap, "is_dispensable", lambda *_: True),  # so short a copy may precede the voters' reports
+    ):
+        cluster.split([])
+        assert cluster.run(10, lambda: own_journal.tables is None)
+    return lagging
+
+
+@pytest.mark.slow
+def test_a_voter_that_has_freed_its_data_copies_only_the_new_segments() -> None:
+    with SegmentCluster([HISTORY]) as cluster:
+        fill(cluster, range(9))
+        former = {path: file for path, file in cluster.disks[cluster.followers[0]].files.items() if "/" in path}
+        lagging = unload_follower(cluster, range(9, 21))
+        cluster.split([])
+        cluster.until_ready(cluster.voters)
+        assert cluster.run(5, lambda: cluster.has_exact_files(lagging))
+        assert former and all(cluster.disks[lagging].files[path] is file for path, file in former.items())
+        assert read(cluster, lagging) == list(range(21))
+        assert not cluster.problems(lagging)
+
+
+@pytest.mark.slow
+def test_a_voter_that_has_freed_its_data_still_has_its_unwritten_segments() -> None:
+    with SegmentCluster([HISTORY]) as cluster:
+        fill(cluster, range(5))
+        with patch.object(journal.Journal, "takes_segments", False):
+            fill(cluster, range(5, 9))
+            assert segments_of(cluster, cluster.followers[0]).unwritten_bytes()
+            lagging = unload_follower(cluster, range(9, 21))
+        others = [name for name in cluster.voters if name != lagging]
+        for name in others:
+            cluster.switch_off(name)
+        cluster.split([])
+        for name in others:
+            cluster.wipe(name)
+            cluster.switch_on(name)
+        cluster.until_ready(cluster.voters, 60)
+        assert read(cluster, lagging) == list(range(9))
+        assert cluster.run(5, lambda: all(map(cluster.has_exact_files, cluster.voters)))
+
+
+@pytest.mark.slow
+def test_freeing_the_data_completes_no_erasure() -> None:
+    with SegmentCluster([HISTORY]) as cluster, patch.object(Cleaning, "_clean_history", lambda *_: repeat(None)):
+        first, *_ = fill(cluster, range(9))
+        Session(cluster, "v0").call("wampha.history.delete", "h.a", {"publication": first})
+        cluster.run(3)
+        lagging = unload_follower(cluster, range(9, 21))
+        cluster.run(1)
+        assert cluster.files_with(lagging, "value 000")
+        assert cluster.hosts[lagging].node.ledger.journal.status()["erased"] == 0

@@ -55,6 +55,7 @@ NOT_RUN: Final = {
     "kubectl exec router-wampha-0 -- wampha backup - > monday.backup": "needs Kubernetes; is make test-kubernetes",
     "wampha accept-loss c -c config.yaml": "needs a lost disk; is tests/integration/test_last_copy.py",
     "wampha accept-loss -c config.yaml": "likewise",
+    "wampha accept-loss --segments -c config.yaml": "is tests/integration/disk_histories/test_faults.py",
     "wampha kill 1234567890 -c config.yaml": "is tests/integration/test_lists.py",
     'wampha kill 1234567890 --message "Please update your client." -c config.yaml': "likewise",
     "wampha kill 1234567890 --url https://node-a.example.com:9180 --authid alice": "is in test_dashboard.py",

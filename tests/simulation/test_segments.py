@@ -70,7 +70,7 @@ def test_all_queries_agree_with_a_plain_list(seed: int) -> None:
     assert counts["segments"] and counts["complete resumes"]
 
 
-@pytest.mark.parametrize("seed", [3, slow(1), slow(2), slow(4), slow(7), slow(343)])
+@pytest.mark.parametrize("seed", [3, slow(1), slow(2), slow(4), slow(7), slow(343), slow(750)])
 def test_crashes_and_lost_disks_cost_no_acknowledged_event(seed: int) -> None:
     counts = run(seed, SEGMENTS).counts
     assert counts["segments"] and counts["erased"]

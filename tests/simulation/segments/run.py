@@ -179,6 +179,7 @@ class Clients:
         for name in cluster.voters:
             cluster.delete_kept_journals(name)
         self._settle(self._has_erased, _SETTLE_S)
+        self._settle(self._has_noticed_deleted_journals, _SETTLE_S)
         for name in cluster.voters:
             assert self._has_erased(name), f"{name} has not finished the erasure: {cluster.describe(name)}"
             files = {value: found for value in sorted(gone) if (found := cluster.files_with(name, value))}
@@ -241,6 +242,11 @@ class Clients:
         for name in away:
             cluster.switch_on(name)
         cluster.until_ready(cluster.voters)
+
+    def _has_noticed_deleted_journals(self, name: str) -> bool:
+        """Until then, a voter keeps the files that only those journals listed (rule 663)."""
+        kept = self._cluster.hosts[name].node.ledger.journal.status()["kept"]
+        return not kept
 
     def _has_erased(self, name: str) -> bool:
         ledger = self._cluster.hosts[name].node.ledger

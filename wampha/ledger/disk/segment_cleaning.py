@@ -13,7 +13,7 @@ _STEP_FILES: Final = 4  # more would delay the journal's syncs
 
 
 class Cleaning:
-    """One pass over the files. The event loop creates it, and the journal's writer runs its steps."""
+    """Removes deleted events from the files, one file in each step. The steps run in the thread of the journal."""
 
     def __init__(
         self,
